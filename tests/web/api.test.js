@@ -25,7 +25,7 @@ function misfits(value, schema, at = '') {
 }
 
 function fits(operation, { code, json }) {
-  assert.equal(code, 200, `${operation.operationId}: ${json.message}`);
+  assert.equal(code, 200, `${operation.operationId}: ${json?.message}`);
   assert.deepEqual(misfits(json, operation.responses[200].content['application/json'].schema, operation.operationId), []);
   return json;
 }
@@ -50,6 +50,7 @@ test('actions take effect', async () => {
   await dev.settled();
   assert.equal((await act('/v1/switchover/{service}', { to: 'db-3' })).primary, 'db-3');
   await act('/v1/ack/{service}', {});
+  assert.deepEqual([await act('/v1/balance/step', {}), await act('/v1/seal', {})], [null, null]);
   await act('/v1/pause', { cluster: true, reason: 'a' });
   await act('/v1/pause', { service: 'git-server', for: '1h', reason: '--cluster' });
   await act('/v1/resume', { cluster: true });
@@ -136,7 +137,7 @@ test('a watch has the lines of the command, and resumes or says that it cannot',
   const everything = await watch(other, '', 0);
   assert.deepEqual(everything.lines.flatMap((it) => misfits(it, { $ref: 'WatchLine' })), []);
   const first = await watch(one, '?service=web-server', everything.id);
-  const command = kit.start('--server', dev.servers.join(), 'watch', 'web-server');
+  const command = kit.start('--server', dev.servers.join(), 'cluster', 'watch', 'web-server');
   t.after(command.stop);
   await command.line((it) => it.key === 'web-server on front-2');
   const bare = (lines) => lines.map((it) => ({ ...it, revision: 0 }));

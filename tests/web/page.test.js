@@ -59,6 +59,18 @@ test('what happens if the new primary dies now, before and after an acknowledgem
   await sees('region', `If ${now} dies now`, /db-\d takes over/);
 });
 
+test('who replicates from whom, and how far behind?', async () => {
+  const replica = (await dev.settled()).in_sync.find((it) => it !== now);
+  const shows = (text) => page.getByRole('list', { name: 'Replicas' }).getByRole('listitem').filter({ hasText: new RegExp(`^${replica}.*${text}`) }).waitFor();
+  await page.goto(`${dev.follower}/service/redis-server`);
+  await shows(`replicates from ${now}lag: [\\d,]+ byte`);
+  await sees('region', 'Replication', /in bytes.*sampled it since.*\d\d:\d\d/);
+  await page.getByRole('img', { name: new RegExp(`Lag of ${replica} since .*: highest`) }).waitFor();
+  process.kill(dev.pidOf('store', replica), 'SIGSTOP');
+  await shows('link unknownlag unknown').finally(() => process.kill(dev.pidOf('store', replica), 'SIGCONT'));
+  await shows(`replicates from ${now}lag: `);
+});
+
 test('every view has an address, and fits a phone', async () => {
   await page.setViewportSize({ width: 360, height: 740 });
   for (const [path, heading] of Object.entries({
@@ -117,7 +129,49 @@ test('a dialog that opens in the moment when another closes stays open', async (
   await press('button', 'Cancel');
 });
 
+// The example has one real service, and findings that forbid a rehearsal. So these tests supply the answers.
+async function supply(path, type, json) {
+  const { schemas } = (await kit.request(`${dev.follower}/v1/openapi.json`)).json.components;
+  assert.deepEqual(Object.keys(json ?? {}).filter((it) => !schemas[type].properties[it]), []);
+  await page.route(`**/v1/${path}`, (route) => route.fulfill({ body: JSON.stringify(json) }));
+}
+
+test('a rehearsal says how it went', async () => {
+  await supply('rehearse/redis-server', 'RehearsalView', { passed: false, epoch: 3, summary: ['too slow'] });
+  await press('link', 'redis-server');
+  await press('button', 'Rehearse…');
+  await sees('dialog', 'Rehearse', 'tenure rehearse redis-server');
+  await press('button', 'Rehearse');
+  await sees('dialog', 'Rehearse', /has failed.*too slow/);
+  await closeWhenDone();
+});
+
+test('crowded primaries get one move, and only the one that the dialog names', async () => {
+  const plan = (to) => supply('balance', 'BalanceView', { moves: [{ service: 'redis-server', from: old, to }] });
+  await plan(now);
+  await supply('balance/step', 'MovedView', null);
+  await press('link', 'Now');
+  await sees('group', 'Balance', `Primaries crowd on ${old}`);
+  await press('button', 'Balance…');
+  await plan('db-9');
+  await sees('dialog', 'Spread', 'The plan has changed');
+  await plan(now);
+  await press('button', `Move redis-server to ${now}`);
+  await sees('dialog', 'Spread', 'nothing has moved');
+  await closeWhenDone();
+  await page.unrouteAll();
+});
+
 test('the console shows no error', () => assert.deepEqual(browser.errors, []));
+
+test('a rehearsal is refused while anything is in doubt', async () => {
+  await press('link', 'redis-server');
+  await press('button', 'Rehearse…');
+  await press('button', 'Rehearse');
+  await sees('dialog', 'Rehearse', 'no rehearsal, and nothing has moved');
+  await press('button', 'Cancel');
+  await press('link', 'Now');
+});
 
 test('a page that is cut off goes grey, says its age, and recovers', async () => {
   process.kill(dev.pidOf('server', 1), 'SIGSTOP');

@@ -19,6 +19,8 @@ export function show(dialog) {
 
 const button = (label, dialog, look) => html`<button class=${look} onClick=${() => show(dialog)}>${label}…</button>`;
 export const switchover = (name) => button('Switch over', html`<${Switchover} name=${name} />`);
+export const rehearse = (name) => button('Rehearse', html`<${Rehearse} name=${name} />`);
+export const balance = (move) => button('Balance', html`<${Balance} move=${move} />`);
 export const acknowledge = (receipt) => button('Acknowledge', html`<${Acknowledge} receipt=${receipt} />`, 'main');
 
 // `scope` is 'cluster', 'service' or 'node'.
@@ -46,7 +48,7 @@ function Dialog({ title, verb, path, body, line, obstacle, effects, told = (it) 
   const submit = (event) => {
     event.preventDefault();
     setRun({ busy: true });
-    post(path, body).then((done) => setRun({ done }), (error) => setRun({ error }));
+    post(path, body).then((done) => setRun({ done: done ?? {} }), (error) => setRun({ error }));
   };
   return html`
     <dialog ref=${dialog} aria-label=${title} onClose=${closed}>
@@ -68,6 +70,12 @@ function Dialog({ title, verb, path, body, line, obstacle, effects, told = (it) 
 const Reason = ({ value, set, required }) => html`
   <label>Reason<input required=${required} maxlength="200" placeholder="for your colleagues" value=${value} onInput=${(event) => set(event.target.value)} /></label>`;
 
+const moved = ({ service, primary, epoch, receipt }) => html`
+  <${Mark} level=${receipt ? 'ok' : 'warning'}>
+    ${primary} is primary. ${receipt ? `Writes paused for ${say.length(receipt.timeline.confirmed_ms)}.` : 'It has not confirmed yet that it serves.'}
+    ${' '}<a href="/change/${service}/${epoch}">See the change</a>
+  <//>`;
+
 function Switchover({ name }) {
   const { now, replicas, forecast } = standing(name);
   const [seen] = useState(now);
@@ -80,13 +88,8 @@ function Switchover({ name }) {
     : !replicas.includes(to) ? 'A switchover needs a replica that is in sync.'
     : get('pin', to)?.pin === 'down' ? `${to} is pinned down.`
     : get('node', to)?.lifecycle !== 'active' && `${to} is not active.`;
-  const told = ({ primary, epoch, receipt }) => html`
-    <${Mark} level=${receipt ? 'ok' : 'warning'}>
-      ${primary} is primary. ${receipt ? `Writes paused for ${say.length(receipt.timeline.confirmed_ms)}.` : 'It has not confirmed yet that it serves.'}
-      ${' '}<a href="/change/${name}/${epoch}">See the change</a>
-    <//>`;
   return html`
-    <${Dialog} title="Switch ${name} over" verb="Switch over to ${to}" obstacle=${obstacle} told=${told}
+    <${Dialog} title="Switch ${name} over" verb="Switch over to ${to}" obstacle=${obstacle} told=${moved}
       path="/v1/switchover/${name}" body=${{ to, reason }}
       line="switchover ${name}${to && ` --to ${to}`}${reason && ` --reason=${say.quoted(reason)}`}"
       effects=${[
@@ -100,6 +103,41 @@ function Switchover({ name }) {
       </div>
       <${Reason} value=${reason} set=${setReason} />
     <//>`;
+}
+
+function Rehearse({ name }) {
+  const { now } = standing(name);
+  const [seen] = useState(now);
+  const obstacle = now.epoch !== seen.epoch && 'The primary has moved since you opened this dialog.';
+  const told = ({ passed, summary, epoch }) => html`
+    <${Mark} level=${passed ? 'ok' : 'warning'}>
+      The rehearsal has ${passed ? 'passed' : 'failed'}. <a href="/change/${name}/${epoch}">See the change</a>
+      ${summary.map((it) => html`<small>${sentence(it)}</small>`)}
+    <//>`;
+  return html`
+    <${Dialog} title="Rehearse a change of primary for ${name}" verb="Rehearse" obstacle=${obstacle} told=${told}
+      path="/v1/rehearse/${name}" body=${{}} line="rehearse ${name}"
+      effects=${[
+        `A switchover moves the primary from ${seen.primary.node} to the replica that would take over. It stays there.`,
+        'Writes pause, and clients reconnect. No acknowledged write is lost.',
+        'Tenure reports the outage beside the forecast and the objective. Only the command can add a prober that writes.',
+        'Tenure refuses while anything in the cluster is in doubt.',
+      ]} />`;
+}
+
+function Balance({ move: { service, from, to } }) {
+  // The server plans anew at each step. Without this check, a click could move another service than the dialog names.
+  const plan = useRead('/v1/balance', 1000).data?.moves;
+  const obstacle = plan && (plan[0]?.service !== service || plan[0].to !== to) && 'The plan has changed since you opened this dialog.';
+  const told = (it) => (it.primary ? moved(it) : html`<${Mark} level="neutral">No move was left, so nothing has moved.<//>`);
+  return html`
+    <${Dialog} title="Spread the primaries" verb="Move ${service} to ${to}" obstacle=${obstacle} told=${told}
+      path="/v1/balance/step" body=${{}} line="cluster balance --yes"
+      effects=${[
+        `A switchover moves the primary of ${service} from ${from} to ${to}.`,
+        'Writes of that service pause, and its clients reconnect. No acknowledged write is lost.',
+        'The button makes only this move. The command makes all moves, one at a time.',
+      ]} />`;
 }
 
 function Acknowledge({ receipt }) {

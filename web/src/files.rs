@@ -25,6 +25,7 @@ const FILES: &[(&str, &str)] = embedded![
     "views/history.js",
     "views/nodes.js",
     "views/now.js",
+    "views/replication.js",
     "views/servers.js",
     "views/service.js",
     "words.js",
@@ -35,9 +36,14 @@ const VIEWS: [&str; 7] = [
     "", "service", "change", "nodes", "servers", "copies", "history",
 ];
 
+/// Whether a path is the address of a view.
+pub(super) fn is_view(path: &str) -> bool {
+    path.split('/').nth(1).is_some_and(|it| VIEWS.contains(&it))
+}
+
 /// The file at a path. The path of every view returns `index.html`.
 pub(super) fn find(path: &str) -> Option<Response> {
-    let name = match VIEWS.contains(&path.split('/').nth(1)?) {
+    let name = match is_view(path) {
         true => "index.html",
         false => path.strip_prefix("/page/")?,
     };

@@ -7,6 +7,7 @@ mod callers;
 mod feed;
 mod files;
 mod guard;
+mod login;
 mod openapi;
 mod overview;
 mod routes;
@@ -169,13 +170,17 @@ impl Front {
 }
 
 impl Web for Front {
-    fn refuse(&self, why: &str, for_now: bool) -> Response {
+    fn refuse(&self, request: &Request, why: &str, for_now: bool) -> Response {
         let kind = if for_now {
             FailureKind::Unreachable
         } else {
             FailureKind::Denied
         };
-        guard::harden(failed(Failure::new(kind, why)))
+        let refusal = guard::harden(failed(Failure::new(kind, why)));
+        match login::is_wanted(request) {
+            true => login::page(refusal, why, for_now),
+            false => refusal,
+        }
     }
 
     fn answer(&self, sender: HttpCaller, request: Request) -> BoxFuture<'static, Response> {

@@ -1,6 +1,6 @@
 // Now: one verdict, then what needs attention, what moved, and whether the next failure would be survived.
 import { html } from '../vendor/preact.js';
-import { pauseOrResume } from '../actions.js';
+import { balance, pauseOrResume } from '../actions.js';
 import { all, get, isStale, status, useRead } from '../live.js';
 import { Changes, Filter, Findings, Head, Mark, Section, Table, Tile } from '../parts.js';
 import { filtered, findings, findingsBy, node, pauses, readiness, service, standing, when } from '../parts.js';
@@ -52,6 +52,17 @@ function Automation() {
     <//>`;
 }
 
+// Shows nothing unless a switchover would spread the primaries better.
+function Crowded() {
+  const primaries = all('assignment').map((it) => it.primary?.node).filter(Boolean);
+  const moves = useRead(primaries.length > 1 ? '/v1/balance' : null, 15e3, primaries.join()).data?.moves ?? [];
+  return moves.length > 0 && html`
+    <div class="notice neutral bar" role="group" aria-label="Balance">
+      <${Mark} level="neutral">Primaries crowd on ${node(moves[0].from)}. ${say.count(moves.length, 'switchover')} would spread them.<//>
+      ${balance(moves[0])}
+    </div>`;
+}
+
 const title = (it) => html`<${Mark} level=${it.level}><b>${service(it.name)}</b><//>`;
 
 function primaryCells(it) {
@@ -97,6 +108,7 @@ export function Now() {
     <${Section} title="Primaries" aside=${html`<${Filter} label="Filter services" />`}>
       <${Table} columns=${['Service', 'Primary', 'Since', 'Replicas in sync', 'If the primary dies now']} step=${12}
         rows=${shown.filter((it) => it.kind === 'primary')} id=${(it) => it.name} cells=${primaryCells} empty="No service with a primary is found." />
+      <${Crowded} />
     <//>
     ${recent?.length > 0 && html`<${Section} title="Latest changes"><${Changes} receipts=${recent} named /><//>`}
     ${others.length > 0 && html`

@@ -1,10 +1,11 @@
 // One service: who serves, what the leader thinks, what would happen, and what happened.
 import { html } from '../vendor/preact.js';
-import { acknowledge, pauseOrResume, switchover } from '../actions.js';
+import { acknowledge, pauseOrResume, rehearse, switchover } from '../actions.js';
 import { get, useRead } from '../live.js';
 import { Answer, Changes, Commands, Findings, Head, Mark, Section, Table, Tile } from '../parts.js';
 import { findingsBy, node, readiness, sentence, standing } from '../parts.js';
 import * as say from '../words.js';
+import { Replication } from './replication.js';
 
 const ROLES = { primary: 'primary', in_sync: 'replica, in sync', syncing: 'replica, catching up' };
 export const role = (it) => ROLES[it.assigned] ?? (get('assignment', it.service) ? 'not in sync' : 'peer');
@@ -14,10 +15,8 @@ export const health = (it) => html`<${Mark} level=${say.healthLevel(it.health)}>
 function Instances({ instances, facts, primary }) {
   const heard = (name) => facts?.find((it) => it.code === 'instance' && it.values.node === name)?.values;
   const position = (name) => {
-    const [own, ahead] = [heard(name), heard(primary)?.offset];
-    if (own?.offset == null) return null;
-    if (name === primary || !own.linked || ahead == null) return html`${say.number(own.offset)}<small>${name !== primary && !own.linked && 'does not follow'}</small>`;
-    return ahead > own.offset ? `about ${say.number(ahead - own.offset)} behind` : 'caught up';
+    const own = heard(name);
+    return own?.offset == null ? null : html`${say.number(own.offset)}<small>${own.silent > 3000 && `heard ${say.length(own.silent)} ago`}</small>`;
   };
   const order = (it) => (it.node === primary ? -1 : say.rank(say.healthLevel(it.health)));
   return html`
@@ -58,7 +57,9 @@ function WithPrimary({ name, policy, found }) {
   return html`
     <div class="bar top">
       <${Head} above="Service" title=${name} />
-      <div class="buttons">${open && acknowledge(open)}${isAutomatic && state[0] === 'ok' && switchover(name)}${pauseOrResume('service', name)}</div>
+      <div class="buttons">
+        ${open && acknowledge(open)}${isAutomatic && state[0] === 'ok' && [switchover(name), rehearse(name)]}${pauseOrResume('service', name)}
+      </div>
     </div>
     <${Findings} list=${found} />
     <div class="tiles">
@@ -71,6 +72,8 @@ function WithPrimary({ name, policy, found }) {
         ${now?.loss > 0 && html` <b>${say.count(now.loss, 'change')} may have lost some.</b>`}
       <//>
     </div>
+    ${isAutomatic && primary && shown.data && html`
+      <${Replication} name=${name} primary=${primary} state=${state} instances=${shown.data.instances} facts=${explained.data?.facts} role=${role} />`}
     ${isAutomatic && html`<${Section} title="What the leader does"><${Answer} of=${explained}>${Decision}<//><//>`}
     <${Section} title="Instances">
       <${Answer} of=${shown}>${({ instances }) => html`<${Instances} instances=${instances} facts=${explained.data?.facts} primary=${primary} />`}<//>
@@ -99,7 +102,7 @@ function WithoutPrimary({ name, policy, found }) {
     </div>
     <${Findings} list=${found} />
     <${Section} title="Instances"><${Answer} of=${shown}>${({ instances }) => html`<${Instances} instances=${instances} />`}<//><//>
-    <${Commands} lines=${[['Show the service', `service show ${name}`], ['Follow its changes', `watch ${name}`]]} />`;
+    <${Commands} lines=${[['Show the service', `service show ${name}`], ['Follow its changes', `cluster watch ${name}`]]} />`;
 }
 
 export function Service({ name }) {
