@@ -4,6 +4,7 @@
 //! The bench always stops its processes and removes its data, even when it is killed.
 
 mod aims;
+mod chart;
 mod clients;
 mod context;
 mod faults;
@@ -91,6 +92,9 @@ async fn bench(options: &Options, no_cut: Option<String>) -> Result<(), Error> {
         report
             .write_json(path)
             .map_err(Error::file("write", path))?;
+    }
+    if let Some(path) = &options.svg {
+        std::fs::write(path, report.svg()).map_err(Error::file("write", path))?;
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ pub struct Options {
     #[arg(long, value_enum, default_value_t = StoreKind::Redis)]
     pub store: StoreKind,
     /// Measure redis-py, ioredis, node-redis and redis-rs in their Sentinel mode.
-    #[arg(long, conflicts_with_all = ["store", "json", "tls", "strangers"])]
+    #[arg(long, conflicts_with_all = ["store", "json", "svg", "tls", "strangers"])]
     pub clients: bool,
     /// With --clients: share the rounds of each fault among this many sites, because Sentinel's rounds are slow.
     #[arg(long, value_name = "N", default_value_t = 2)]
@@ -81,6 +81,9 @@ pub struct Options {
     /// Write conditions, figures and every sample to this file.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
+    /// Draw the times from each fault to the next acknowledged write as a chart in this file.
+    #[arg(long, value_name = "FILE")]
+    pub svg: Option<PathBuf>,
     /// Also measure Tenure with TLS and identities.
     #[arg(long)]
     pub tls: bool,

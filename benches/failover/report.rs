@@ -160,7 +160,8 @@ impl Report {
         self.aims = aims.iter().map(judge).collect();
     }
 
-    fn systems(&self) -> Vec<String> {
+    /// The names of the systems, in the order of their turns.
+    pub fn systems(&self) -> Vec<String> {
         let systems = self.conditions.systems.iter();
         systems.map(|system| system.name.clone()).collect()
     }
@@ -193,6 +194,11 @@ impl Report {
             text.push('\n');
         }
         text
+    }
+
+    /// The chart of the run.
+    pub fn svg(&self) -> String {
+        crate::chart::draw(self, &self.conditions.machine)
     }
 
     /// Writes everything as JSON.
@@ -356,6 +362,21 @@ mod tests {
         assert!(text.contains("1,700 / 1,800 / 1,800"), "{text}");
         assert!(text.contains("0.010"), "{text}");
         assert!(text.contains("5 (most 3)"), "{text}");
+    }
+
+    #[test]
+    fn the_chart_is_to_scale_and_shows_unfinished_rounds() {
+        let mut report = empty();
+        for (system, ms) in [("sentinel-500", 1_000.0), ("tenure", 100.0)] {
+            report.add(system, Fault::Kill, Metric::Served, ms);
+            report.add(system, Fault::Kill, Metric::Unfinished, 0.0);
+        }
+        report.add("tenure", Fault::Kill, Metric::Unfinished, 1.0);
+        let svg = report.svg();
+        for part in ["width='330.0'", "width='33.0'", "(100; 1 of 2 rounds)"] {
+            assert!(svg.contains(part), "{part} in {svg}");
+        }
+        assert!(!svg.contains("freezes"), "{svg}");
     }
 
     #[test]
