@@ -37,6 +37,7 @@ jobs:
           - { check: deps, tool: cargo-deny }
           - { check: mutants, tool: cargo-mutants }
           - { check: test --nightly, tool: cargo-nextest, install: tests }
+          - { check: "test released::", tool: cargo-nextest, install: tests, released: true }
           - { check: operators, install: tests }
           - { check: trials, install: tests }
           - { check: alerts, install: tests alerts }
@@ -53,4 +54,15 @@ jobs:
         env:
           NEEDS: ${{ matrix.install }}
         run: for need in $NEEDS; do cargo xtask install "$need"; done
+      - if: matrix.released
+        name: Build the latest release
+        run: |
+          # The checkout belongs to another user than the container's, and has no tags.
+          git config --global --add safe.directory "$PWD"
+          git fetch --depth 1 origin 'refs/tags/v*:refs/tags/v*'
+          tag=$(git -c versionsort.suffix=- tag --list 'v*' --sort=-version:refname | head -n 1)
+          git worktree add --detach "$RUNNER_TEMP/released" "${tag:?there is no tag of a release}"
+          cd "$RUNNER_TEMP/released"
+          cargo build --locked -p tenure --target-dir target
+          echo "TENURE_RELEASED=$PWD/target/debug/tenure" >> "$GITHUB_ENV"
       - run: cargo xtask ${{ matrix.check }}

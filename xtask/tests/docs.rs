@@ -113,7 +113,9 @@ fn broken_links(repository: &Repository, document: &str, text: &str) -> Vec<Stri
     let leads = |(page, heading): &(String, String)| {
         let target = match page.as_str() {
             "" => Some(text.to_owned()),
-            page => std::fs::read_to_string(repository.root.join(folder).join(page)).ok(),
+            page => std::fs::read(repository.root.join(folder).join(page))
+                .ok()
+                .map(|it| String::from_utf8_lossy(&it).into_owned()),
         };
         target.is_some_and(|target| heading.is_empty() || anchors(&target).contains(heading))
     };
@@ -142,6 +144,7 @@ fn documents(root: &Path) -> Vec<(String, String)> {
         let name = entry.expect("an entry").file_name();
         pages.push(format!("docs/{}", name.to_str().expect("a plain name")));
     }
+    pages.retain(|page| page.ends_with(".md"));
     let read = |page: String| {
         let text = std::fs::read_to_string(root.join(&page));
         (page, text.expect("the page can be read"))
