@@ -66,6 +66,11 @@ pub enum StartError {
     /// The server's identity is missing or damaged.
     #[error("{0}")]
     Access(String),
+    /// An operator has sealed an upgrade to this feature level, and this program is older.
+    #[error(
+        "the cluster was sealed at feature level {0}, which this version does not support: install the newer version again"
+    )]
+    Sealed(u32),
     /// Consensus did not start.
     #[error("consensus did not start: {0}")]
     Consensus(String),
@@ -218,6 +223,10 @@ async fn open(config: &Config) -> Result<Opened, StartError> {
             },
         };
         let store = Storage::open(&folder, options)?;
+        let level = store.reader.read(|state| state.settings().feature_level);
+        if level > tenure_core::Settings::FEATURE_LEVEL_SUPPORTED {
+            return Err(StartError::Sealed(level));
+        }
         past.begin(store.log.reader().durable_batch())?;
         Ok(Opened {
             folder,

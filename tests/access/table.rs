@@ -76,6 +76,7 @@ pub fn pledge_request(of: NodeId, leaseholder: NodeId) -> PledgeRequest {
 fn request(method: &str) -> Vec<u8> {
     let service = "blobs".to_owned();
     let identity = Some(raft::Identity {
+        feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
         cluster: "test".to_owned(),
         from: 3,
         to: 1,

@@ -220,6 +220,7 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         .expect("a port");
     let made_up = raw::security(&world.forge(&world.authority(), "server/9"));
     let identity = Some(raft::Identity {
+        feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
         cluster: "test".to_owned(),
         from: 9,
         to: 1,

@@ -20,6 +20,7 @@ const STREAMS: usize = 2_000;
 
 fn identity(cluster: &str, from: u64, to: u64, folder_id: usize) -> Option<pb::Identity> {
     Some(pb::Identity {
+        feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
         cluster: cluster.to_owned(),
         from,
         to,

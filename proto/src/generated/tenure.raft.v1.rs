@@ -68,6 +68,9 @@ pub struct Identity {
     /// Only for a removed server: when an operator restored the caller's cluster, in milliseconds since 1970.
     #[prost(uint64, tag = "8")]
     pub restored_ms: u64,
+    /// The highest feature level that the sender supports.
+    #[prost(uint32, tag = "9")]
+    pub feature_level: u32,
 }
 /// A position in the history of a server's log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -199,6 +199,7 @@ impl Peers {
             cluster: self.cluster.clone(),
             from: self.id,
             to: target,
+            feature_level: Settings::FEATURE_LEVEL_SUPPORTED,
             folder_id: folder_id_to_wire(self.folder_id),
             reached: Some(self.rollback.reached()),
             seen: self.rollback.seen(target),
@@ -255,6 +256,8 @@ impl Peers {
         self.check_known(from, Some(folder_id))?;
         let (reached, vouched) = (identity.reached.as_ref(), identity.vouched.as_ref());
         self.rollback.admits(from, folder_id, reached, vouched)?;
+        // Without this, an old server would get votes after a seal, and lead.
+        self.check_level(from, identity.feature_level)?;
         lock(&self.seen).insert(from, folder_id);
         Ok(from)
     }
@@ -317,14 +320,7 @@ impl Peers {
         self.check_found(target, &answer.cluster, answer.server)?;
         let folder_id = parse_folder_id(&answer.folder_id).ok_or(Refusal::Nameless)?;
         self.check_known(target, Some(folder_id))?;
-        let ours = self.reader.read(|state| state.settings().feature_level);
-        if answer.feature_level < ours {
-            return Err(Refusal::TooOld {
-                id: target,
-                theirs: answer.feature_level,
-                ours,
-            });
-        }
+        self.check_level(target, answer.feature_level)?;
         self.rollback.is_seen(target, answer.seen.as_ref(), true)?;
         self.rollback
             .sees(target, folder_id, answer.reached.as_ref());
@@ -335,6 +331,16 @@ impl Peers {
             retired: answer.retired,
             feature_level: answer.feature_level,
         })
+    }
+
+    fn check_level(&self, id: u64, theirs: u32) -> Result<(), Refusal> {
+        let ours = self
+            .reader
+            .read_aside(|state| state.settings().feature_level);
+        match theirs < ours {
+            true => Err(Refusal::TooOld { id, theirs, ours }),
+            false => Ok(()),
+        }
     }
 
     /// Checks a server against its record in the state.

@@ -49,7 +49,18 @@ fn a_server_below_the_feature_level_of_the_cluster_is_refused() {
         theirs: 0,
         ours: 1,
     };
-    assert_eq!(refused, Err(too_old));
+    assert_eq!(refused, Err(too_old.clone()));
+    let calling = |feature_level| {
+        let identity = pb::Identity {
+            from: 2,
+            to: 1,
+            folder_id: answer(0).folder_id,
+            feature_level,
+            ..peers.identity(2)
+        };
+        peers.check_caller(Some(&identity))
+    };
+    assert_eq!((calling(0), calling(1)), (Err(too_old), Ok(2)));
     let links = Links::new(peers);
     assert_eq!(links.level(1), Some(Settings::FEATURE_LEVEL_SUPPORTED));
     assert_eq!(links.level(2), None, "no stream is open");
