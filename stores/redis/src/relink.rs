@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use redis::Pipeline;
 use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::{Every, MARK, endpoint_of};
+use tenure_agent::driver::store::{Every, MARK, endpoint_of, host_and_port};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -97,10 +97,9 @@ impl Loan {
     async fn run(mut self) -> Result<(), DriverError> {
         let asking = commands(&["INFO replication"]);
         let theirs = ask(&mut self.replica, &asking).await?.replication(0)?;
-        if !may_reconnect(
-            &theirs,
-            &ask(&mut self.primary, &asking).await?.replication(0)?,
-        ) {
+        let own = ask(&mut self.primary, &asking).await?.replication(0)?;
+        let is_ours = theirs.upstream.is_some() && theirs.track.history == own.track.history;
+        if (is_ours && self.announce().await?) || !may_reconnect(&theirs, &own) {
             return Ok(());
         }
         let list = ask(&mut self.replica, &commands(&["CLIENT LIST TYPE normal"]))
@@ -114,6 +113,26 @@ impl Loan {
         }
         let lent = self.lend().await;
         self.set_login(CLOSED, CLOSED).await.and(lent)
+    }
+
+    /// Makes a replica that an operator has attached announce its endpoint. Returns whether it had announced another.
+    ///
+    /// Otherwise the primary takes it for a stranger, which reconnects at once after each detach. And its own agent gets
+    /// no role before the primary is rid of strangers.
+    async fn announce(&mut self) -> Result<bool, DriverError> {
+        let (host, port) = host_and_port(&self.replica.connector.endpoint);
+        let wanted = [
+            ("replica-announce-ip", host),
+            ("replica-announce-port", port.to_string()),
+        ];
+        let mut pipe = Pipeline::new();
+        for (name, value) in &wanted {
+            pipe.cmd("CONFIG").arg("GET").arg(name);
+            pipe.cmd("CONFIG").arg("SET").arg(name).arg(value);
+        }
+        let answers = ask(&mut self.replica, &pipe).await?;
+        answers.all_done()?;
+        Ok([answers.parameter(0)?, answers.parameter(2)?] != wanted.map(|it| it.1))
     }
 
     async fn lend(&mut self) -> Result<(), DriverError> {
