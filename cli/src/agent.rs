@@ -25,9 +25,8 @@ const RELOAD_EVERY: Duration = Duration::from_secs(2);
 #[command(after_help = "\
 SIGTERM or SIGINT stops the agent as `on_stop` in the configuration says. The default, \"hand-over\", moves
 the node's primaries away first. SIGUSR2 stops the agent for an upgrade and leaves every instance as it is.
-Start the new version within
-the lease, 1 s by default. A second signal ends the agent at once and leaves every instance as it is.
-SIGHUP reloads the configuration; a bad file changes nothing.
+Start the new version within the lease, 1 s by default. A second signal ends the agent at once and leaves
+every instance as it is. SIGHUP reloads the configuration; a bad file changes nothing.
 To move a service out of Tenure, pause it. Then, on the primary's node first and on each other node: stop
 the agent with SIGUSR2, and run `tenure agent --release SERVICE`. docs/operating.md has the details.
 

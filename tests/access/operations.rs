@@ -153,6 +153,14 @@ async fn a_running_redis_is_checked_and_adopted_and_its_writer_notices_nothing()
 #[ignore = "needs redis-server"]
 async fn a_check_names_a_taken_port_and_a_missing_right_with_its_statement() {
     let mut site = site(&[BEFORE, ADOPT]).await;
+    site.paste([2], "redis-cli -h 10.0.0.2 ACL SETUSER default -flushall")
+        .await;
+    says(
+        exits(&mut site, 2, 1, "tenure check").await,
+        "the user default differs",
+    );
+    site.paste([2], "redis-cli -h 10.0.0.2 ACL SETUSER default +@all")
+        .await;
     let all = exits(&mut site, 2, 0, "tenure check").await;
     for part in [
         "pledges of db-3",

@@ -122,6 +122,10 @@ impl Site {
                 "--port",
                 &address.port().to_string(),
             ]);
+            // The unpacked MySQL runs under the name of its loader.
+            if self.plan.dialect == Dialect::MySql {
+                command.args(["--driver", "mysql"]);
+            }
             let ended = command
                 .arg("--password-file")
                 .arg(&given)
@@ -224,7 +228,13 @@ async fn a_replica_that_somebody_has_written_to_is_not_adopted() {
     site.tell(2, &["CREATE DATABASE errant"]).await;
     site.tell(PRIMARY, &["CREATE DATABASE one", "CREATE DATABASE two"])
         .await;
-    site.make_account(PRIMARY, 0).await;
+    site.tell(PRIMARY, &["CREATE ROLE dba", "GRANT ALL ON *.* TO dba"])
+        .await;
+    let said = site.make_account(PRIMARY, 0).await;
+    assert!(
+        said.contains("'dba'@''"),
+        "a role writes past the fence too: {said}"
+    );
     let said = site.make_account(2, 1).await;
     assert!(
         said.contains("transactions that its primary lacks"),
@@ -239,5 +249,20 @@ async fn a_replica_that_somebody_has_written_to_is_not_adopted() {
             .then_some(())
     };
     site.until("its agent says so too", is_named).await;
+    site.stop().await;
+}
+
+/// Without these rights, the event would go on writing at the old primary after a failover.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_scheduled_event_makes_the_adoption_ask_for_more_rights() {
+    let site = Site::made_by_hand(Dialect::MariaDb).await;
+    let event = ["CREATE EVENT app.nightly ON SCHEDULE EVERY 1 DAY DO DO 0"];
+    site.tell(PRIMARY, &event).await;
+    let said = site.make_account(PRIMARY, 1).await;
+    assert!(
+        said.contains("    GRANT EVENT, SET USER ON *.* TO 'tenure'@'%';"),
+        "{said}"
+    );
     site.stop().await;
 }

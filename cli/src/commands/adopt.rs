@@ -53,6 +53,9 @@ pub struct AdoptArgs {
     /// Adopt only the store on this port
     #[arg(long)]
     port: Option<u16>,
+    /// Kind of the store on that port, if its process cannot be seen, as in a container
+    #[arg(long, requires = "port", value_parser = ["redis", "mysql"])]
+    driver: Option<String>,
     /// Name of its service [default: redis-server or mysql-server]
     #[arg(long, value_name = "NAME", requires = "port")]
     service: Option<ServiceName>,
@@ -90,7 +93,11 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Fail
     let ip = ip.ok_or_else(|| {
         Failure::invalid("agent.toml does not tell this machine's address: set pledge.listen there")
     })?;
-    for (driver, address) in stores(ip, args.port)? {
+    let stores = match args.driver.as_deref().zip(args.port) {
+        Some((driver, port)) => vec![(driver, SocketAddr::new(ip, port))],
+        None => stores(ip, args.port)?,
+    };
+    for (driver, address) in stores {
         let endpoint = Endpoint::new(&address.to_string()).map_err(Failure::invalid)?;
         let usual = || ServiceName::new(&format!("{driver}-server")).map_err(Failure::invalid);
         adoption
@@ -173,7 +180,7 @@ fn stores(ip: IpAddr, port: Option<u16>) -> Result<Vec<(&'static str, SocketAddr
     found.dedup();
     match found.is_empty() {
         true => Err(Failure::invalid(format!(
-            "no Redis, Valkey, MariaDB or MySQL is seen to listen at {ip}; start it, and run this as root{hidden}"
+            "no Redis, Valkey, MariaDB or MySQL is seen to listen at {ip}; start it and run this as root, or give --driver and --port{hidden}"
         ))),
         false => Ok(found),
     }
@@ -339,7 +346,7 @@ async fn inspect(driver: Option<Box<dyn driver::Driver>>) -> Inspection {
 fn naming(service: &ServiceName, node: &str, replicas: usize) -> Vec<String> {
     if replicas == 0 {
         return vec![format!(
-            "{service} follows nobody here, and has no replica: name as first primary the node that has your data"
+            "{service} follows nobody here, and has no replica. If the service has no primary yet, name the node that has your data"
         )];
     }
     // With one replica, a write that waits for it would stop whenever that replica is away.

@@ -92,6 +92,14 @@ pub(super) async fn run(args: SupportArgs, context: &Context) -> Result<Exit, Fa
                 .for_each(|line| of_broken_line(line, &mut secrets)),
         }
     }
+    // A wrong file may no longer name the passwords that `adopt` has saved.
+    let beside = fs::read_dir(&home.config)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|it| it.path());
+    let saved = beside.filter(|it| it.extension().is_some_and(|it| it == "password"));
+    secrets.extend(saved.filter_map(|it| Some(fs::read_to_string(it).ok()?.trim().to_owned())));
     let file = args.file.display();
     parts
         .iter_mut()
@@ -233,7 +241,9 @@ fn withhold(key: &str, value: &mut toml::Value, secrets: &mut Vec<String>) {
             each.for_each(|(inner, it)| withhold(if is_secret { key } else { inner }, it, secrets));
         }
         toml::Value::Array(all) => all.iter_mut().for_each(|it| withhold(key, it, secrets)),
-        toml::Value::String(path) if is_path && path.starts_with('/') => {
+        toml::Value::String(path)
+            if is_path && (path.starts_with('/') || Path::new(path).exists()) =>
+        {
             let inside = is_secret.then(|| fs::read_to_string(path).unwrap_or_default());
             secrets.extend(
                 inside

@@ -48,6 +48,10 @@ fn trouble(error: Error) -> StoreError {
         Error::Driver(DriverError::NoClientSslFlagFromServer) => {
             denied(&"the instance does not offer TLS")
         }
+        // MySQL hides that an account is missing, by asking for a method of login at random.
+        Error::Driver(why @ DriverError::UnknownAuthPlugin { .. }) => {
+            StoreError::Denied(Denial::Login(why.to_string()))
+        }
         Error::Server(said) => StoreError::Server {
             code: said.code,
             message: said.message,

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::checks::Checks;
 use super::connection::{Answers, Connector, Denial, StoreError, rows};
-use super::dialect::Dialect;
+use super::dialect::{Dialect, at_least};
 use super::lines::{Lines, On};
 use super::settings::Settings;
 use super::status::Status;
@@ -21,8 +21,11 @@ const OLDEST_MYSQL: [u32; 3] = [8, 0, 26];
 const UNLOGGED: &str = "SET SESSION sql_log_bin = 0;";
 const PASSES_ON: &str = " WITH GRANT OPTION";
 
-/// The rights of the agent's account, as in `docs/mysql.md`: privileges, their scope, and whether it passes them on.
-fn rights(dialect: Dialect) -> Vec<(&'static str, &'static str, &'static str)> {
+/// Privileges, their scope, and whether the account passes them on.
+type Right = (&'static str, &'static str, &'static str);
+
+/// The rights of the agent's account, as in `docs/mysql.md`.
+fn rights(dialect: Dialect) -> Vec<Right> {
     let mut all = match dialect {
         Dialect::MariaDb => vec![(
             "RELOAD, PROCESS, SHUTDOWN, SHOW DATABASES, LOCK TABLES, CREATE USER, CONNECTION ADMIN, READ_ONLY ADMIN, \
@@ -53,7 +56,7 @@ fn rights(dialect: Dialect) -> Vec<(&'static str, &'static str, &'static str)> {
 }
 
 /// The statements that grant what the lines of `SHOW GRANTS` lack.
-fn grants(dialect: Dialect, account: &str, shown: &[String]) -> Vec<String> {
+fn grants(wanted: &[Right], account: &str, shown: &[String]) -> Vec<String> {
     // MariaDB prints this privilege under its older name.
     let shown = Vec::from_iter(shown.iter().map(|it| {
         it.replace('`', "")
@@ -80,7 +83,7 @@ fn grants(dialect: Dialect, account: &str, shown: &[String]) -> Vec<String> {
             Vec::from_iter(privileges.split(", ").filter(|it| !has(it, scope, option))).join(", ");
         (!missing.is_empty()).then(|| format!("GRANT {missing} ON {scope} TO {account}{option};"))
     };
-    rights(dialect).into_iter().filter_map(granting).collect()
+    wanted.iter().copied().filter_map(granting).collect()
 }
 
 pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> Inspection {
@@ -128,7 +131,7 @@ async fn no_account(connector: &Connector, user: &str, why: &str) -> Lack {
     let creating = format!("CREATE USER {account} IDENTIFIED BY '{}';", Lack::PASSWORD);
     let statements = [
         vec![UNLOGGED.to_owned(), creating],
-        grants(dialect, &account, &[]),
+        grants(&rights(dialect), &account, &[]),
     ]
     .concat();
     Lack::critical(format!(
@@ -161,11 +164,9 @@ async fn read(lines: &mut Lines, dialect: Dialect, is_own: bool) -> Result<Inspe
         return Ok(found);
     }
     let account = format!("'{}'", own.text("account").replace('@', "'@'"));
-    let missing = grants(
-        dialect,
-        &account,
-        &Vec::from_iter(rows(&said, 1).iter().map(|it| it.first().to_owned())),
-    );
+    let shown = Vec::from_iter(rows(&said, 1).iter().map(|it| it.first().to_owned()));
+    let wanted = [rights(dialect), for_events(lines, dialect, version).await].concat();
+    let missing = grants(&wanted, &account, &shown);
     if !missing.is_empty() {
         let statements = [vec![UNLOGGED.to_owned()], missing].concat();
         found.lacks.push(
@@ -186,7 +187,7 @@ async fn read(lines: &mut Lines, dialect: Dialect, is_own: bool) -> Result<Inspe
         return Ok(found);
     }
     found.lacks = of_status(&own);
-    found.lacks.extend(of_accounts(lines).await?);
+    found.lacks.extend(of_accounts(lines, dialect).await?);
     if let Some(primary) = found
         .follows
         .as_ref()
@@ -207,6 +208,24 @@ async fn read(lines: &mut Lines, dialect: Dialect, is_own: bool) -> Result<Inspe
     Ok(found)
 }
 
+/// Without these rights, scheduled events would go on at a former primary, and run at no new one.
+async fn for_events(lines: &mut Lines, dialect: Dialect, version: &str) -> Vec<Right> {
+    let (table, privileges) = match dialect {
+        Dialect::MariaDb => ("mysql.event", "EVENT, SET USER"),
+        Dialect::MySql if at_least(version, (8, 2)) => {
+            ("information_schema.EVENTS", "SET_ANY_DEFINER")
+        }
+        Dialect::MySql => ("information_schema.EVENTS", "SET_USER_ID"),
+    };
+    let found = ask(
+        lines,
+        &format!("SELECT 1 FROM {table} WHERE status != 'DISABLED' LIMIT 1"),
+    )
+    .await;
+    let has_any = found.is_ok_and(|it| !rows(&it, 0).is_empty());
+    Vec::from_iter(has_any.then_some((privileges, "*.*", "")))
+}
+
 async fn ask(lines: &mut Lines, text: &str) -> Result<Answers, String> {
     lines
         .ask(On::Watching, text)
@@ -223,21 +242,22 @@ async fn status(lines: &mut Lines, on: On<'_>, dialect: Dialect) -> Result<Statu
 }
 
 /// Names the accounts that write past a fence, except those of the agent and of the installation.
-async fn of_accounts(lines: &mut Lines) -> Result<Option<Lack>, String> {
-    const PRIVILEGED: &str = "SELECT DISTINCT GRANTEE FROM information_schema.USER_PRIVILEGES \
-        WHERE PRIVILEGE_TYPE IN ('SUPER', 'READ_ONLY ADMIN', 'CONNECTION_ADMIN')";
-    let all = ask(lines, PRIVILEGED).await?.concat();
-    let usual = [
-        "root",
-        "mysql",
-        "mysql.session",
-        "debian-sys-maint",
-        &lines.agent,
-    ];
+async fn of_accounts(lines: &mut Lines, dialect: Dialect) -> Result<Option<Lack>, String> {
+    let privileged = match dialect {
+        // Only this table has the roles too. The bits are those of SUPER and READ_ONLY ADMIN.
+        Dialect::MariaDb => {
+            "SELECT CONCAT(QUOTE(User), '@', QUOTE(Host)) FROM mysql.global_priv \
+             WHERE CAST(JSON_VALUE(Priv, '$.access') AS UNSIGNED) & (1 << 15 | 1 << 33)"
+        }
+        Dialect::MySql => {
+            "SELECT DISTINCT GRANTEE FROM information_schema.USER_PRIVILEGES WHERE PRIVILEGE_TYPE IN ('SUPER', 'CONNECTION_ADMIN')"
+        }
+    };
+    let all = ask(lines, privileged).await?.concat();
+    let usual = ["root", "mysql", "mysql.session", "debian-sys-maint"]
+        .map(|it| format!("'{it}'@'localhost'"));
     let is_usual = |it: &&str| {
-        usual
-            .iter()
-            .any(|user| it.starts_with(&format!("'{user}'@")))
+        usual.iter().any(|one| one == it) || it.starts_with(&format!("'{}'@", lines.agent))
     };
     let named =
         Vec::from_iter(all.iter().map(|it| it.first()).filter(|it| !is_usual(it))).join(", ");
@@ -276,8 +296,7 @@ fn of_status(own: &Status) -> Vec<Lack> {
     }
     if !replica.is_linked() {
         let why = [replica.receive_error.as_str(), &replica.apply_error].join(" ");
-        lacks.push(Lack::warning(format!(
-            "it does not replicate now, so it cannot take over: mend that. {}",
+        lacks.push(Lack::critical(format!("it does not replicate now: start it, and check that no other server has its server_id. {}",
             why.trim()
         )));
     }
@@ -330,7 +349,7 @@ mod tests {
     fn the_manual_has_the_same_grants() {
         let manual = include_str!("../../../docs/mysql.md").replace("\n ", "");
         for dialect in [Dialect::MariaDb, Dialect::MySql] {
-            for statement in grants(dialect, "'tenure'@'%'", &[]) {
+            for statement in grants(&rights(dialect), "'tenure'@'%'", &[]) {
                 assert!(manual.contains(&statement), "{statement}");
             }
         }
@@ -339,8 +358,8 @@ mod tests {
     #[test]
     fn only_missing_rights_are_granted() {
         let all = "GRANT ALL PRIVILEGES ON *.* TO `t`@`%` WITH GRANT OPTION".to_owned();
-        assert_eq!(grants(Dialect::MariaDb, "t", &[all]), [""; 0]);
-        let mut shown = grants(Dialect::MariaDb, "t", &[]);
+        assert_eq!(grants(&rights(Dialect::MariaDb), "t", &[all]), [""; 0]);
+        let mut shown = grants(&rights(Dialect::MariaDb), "t", &[]);
         shown[0] = shown[0]
             .replace("REPLICATION SLAVE, ", "")
             .replace("REPLICA MONITOR", "SLAVE MONITOR");
@@ -349,6 +368,6 @@ mod tests {
             "GRANT REPLICATION SLAVE ON *.* TO t WITH GRANT OPTION;",
             "GRANT ALL PRIVILEGES ON tenure.* TO t WITH GRANT OPTION;",
         ];
-        assert_eq!(grants(Dialect::MariaDb, "t", &shown), wanted);
+        assert_eq!(grants(&rights(Dialect::MariaDb), "t", &shown), wanted);
     }
 }

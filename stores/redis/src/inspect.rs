@@ -1,14 +1,17 @@
 //! Reads an instance for `tenure adopt` and `tenure check`. It uses a connection of its own, and changes nothing.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tenure_agent::driver::store::endpoint_of;
 use tenure_agent::driver::{Inspection, Lack};
+use tenure_core::Endpoint;
 
+use super::account::PREFIX;
 use super::answer::{Answers, commands};
 use super::checks::{TRIED, missing_right};
 use super::connection::{Connector, Denial, StoreError, ask};
-use super::info::{Memory, Process};
+use super::info::{Memory, Process, Upstream};
 use super::report::MEMORY_FULL;
 
 /// The rights of the agent's user, as in `docs/redis.md`. Redis 6.2 does not know those in [`SINCE_7`].
@@ -58,19 +61,8 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     }
     let upstream = replication.as_ref().and_then(|it| it.upstream.as_ref());
     let follows = upstream.and_then(|it| endpoint_of(&it.host, it.port));
-    // The agents log in at each other's instances. Plain replication also works with different passwords.
-    if let Some(primary) = follows
-        .as_ref()
-        .filter(|_| is_own && upstream.is_some_and(|it| it.linked))
-    {
-        let theirs = Box::pin(inspect(&connector.to(primary), user, false)).await;
-        let refused = theirs.lacks.first().filter(|_| theirs.version.is_none());
-        lacks.extend(refused.map(|it| {
-            Lack::critical(format!(
-                "the agent needs the same login at its primary {primary}: {}",
-                it.what
-            ))
-        }));
+    if let Some(upstream) = upstream.filter(|_| is_own) {
+        lacks.extend(of_replica(connector, user, upstream, &process).await);
     }
     let attached = replication.iter().flat_map(|it| &it.attached);
     Inspection {
@@ -81,6 +73,38 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
             .collect(),
         lacks,
     }
+}
+
+async fn of_replica(
+    connector: &Connector,
+    user: &str,
+    upstream: &Upstream,
+    process: &Process,
+) -> Vec<Lack> {
+    let mut lacks = Vec::new();
+    if !upstream.read_only {
+        lacks.push(Lack::critical(
+            "it is a replica that takes writes, so its keys may differ from the primary's: set `replica-read-only yes`, and \
+             copy it anew if anybody has written there",
+        ));
+    }
+    let Some(primary) = endpoint_of(&upstream.host, upstream.port).filter(|_| upstream.linked)
+    else {
+        return lacks;
+    };
+    // The agents log in at each other's instances. Plain replication also works with different passwords.
+    let theirs = Box::pin(inspect(&connector.to(&primary), user, false)).await;
+    if theirs.version.as_ref() == Some(&process.version) {
+        lacks.extend(of_users(connector, &primary).await);
+    }
+    let refused = theirs.lacks.first().filter(|_| theirs.version.is_none());
+    lacks.extend(refused.map(|it| {
+        Lack::critical(format!(
+            "the agent needs the same login at its primary {primary}: {}",
+            it.what
+        ))
+    }));
+    lacks
 }
 
 fn without_rights(why: &str, user: &str, release: (u32, u32)) -> Lack {
@@ -146,6 +170,32 @@ fn of_file(file: &str) -> Option<Lack> {
             "{file} is a link or has `include`, and CONFIG REWRITE would flatten it: let the agent edit it (docs/install.md)"
         ))
     })
+}
+
+/// Redis does not replicate its users. Only instances of one version print the same rights alike.
+async fn of_users(own: &Connector, primary: &Endpoint) -> Option<Lack> {
+    let users = async |connector: Connector| {
+        let pipe = commands(&["ACL LIST"]);
+        let lines: Vec<String> =
+            Answers::new(&pipe, ask(&mut None, &connector, &pipe, WITHIN).await.ok()?)
+                .texts(0)
+                .ok()?;
+        let user = |line: &String| {
+            let mut words = line.split(' ').skip(1).map(str::to_owned);
+            Some((
+                words.next().filter(|it| !it.starts_with(PREFIX))?,
+                BTreeSet::from_iter(words),
+            ))
+        };
+        Some(BTreeMap::from_iter(lines.iter().filter_map(user)))
+    };
+    let (here, there) = (users(own.clone()).await?, users(own.to(primary)).await?);
+    let (name, _) = there
+        .iter()
+        .find(|(name, rules)| here.get(*name) != Some(rules))?;
+    Some(Lack::warning(format!(
+        "the user {name} differs from that at its primary, so a failover may lock clients out: compare ACL LIST at both"
+    )))
 }
 
 async fn is_watched(connector: &Connector) -> bool {
