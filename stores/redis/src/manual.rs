@@ -11,7 +11,7 @@ const SETTINGS: [(&str, Treatment, &str); 17] = [
     ("replica-announce-ip", Repaired, "The primary's agent knows a replica by its endpoint."),
     ("replica-announce-port", Repaired, "As for `replica-announce-ip`."),
     ("masteruser", Repaired, "The login works only once, so that no replica copies a restarted primary by itself."),
-    ("replicaof", Repaired, "The agent names the primary. In the file it names an address where nothing listens."),
+    ("replicaof", Repaired, "The agent names the primary. The file has a dead address, or a primary after `CONFIG REWRITE`."),
     ("replica-ignore-maxmemory", Repaired, "A replica must not evict what it has acknowledged."),
     ("maxclients", Repaired, "The agent raises it a little while few connections are free, and says so."),
     ("replica-priority", Honoured, "With 0 the instance is never promoted. For other values, set its `preference` in Tenure."),
