@@ -64,7 +64,7 @@ test('who replicates from whom, and how far behind?', async () => {
   const shows = (text) => page.getByRole('list', { name: 'Replicas' }).getByRole('listitem').filter({ hasText: new RegExp(`^${replica}.*${text}`) }).waitFor();
   await page.goto(`${dev.follower}/service/redis-server`);
   await shows(`replicates from ${now}lag: [\\d,]+ byte`);
-  await sees('region', 'Replication', /in bytes.*sampled it since.*\d\d:\d\d/);
+  await sees('region', 'Replication', /in bytes.*sampled it since.*\d\d:\d\d/s);
   await page.getByRole('img', { name: new RegExp(`Lag of ${replica} since .*: highest`) }).waitFor();
   process.kill(dev.pidOf('store', replica), 'SIGSTOP');
   await shows('link unknownlag unknown').finally(() => process.kill(dev.pidOf('store', replica), 'SIGCONT'));
