@@ -192,6 +192,9 @@ async fn the_followers_in_python_and_shell_live_through_a_move_and_a_dead_server
         })
         .await;
         follower.terminate().expect("a signal");
+        // A drop would kill `timeout` before it has passed the signal on.
+        WAIT.eventually("its end", async || follower.check().err())
+            .await;
     }
 }
 
