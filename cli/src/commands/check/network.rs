@@ -62,7 +62,16 @@ pub(super) async fn all(
         .with_deadline(ANSWER_WITHIN);
     let mut state = State::default();
     let mut rafts = Vec::from_iter(listed.map(|it| (it.raft.clone(), it.id)));
-    if let Ok(client) = Client::new(ports.keys().cloned(), options) {
+    let client = Client::new(ports.keys().cloned(), options);
+    let unchecked = |why: &dyn std::fmt::Display| {
+        Checked::new(
+            Unknown,
+            "other machines",
+            format!("were not checked: {why}"),
+        )
+    };
+    found.extend(client.as_ref().err().map(|why| unchecked(why)));
+    if let Ok(client) = client {
         let first = join_all(ports.keys().map(|api| ask(&client, api))).await;
         for known in first.iter().flatten().flat_map(|it| &it.0.servers) {
             ports.insert(known.api.clone(), format!("server {}", known.id));
@@ -77,12 +86,11 @@ pub(super) async fn all(
             RecordKind::Instance,
             RecordKind::Assignment,
         ];
-        state = client
-            .ops()
-            .stale()
-            .state(&kinds, &[])
-            .await
-            .unwrap_or_default();
+        match client.ops().stale().state(&kinds, &[]).await {
+            Ok(known) => state = known,
+            // While no server answers, the servers' own lines say so.
+            Err(why) => found.extend(first.iter().any(Result::is_ok).then(|| unchecked(&why))),
+        }
     }
     ports.clear();
     // Only servers use these ports, so a firewall may well close them to all others.
@@ -92,15 +100,24 @@ pub(super) async fn all(
             .filter(|_| server.is_some())
             .map(|(raft, id)| (raft, format!("Raft of server {id}"))),
     );
+    found.extend(other_ports(ports, &state, agent.is_some()).await);
+    state
+}
+
+/// Tries `ports`, and from a node also the pledge port of each agent.
+async fn other_ports(
+    mut ports: BTreeMap<String, String>,
+    state: &State,
+    is_node: bool,
+) -> Vec<Checked> {
     // Nothing else uses these ports before all servers fail.
-    for node in state.nodes().values().filter(|_| agent.is_some()) {
+    for node in state.nodes().values().filter(|_| is_node) {
         let address = state.of_agent(node.id, Report::AGENT_PLEDGES);
         ports.extend(address.map(|it| (it.to_owned(), format!("pledges of {}", node.name))));
     }
     let checks =
         stream::iter(&ports).map(|(address, name)| port(format!("{name} at {address}"), address));
-    found.extend(checks.buffered(AT_ONCE).collect::<Vec<_>>().await);
-    state
+    checks.buffered(AT_ONCE).collect().await
 }
 
 /// A server's answer, and the least by which its clock differs from this machine's.
