@@ -219,11 +219,14 @@ pub enum Gap {
     Restarted { best: NodeName },
 }
 
-/// A member whose answer the proof needs. A `restarted` member has answered, but proves nothing.
+/// A member whose answer the proof needs. A `restarted` member has answered, but proves nothing. Neither does one that
+/// is `not_comparable`: it has answered without a position, or with one in another history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missing {
     pub node: NodeName,
     pub restarted: bool,
+    #[serde(default, skip_serializing_if = "crate::receipt::is_false")]
+    pub not_comparable: bool,
 }
 
 /// The kinds of reason for not acting. The numbers are part of the protocol.

@@ -82,14 +82,17 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Hold
     let Some(first) = answered.iter().find(fit) else {
         return Err(no_candidate(input));
     };
-    let intact = answered.iter().filter(|it| it.data_intact);
-    let heard: BTreeSet<NodeId> = intact.clone().map(|it| it.node).collect();
-    let most = intact.filter_map(|it| offset(it)).max();
+    // A replica without a comparable position may be ahead of all others. If it counted as heard, the proof would
+    // pass although the maximum leaves its writes out.
+    let counted = answered
+        .iter()
+        .filter(|it| it.data_intact && offset(it).is_some());
+    let heard: BTreeSet<NodeId> = counted.clone().map(|it| it.node).collect();
+    let most = counted.filter_map(|it| offset(it)).max();
     let acks = input.policy.write_acks;
     let proves = input.assignment.proves_complete(&heard, acks);
     // A restarted candidate may be ahead by writes that were never acknowledged, so it proves nothing.
-    let complete =
-        |it: &&&Candidate| proves && it.data_intact && most.is_some() && offset(it) == most;
+    let complete = |it: &&&Candidate| proves && it.data_intact && offset(it) == most;
     let proven = answered.iter().filter(fit).find(complete);
     let chosen = proven.unwrap_or(first);
     let completeness = match proven {
@@ -209,6 +212,14 @@ fn gap(
     if acks == 0 {
         return Gap::NoWriteAcks;
     }
+    let all_could_count = input
+        .candidates
+        .iter()
+        .all(|it| it.answered && it.data_intact);
+    if history.is_none() && all_could_count {
+        let best = chosen.name.clone();
+        return Gap::HistoryLost { best };
+    }
     if counted.saturating_add(acks) <= may.len() {
         return Gap::TooFewHeard {
             heard: counted,
@@ -222,7 +233,7 @@ fn gap(
         return Gap::OnlyPrimaryInSync;
     }
     if in_sync.intersection(&may).all(|node| !heard.contains(node)) {
-        let missing = missing(input, in_sync);
+        let missing = missing(input, &in_sync.intersection(&may).copied().collect());
         return Gap::NoneInSyncHeard { missing };
     }
     let (best, own) = (chosen.name.clone(), offset(chosen, history));
@@ -233,15 +244,17 @@ fn gap(
             best,
             why: ahead.unfit.clone().unwrap_or(PassedOver::NotNamed),
         },
-        None if own.is_none() => Gap::HistoryLost { best },
         None => Gap::Restarted { best },
     }
 }
 
+/// Describes members that the proof could not count. If such a member has answered with its data intact, its position
+/// was the reason.
 fn missing(input: &FailoverInput<'_>, nodes: &BTreeSet<NodeId>) -> Vec<Missing> {
     let one = |it: &Candidate| Missing {
         node: it.name.clone(),
         restarted: it.answered && !it.data_intact,
+        not_comparable: it.answered && it.data_intact,
     };
     let all = input.candidates.iter();
     all.filter(|it| nodes.contains(&it.node)).map(one).collect()

@@ -249,10 +249,17 @@ fn unguarded(hold: &Hold, f: &mut fmt::Formatter<'_>) -> fmt::Result {
 
 /// What an operator can do. Allowing loss is the advice only if no instance can complete the proof any more.
 fn advice(service: &ServiceName, gap: &Gap, loss: LossPolicy) -> String {
-    let first = "check the data before you";
+    let first = if let Gap::TooFewHeard { missing, .. } | Gap::NoneInSyncHeard { missing } = gap
+        && missing.iter().any(|it| it.not_comparable)
+    {
+        "an instance without a comparable position may have the latest writes, so check its data and its agent's log \
+     before you"
+    } else {
+        "check the data before you"
+    };
     match gap {
         Gap::TooFewHeard { missing, .. } | Gap::NoneInSyncHeard { missing }
-            if missing.iter().any(|it| !it.restarted) =>
+            if missing.iter().any(|it| !it.restarted && !it.not_comparable) =>
         {
             "bring the missing instances and their agents back; docs/operating.md says what to do if they are gone \
              for good"
@@ -339,10 +346,14 @@ impl Display for Gap {
 
 impl Display for Missing {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self.restarted {
-            true => write!(f, "{} (restarted, not caught up since)", self.node),
-            false => self.node.fmt(f),
+        self.node.fmt(f)?;
+        if self.restarted {
+            f.write_str(" (restarted, not caught up since)")?;
         }
+        if self.not_comparable {
+            f.write_str(" (reported no position that can be compared with the others)")?;
+        }
+        Ok(())
     }
 }
 

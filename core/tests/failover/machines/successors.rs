@@ -4,6 +4,7 @@ use super::controller::{idle, member, serving};
 use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{id, join, note, report, set_primary};
+use tenure_core::decision::Gap;
 use tenure_core::{
     Command, Health, LossPolicy, Millis, Phase, Presence, Wanted,
     controller::{Hold, Input, OperatorRequest},
@@ -72,7 +73,7 @@ fn a_pledge_that_outlasts_the_survey_excludes_the_candidate() {
 
 #[test]
 fn a_new_leader_takes_the_history_only_from_a_report_as_primary() {
-    for (logged, promotions) in [(serving(1), vec![2]), (following(), vec![])] {
+    for (logged, history_is_known) in [(serving(1), true), (following(), false)] {
         let mut scene = Scene::elected(&strict());
         let logged = report(service().as_str(), member(1), None, logged.report);
         scene.bench.commit(logged);
@@ -82,7 +83,12 @@ fn a_new_leader_takes_the_history_only_from_a_report_as_primary() {
         scene.says(3, other);
         scene.run(1_160);
         scene.answer(0);
-        assert_eq!(scene.bench.promotions(), promotions);
+        // Either way node 3 may have writes that node 2 lacks. With the history known, it is clear which one is astray.
+        let Err(Hold::NotProven { gap, .. }) = scene.after(0) else {
+            panic!("promoted: {:?}", scene.bench.promotions());
+        };
+        let is_undecided = matches!(gap, Gap::HistoriesDiffer { .. });
+        assert_eq!(is_undecided, !history_is_known, "{gap}");
     }
 }
 

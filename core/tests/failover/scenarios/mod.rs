@@ -18,7 +18,7 @@ mod verdicts;
 mod years;
 
 use super::world::{Setup, World};
-use tenure_core::decision::{Gap, Missing};
+use tenure_core::decision::Gap;
 use tenure_core::{Command, LossPolicy, Millis, NodeId, NodeRef, Note, PinKind};
 
 /// Three nodes in three zones, in sync and under write load.
@@ -76,7 +76,9 @@ fn assert_missing(world: &World, node: &str, restarted: bool) {
     };
     let node = crate::fixture::node_name(node);
     assert!(
-        missing.contains(&Missing { node, restarted }),
+        missing
+            .iter()
+            .any(|it| it.node == node && it.restarted == restarted),
         "{missing:?}"
     );
 }

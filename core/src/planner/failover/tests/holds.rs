@@ -22,7 +22,11 @@ pub(super) fn one_too_few(heard: usize, node: &str, restarted: bool) -> Gap {
         heard,
         members: heard.saturating_add(1),
         more_than: heard,
-        missing: vec![Missing { node, restarted }],
+        missing: vec![Missing {
+            node,
+            restarted,
+            not_comparable: false,
+        }],
     }
 }
 
@@ -89,6 +93,7 @@ fn a_failover_is_held_if_the_answers_prove_nothing() {
     let missing = vec![Missing {
         node: name("n2"),
         restarted: false,
+        not_comparable: false,
     }];
     lacks(Gap::NoneInSyncHeard { missing }, |it| {
         it.assignment = assignment(&[2], &[3, 4]);
@@ -111,6 +116,7 @@ fn a_failover_is_held_if_the_best_candidate_is_not_proven() {
     });
     lacks(ahead(PassedOver::NotNamed), |it| {
         (it.only, it.of(3).position) = (Some(3), Some(at("g", 500)));
+        it.write_acks = 2;
     });
     let differ = |primary_known| Gap::HistoriesDiffer {
         histories: 2,
@@ -134,4 +140,27 @@ fn a_failover_is_held_if_the_best_candidate_restarted_or_lacks_the_history() {
             candidate.position = None;
         }
     });
+}
+
+/// With one acknowledgement for each write, n3 may be the only replica that has the latest ones.
+#[test]
+fn a_replica_without_a_comparable_position_does_not_count_in_the_proof() {
+    let gap = Gap::TooFewHeard {
+        heard: 2,
+        members: 3,
+        more_than: 2,
+        missing: vec![Missing {
+            node: name("n3"),
+            restarted: false,
+            not_comparable: true,
+        }],
+    };
+    lacks(gap.clone(), |it| it.of(3).position = None);
+    lacks(gap, |it| it.of(3).position = Some(at("g", 900)));
+
+    // With two acknowledgements, each write is also on n2 or n4.
+    let input = changed(|it| (it.write_acks, it.of(3).position) = (2, None));
+    let heard = set(&[2, 4]);
+    let completeness = input.choose().unwrap().completeness;
+    assert_eq!(completeness, Completeness::Proven { heard });
 }

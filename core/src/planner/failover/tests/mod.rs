@@ -336,7 +336,7 @@ fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
 
 #[test]
 fn offsets_of_other_histories_do_not_compare() {
-    let stale = changed(|it| it.of(4).position = Some(at("g", 900)));
+    let stale = changed(|it| (it.write_acks, it.of(4).position) = (2, Some(at("g", 900))));
     let choice = stale.choose().unwrap();
     assert_eq!((choice.to, choice.equals), (NodeId(2), set(&[2, 3])));
     // If the old primary's history is unknown, candidates that agree on one history are compared.
