@@ -6,8 +6,8 @@ use crate::{context::Context, exit::Failure, home::Reach};
 use rustix::process::{self, Pid, Signal};
 use std::process::Command;
 use std::time::{Duration, Instant};
-use tenure_client::{Client, Lease, Node};
-use tenure_core::{NodeId, NodeRef, access::Principal};
+use tenure_client::{Client, Consistency, Lease, Node};
+use tenure_core::{Filter, NodeId, RecordKind, State, access::Principal};
 
 /// `pkill tenure` does not match this name. So the keeper lives to hand the role over.
 pub const NAME: &str = "run-keeper";
@@ -79,11 +79,32 @@ async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
     Ok(node.join().await?)
 }
 
-/// A machine may boot before the servers, so this waits for them.
+/// Reads the node's own record, which is all that a node's login may read about it. A machine may boot before the
+/// servers, so this waits for them.
 async fn name_of(client: &Client, id: NodeId) -> Result<String, Stop> {
+    let nodes = Filter {
+        kinds: [RecordKind::Node].into(),
+        ..Filter::default()
+    };
     loop {
-        match client.ops().node(&NodeRef::Id(id)).await {
-            Ok(found) => return Ok(found.node.node.name.to_string()),
+        match client
+            .discovery()
+            .list(&nodes, Consistency::Linearizable)
+            .await
+        {
+            Ok(listed) => {
+                let mut state = State::default();
+                for record in listed.records {
+                    state.put(record);
+                }
+                let own = state.nodes().get(&id).map(|node| node.name.to_string());
+                let gone = || {
+                    Failure::invalid(format!(
+                        "the login's node {id} does not exist: invite the node again"
+                    ))
+                };
+                return Ok(own.ok_or_else(gone)?);
+            }
             Err(why) if why.is_retryable() => tracing::warn!(%why, "cannot join yet"),
             Err(why) => return Err(Failure::from(why).into()),
         }
