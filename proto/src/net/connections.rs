@@ -79,6 +79,7 @@ impl Remote {
     }
 
     /// Marks the connection's key as valid. From now on no stranger can evict the connection.
+    #[cfg(feature = "tls")]
     pub fn welcome(&self) {
         if self.is_known() {
             return;
@@ -196,6 +197,7 @@ impl Drop for Entry {
             lists
                 .strangers
                 .remove(network(remote.address), remote.number);
+            #[cfg(feature = "tls")]
             if let Some(presented) = remote.presented() {
                 lists.known.remove(presented.key, remote.number);
             }
