@@ -7,8 +7,6 @@
 //!
 //! [`run`] runs the daemon. [`Launch`] starts an agent inside another program, which may provide its own
 //! driver. That program handles signals itself, with [`Handle::leave`] and [`Handle::stop`].
-//! Build it with `AWS_LC_SYS_NO_JITTER_ENTROPY=1`. Without that the TLS library starts slowly, and a restarted
-//! agent pays the time from its lease.
 
 mod agent;
 mod checks;

@@ -11,6 +11,8 @@ mod signer;
 #[cfg(test)]
 mod tests;
 
+use ring::rand::{SecureRandom as _, SystemRandom};
+
 pub use certificate::Presented;
 pub use file::LoginFile;
 pub use key::{PrivateKey, PublicKey, fingerprint};
@@ -19,6 +21,11 @@ pub use sealed::{seal, unseal};
 pub use signer::Signer;
 
 pub(crate) use certificate::key_of;
+
+fn fill_random(bytes: &mut [u8]) -> std::io::Result<()> {
+    let filled = SystemRandom::new().fill(bytes);
+    filled.map_err(|_| std::io::Error::other("the system has no random numbers"))
+}
 
 fn invalid(why: impl ToString) -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::InvalidData, why.to_string())

@@ -82,7 +82,7 @@ const OWNED: &[(&str, &[&str])] = &[
     ("clap", &["cli", "demo", "benches", "xtask", "tests/system"]),
     // The agent derives the passwords of stores, and reads the dates of their certificates.
     // The server hashes the passwords of its Sentinel port.
-    ("aws-lc-rs", &["proto", "agent", "stores/mysql", "server"]),
+    ("ring", &["proto", "agent", "stores/mysql", "server"]),
     ("rustls-webpki", &["proto", "agent"]),
     ("mysql_async", &["stores/mysql", "tests", "benches"]),
     ("bincode", &["storage"]),

@@ -39,7 +39,7 @@ impl InviteLine {
         servers: Vec<Endpoint>,
     ) -> io::Result<Self> {
         let (mut secret, mut pin) = ([0; 16], [0; 16]);
-        aws_lc_rs::rand::fill(&mut secret).map_err(|_| io::Error::other("no random numbers"))?;
+        super::fill_random(&mut secret)?;
         pin.copy_from_slice(&authority.0[..16]);
         Ok(Self {
             role,

@@ -3,10 +3,10 @@
 use std::io;
 use std::num::NonZeroU32;
 
-use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-use aws_lc_rs::{pbkdf2, rand};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use ring::pbkdf2;
 
-use super::invalid;
+use super::{fill_random, invalid};
 
 const SALT_BYTES: usize = 16;
 /// The number that OWASP recommends.
@@ -22,7 +22,8 @@ fn key(passphrase: &str, salt: &[u8]) -> io::Result<(LessSafeKey, Nonce)> {
         passphrase.as_bytes(),
         &mut key,
     );
-    let key = UnboundKey::new(&AES_256_GCM, &key).map_err(io::Error::other)?;
+    let key = UnboundKey::new(&AES_256_GCM, &key)
+        .map_err(|_| io::Error::other("cannot make a key for AES"))?;
     Ok((LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12])))
 }
 
@@ -32,10 +33,10 @@ fn key(passphrase: &str, salt: &[u8]) -> io::Result<(LessSafeKey, Nonce)> {
 /// The system has no random numbers.
 pub fn seal(secret: &[u8], passphrase: &str) -> io::Result<Vec<u8>> {
     let (mut salt, mut bytes) = ([0; SALT_BYTES], secret.to_vec());
-    rand::fill(&mut salt).map_err(io::Error::other)?;
+    fill_random(&mut salt)?;
     let (key, nonce) = key(passphrase, &salt)?;
     key.seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes)
-        .map_err(io::Error::other)?;
+        .map_err(|_| io::Error::other("the secret is too long to encrypt"))?;
     Ok([&salt[..], &bytes].concat())
 }
 

@@ -16,7 +16,7 @@ use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs as provider, verify_tls13_signature};
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring as provider, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
@@ -50,8 +50,6 @@ const FOREIGN_FOR: Duration = Duration::from_millis(500);
 
 impl Ready {
     fn new(file: LoginFile) -> io::Result<Arc<Self>> {
-        // The first random numbers of a process take many milliseconds. No handshake should wait for them.
-        aws_lc_rs::rand::fill(&mut [0]).map_err(|_| io::Error::other("no random numbers"))?;
         Ok(Arc::new(Self {
             own: file.own()?,
             foreign: Mutex::default(),

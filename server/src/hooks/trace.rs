@@ -1,6 +1,6 @@
 //! A receipt as one trace, in the JSON encoding of OTLP. The receipt has all times, so tracing measures nothing.
 
-use aws_lc_rs::digest::{SHA256, digest};
+use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tenure_core::{Millis, NodeId, Phase, Receipt, State};
 

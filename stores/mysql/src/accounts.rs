@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::connection::{Answers, Denial, Row, Statement};
 use super::dialect::Dialect;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use aws_lc_rs::hmac;
+use ring::hmac;
 
 use super::super::ConfigError;
 use super::super::settings::read_private;

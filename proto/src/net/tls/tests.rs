@@ -4,7 +4,7 @@ use std::sync::Arc;
 use tenure_core::access::Principal;
 use tenure_core::{Revision, ServerId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
-use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
+use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::*;
