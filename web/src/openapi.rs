@@ -9,16 +9,40 @@ use axum::{
     body::Bytes,
     extract::{Query, RawPathParams, rejection::RawPathParamsRejection},
     http::Uri,
+    response::{IntoResponse, Response},
     routing::{get, post},
 };
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::{JsonSchema, SchemaGenerator, generate::SchemaSettings};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
+use std::sync::Arc;
 use tenure_client::{
     Error,
     ops::{Failure, Ops, WatchLine},
 };
+
+/// The parameters of a request, including those of its path.
+enum Given {
+    Query(Uri),
+    /// The text of a JSON object.
+    Object(Vec<u8>),
+}
+
+impl Given {
+    fn parse<P: DeserializeOwned>(&self) -> Result<P, Failure> {
+        match self {
+            Self::Query(uri) => Ok(Query::try_from_uri(uri).map_err(invalid)?.0),
+            Self::Object(text) => Ok(Json::from_bytes(text).map_err(invalid)?.0),
+        }
+    }
+}
+
+/// An operation with its parameters, ready to run with a caller's rights.
+type Prepared = Box<dyn FnOnce(Ops) -> BoxFuture<'static, Result<Response, Error>> + Send>;
+/// Checks the parameters of one route.
+type Prepare = Arc<dyn Fn(Given) -> Result<Prepared, Failure> + Send + Sync>;
 
 pub(crate) struct Api {
     router: Router,
@@ -52,33 +76,45 @@ impl Api {
         A: Serialize + JsonSchema + Send + 'static,
         F: Future<Output = Result<A, Error>> + Send + 'static,
     {
+        // Only this closure depends on the operation's types. With one handler type for each route, the compiler
+        // would build axum's extractors and `Caller::run` once for each of them.
+        let prepare = move |given: Given| -> Result<Prepared, Failure> {
+            let parameters = given.parse()?;
+            Ok(Box::new(move |ops| {
+                let answer = operation(ops, parameters);
+                answer.map_ok(|answer| Json(answer).into_response()).boxed()
+            }))
+        };
+        self.route(lane, path, Arc::new(prepare));
+        let mut inline = SchemaSettings::draft2020_12();
+        inline.inline_subschemas = true;
+        let parameters = P::json_schema(&mut inline.into_generator()).into();
+        let answer = self.answers.subschema_for::<A>().into();
+        self.describe(
+            matches!(lane, Lane::Read),
+            path,
+            summary,
+            parameters,
+            answer,
+        );
+    }
+
+    fn route(&mut self, lane: Lane, path: &str, prepare: Prepare) {
         let is_read = matches!(lane, Lane::Read);
         let handler = move |Extension(caller): Extension<Caller>,
                             in_path: InPath,
                             uri: Uri,
                             body: Bytes| async move {
-            let given = match is_read {
-                true => query(in_path, &uri)
-                    .and_then(|it| Query::try_from_uri(&it).map_err(invalid))
-                    .map(|it| it.0),
-                false => object(in_path, &uri, &body)
-                    .and_then(|it| Json::from_bytes(&it).map_err(invalid))
-                    .map(|it| it.0),
+            let given = if is_read {
+                query(in_path, &uri).map(Given::Query)
+            } else {
+                object(in_path, &uri, &body).map(Given::Object)
             };
-            let given = given.map_err(failed)?;
-            caller
-                .run(lane, |ops| operation(ops, given))
-                .await
-                .map(Json)
-                .map_err(failed)
+            let operation = given.and_then(|given| prepare(given)).map_err(failed)?;
+            caller.run(lane, operation).await.map_err(failed)
         };
         let route = if is_read { get(handler) } else { post(handler) };
         self.router = std::mem::take(&mut self.router).route(&format!("/v1/{path}"), route);
-        let mut inline = SchemaSettings::draft2020_12();
-        inline.inline_subschemas = true;
-        let parameters = P::json_schema(&mut inline.into_generator()).into();
-        let answer = self.answers.subschema_for::<A>().into();
-        self.describe(is_read, path, summary, parameters, answer);
     }
 
     fn describe(
