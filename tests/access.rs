@@ -3,6 +3,7 @@
 
 mod crowds;
 mod disasters;
+mod identities;
 mod joining;
 mod machines;
 mod operations;
@@ -14,5 +15,5 @@ mod slips;
 mod streams;
 mod table;
 mod thieves;
-mod world;
+
 mod years;

@@ -5,12 +5,16 @@ use std::net::SocketAddr;
 use tenure_agent::Handle;
 use tenure_client::member::{NodeSpec, join};
 use tenure_client::{Consistency, FailoverOptions, Options};
+use tenure_core::access::Role;
 use tenure_core::{Cause, NodeName, Note};
+use tenure_proto::v1::admin_client::AdminClient;
+use testkit::cluster::Access;
 use testkit::failover::{trace::Outcome, writer::Protocol as _};
 use testkit::site::config::{self, AgentConfig, CLUSTER};
 use testkit::wait::{Wait, eventually};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
+use tonic::transport::Endpoint;
 
 use crate::stores::memory::{Append, Memory};
 use crate::stores::site::{Kind as _, Plan, node};
@@ -20,14 +24,6 @@ type Site = crate::stores::site::Site<Memory>;
 const BOUND: std::time::Duration = Wait::DEFAULT.bound;
 
 impl Site {
-    async fn with_three_servers() -> Site {
-        let plan = Plan {
-            more_servers: 2,
-            ..Plan::default()
-        };
-        Site::of(plan).await
-    }
-
     /// Starts an agent that the site does not know, for the store of node 3.
     async fn other_agent(&self, config: AgentConfig, endpoint: SocketAddr) -> Handle {
         let config = config.parse(&config::service("store", "embedded", endpoint));
@@ -52,8 +48,9 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_restarted_agent_leaves_its_primary_alone() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let (primary, epoch) = site.primary().await;
     let member = site.agent(primary).member().await;
     let told = site.stores[&primary].told();
@@ -73,13 +70,18 @@ async fn a_restarted_agent_leaves_its_primary_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_loss_of_the_leader_moves_no_primary() {
-    let mut site = Site::with_three_servers().await;
+    let mut site = Site::of(Plan {
+        more_servers: 2,
+        ..Plan::default().production_timing()
+    })
+    .await;
     let (load, before) = (site.busy().await, site.primary().await);
     let begun = testkit::failover::moment::Moment::now();
     let leader = eventually("a leader", async || site.servers.leader()).await;
     site.servers.stop(leader).await;
-    load.outlasts(3).await;
+    site.outlast_leases(&load, 3).await;
     assert_eq!(load.refused_since(begun), 0);
     assert_eq!(site.primary().await, before);
     site.finish(load).await;
@@ -93,7 +95,8 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
     })
     .await;
     site.start_agent(1).await;
-    let options = Options::default().with_actor("ada".to_owned());
+    let ada = site.servers.admin.enrol(Role::Operator, "ada", &[]).await;
+    let options = Options::default().with_login(Some(ada.expect("a login")));
     let apis = site.servers.apis.iter().map(ToString::to_string);
     let admin = tenure_client::Client::new(apis, options)
         .expect("a client")
@@ -109,7 +112,7 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
     let mut by_leader = history
         .iter()
         .filter(|it| it.actor.as_str() == "controller");
-    let is_named = by_leader.any(|it| it.reason.as_str().contains("ada: the first"));
+    let is_named = by_leader.any(|it| it.reason.as_str() == "login ada from 127.0.0.1: the first");
     assert!(is_named, "{history:?}");
 
     // The primary has no replica yet.
@@ -129,9 +132,8 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
     let second = site.until("a switchover", async || site.switchover(None).await.ok());
     site.receipt(second.await).await;
     for api in &site.servers.apis {
-        let mut one = tenure_proto::v1::admin_client::AdminClient::connect(format!("http://{api}"))
-            .await
-            .expect("an API");
+        let endpoint = Endpoint::from_shared(format!("http://{api}")).expect("an address");
+        let mut one = AdminClient::new(site.servers.admin.security().connect_lazy(&endpoint));
         let shown = one
             .receipts(tenure_proto::v1::ReceiptsRequest::default())
             .await;
@@ -142,8 +144,9 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_primary_without_servers_and_pledges_stops_in_time() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     site.stop_agent(2).await;
     site.servers.stop_all().await;
     let is_fenced = async || matches!(site.write(1).await, Outcome::Refused(_)).then_some(());
@@ -166,7 +169,12 @@ async fn a_node_that_leaves_hands_over_first() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
-    let mut site = Site::start().await;
+    // The cluster is open. In a secure one, neither agent would have a login that fits.
+    let mut site = Site::of(Plan {
+        access: Access::Open,
+        ..Plan::default()
+    })
+    .await;
     let config = |cluster: &str| AgentConfig {
         cluster: cluster.to_owned(),
         state_dir: site.folder.path().join(cluster),

@@ -17,11 +17,6 @@ use testkit::cluster::{Cluster, Options};
 
 /// A single server.
 async fn one_server() -> Cluster {
-    let options = Options {
-        servers: 1,
-        ..Options::default()
-    };
-    Cluster::start(options)
-        .await
-        .expect("a cluster of one server")
+    let cluster = Cluster::start(Options::servers(1)).await;
+    cluster.expect("a cluster of one server")
 }

@@ -4,19 +4,19 @@ use futures::future::join_all;
 use futures::stream::{self, BoxStream, StreamExt};
 use tenure_core::{Command, PeersPolicy, Policy, ServiceName};
 use tenure_proto::calls::{CALL_BYTES_MAX, CALLS_MAX, CallStream};
+use tenure_proto::net::Security;
 use tenure_proto::refusal::{because, refusal, status};
 use tenure_proto::v1::calls_server::{Calls, CallsServer};
 use tenure_proto::v1::{self, calls_client::CallsClient, refusal::Reason};
-use testkit::site::in_process::Servers;
+use testkit::cluster::{Options, in_process::Servers};
 use testkit::wait::eventually;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-fn channel(address: std::net::SocketAddr) -> Channel {
-    Endpoint::from_shared(format!("http://{address}"))
-        .expect("an address")
-        .connect_lazy()
+fn channel(address: std::net::SocketAddr, security: &Security) -> Channel {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"));
+    security.connect_lazy(&endpoint.expect("an address"))
 }
 
 pub fn resolve(service: &str) -> v1::ResolveRequest {
@@ -59,9 +59,9 @@ fn reason(status: &Status) -> Option<Reason> {
 #[tokio::test]
 async fn each_call_gets_its_own_answer_also_beyond_the_limits_of_the_stream() {
     let place = tempfile::tempdir().expect("a folder");
-    let mut servers = Servers::new(1, place.path()).await;
-    eventually("a leader", async || servers.leader()).await;
-    let calls = opened(channel(servers.apis[0])).await;
+    let mut servers = Servers::new(Options::servers(1), place.path()).await;
+
+    let calls = opened(channel(servers.apis[0], &servers.admin.security())).await;
     let names: Vec<_> = (0..CALLS_MAX + 20).map(|at| format!("s{at}")).collect();
     for added in join_all(names.iter().map(|name| calls.execute(add(name)))).await {
         added.expect("added once");
@@ -88,7 +88,7 @@ async fn each_call_gets_its_own_answer_also_beyond_the_limits_of_the_stream() {
 #[tokio::test]
 async fn a_bad_call_fails_alone_and_a_large_one_ends_the_stream() {
     let place = tempfile::tempdir().expect("a folder");
-    let mut servers = Servers::new(1, place.path()).await;
+    let mut servers = Servers::new(Options::servers(1), place.path()).await;
     let call = |(method, bytes): (&str, usize)| v1::Call {
         id: 1,
         method: format!("/tenure.v1.{method}"),
@@ -100,7 +100,7 @@ async fn a_bad_call_fails_alone_and_a_large_one_ends_the_stream() {
         ("Admin/Execute", 9),
         ("Admin/Execute", CALL_BYTES_MAX),
     ];
-    let mut client = CallsClient::new(channel(servers.apis[0]));
+    let mut client = CallsClient::new(channel(servers.apis[0], &servers.admin.security()));
     let answers = client.exchange(stream::iter(calls.map(call))).await;
     let mut answers = answers.expect("a stream").into_inner();
     for _ in 0..3 {
@@ -148,7 +148,7 @@ async fn an_unanswered_call_is_unknown_unless_the_server_says_that_it_never_bega
         let address = incoming.local_addr().expect("an address");
         let routes = Server::builder().add_service(CallsServer::new(Ends(end)));
         let server = tokio::spawn(routes.serve_with_incoming(incoming));
-        let calls = opened(channel(address)).await;
+        let calls = opened(channel(address, &Security::Plain)).await;
         let failed = calls.execute(add("s")).await.expect_err("no answer");
         assert_eq!(
             (failed.code(), reason(&failed)),

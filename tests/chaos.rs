@@ -13,7 +13,7 @@ use testkit::power_loss::chance::Chance;
 use testkit::seeded::Seeded;
 use tokio::task::JoinSet;
 
-const ROUNDS_IN_GATE: u32 = 10;
+const ROUNDS_BY_DEFAULT: u32 = 10;
 
 /// Checkpoints and purges all the time, so that servers that come back need snapshots now and then.
 const KEEPING: Keeping = Keeping {
@@ -25,11 +25,15 @@ const KEEPING: Keeping = Keeping {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn nothing_acknowledged_is_lost_and_nothing_is_applied_twice() {
-    let run = Seeded::from_env("TENURE_CHAOS", ROUNDS_IN_GATE, "cargo xtask chaos");
+    let run = Seeded::from_env(
+        "TENURE_CHAOS",
+        ROUNDS_BY_DEFAULT,
+        "cargo xtask stress chaos",
+    );
     let (rounds, seed) = (run.steps, run.seed);
     let options = Options {
         keeping: Some(KEEPING),
-        ..Options::default()
+        ..Options::default().production_timing()
     };
     let mut cluster = Cluster::start(options).await.expect("a cluster");
     let mut schedule = Schedule::new(seed);
@@ -93,9 +97,7 @@ async fn nothing_acknowledged_is_lost_and_nothing_is_applied_twice() {
 /// The state, as far as a client can list it.
 async fn everything(cluster: &Cluster, applied: u64) -> State {
     let options = ClientOptions::default().with_deadline(Duration::from_secs(60));
-    let client = Client::connect(cluster.endpoints(), options)
-        .await
-        .expect("a client");
+    let client = cluster.connect(options).await.expect("a client");
     let listed = client
         .discovery()
         .list(&verdict::everything(), Consistency::Linearizable)
@@ -119,7 +121,7 @@ fn report(rounds: u32, seed: u64, done: &Done, counts: &Counts) {
         assert!(done.leaders_frozen > 0, "no leader was frozen");
         assert!(retries > 0, "no request was sent again");
     }
-    if rounds >= ROUNDS_IN_GATE {
+    if rounds >= ROUNDS_BY_DEFAULT {
         assert!(unknown > 0, "no write had an unknown outcome");
     }
 }
@@ -129,12 +131,9 @@ fn report(rounds: u32, seed: u64, done: &Done, counts: &Counts) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn no_client_is_told_that_nothing_happened_when_it_may_have() {
-    let one = Options {
-        servers: 1,
-        ..Options::default()
-    };
+    let one = Options::servers(1).production_timing();
     let mut cluster = Cluster::start(one).await.expect("a server");
-    let client = Client::connect(cluster.endpoints(), ClientOptions::default()).await;
+    let client = cluster.connect(ClientOptions::default()).await;
     let client = client.expect("a client");
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = JoinSet::new();
@@ -166,7 +165,7 @@ async fn no_client_is_told_that_nothing_happened_when_it_may_have() {
         denied.len(),
         denied[0]
     );
-    let log = cluster.servers()[0].log().expect("its log");
+    let log = cluster.servers()[0].log();
     assert!(
         log.contains("pending-accept streams reached limit"),
         "no connection was closed:\n{log}"

@@ -11,11 +11,12 @@ mod operators;
 mod traffic;
 mod verdict;
 
+use testkit::cluster::Options;
 use testkit::site::holders::{FILES, Site, Wanted};
 use traffic::Traffic;
 
 const ITEMS: &str = "TENURE_COPIES_ITEMS";
-const ITEMS_IN_GATE: usize = 50;
+const ITEMS_BY_DEFAULT: usize = 50;
 
 /// The number of reads and writes to wait for after each event.
 const MORE: u64 = 20;
@@ -23,23 +24,25 @@ const MORE: u64 = 20;
 /// How many items there are.
 fn items() -> usize {
     let Ok(text) = std::env::var(ITEMS) else {
-        return ITEMS_IN_GATE;
+        return ITEMS_BY_DEFAULT;
     };
     let number = text.parse().ok().filter(|number| *number > 0);
     number.unwrap_or_else(|| panic!("{ITEMS} = {text:?} is no number of items"))
 }
 
+/// One server is enough for a test that is about the holders. Three would double its processor time.
 async fn start(wanted: Wanted) -> Site {
-    Site::start(
-        &testkit::cluster::binary::tenure().expect("it is built"),
-        wanted,
-    )
-    .await
+    Site::start(Options::servers(1), wanted).await
+}
+
+/// For tests that lose a node or the leader, which only a timeout reveals.
+async fn start_with_production_timing(wanted: Wanted) -> Site {
+    Site::start(Options::default().production_timing(), wanted).await
 }
 
 async fn set_up(wanted: Wanted) -> (Site, Traffic) {
-    let site = start(wanted).await;
-    let traffic = Traffic::start(site.ports(FILES), items()).await;
+    let site = start_with_production_timing(wanted).await;
+    let traffic = Traffic::start(&site, items()).await;
     traffic.goes_on(MORE).await;
     (site, traffic)
 }
@@ -80,7 +83,7 @@ async fn a_node_that_returns_with_old_data_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "nightly"]
+#[ignore = "slow"]
 async fn a_zone_that_is_lost_fails_no_read() {
     let (mut site, traffic) = set_up(Wanted::FIVE).await;
     site.stores[2].process.kill().expect("it ran");

@@ -42,7 +42,9 @@ const FAULTS: [Fault; 8] = [
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn reads_and_conditional_writes_are_linearizable_through_changes_of_leader() {
-    let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
+    let mut cluster = Cluster::start(Options::default().production_timing())
+        .await
+        .expect("a cluster");
     let registers = cluster
         .make_registers("registers", REGISTERS)
         .await
@@ -193,8 +195,11 @@ fn with_a_stale_read(register: &Register, operations: &[Operation]) -> Vec<Opera
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_thawed_leader_serves_no_stale_read() {
-    let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
+    let mut cluster = Cluster::start(Options::default().production_timing())
+        .await
+        .expect("a cluster");
     let registers = cluster
         .make_registers("registers", 1)
         .await

@@ -1,12 +1,12 @@
 //! What an operator finds in the logs of servers and agents.
 
 use serde_json::Value;
+use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 use testkit::process::Process;
-use testkit::redis::{PROGRAM, Redis};
-use testkit::site::{NODES, config, launcher::Launcher, operator, processes::Site};
+use testkit::site::{operator, processes::Site};
 use testkit::store::Store;
-use testkit::{cluster::binary, wait::Wait};
+use testkit::wait::Wait;
 
 const WAIT: Wait = Wait::seconds(60);
 
@@ -25,28 +25,22 @@ async fn line_with(processes: &[&Process], texts: &[&str]) -> String {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn one_search_finds_a_failover_in_the_logs_of_leader_and_agents() {
-    let (tenure, dir) = (binary::tenure().unwrap(), tempfile::tempdir().unwrap());
-    let mut launcher = Launcher::new(dir.path(), None);
-    launcher.log = "info";
-    let hosts = [Host::LOOPBACK; NODES];
-    let (servers, apis) = launcher.servers(&tenure, &[Host::LOOPBACK]).unwrap();
-    let stores = Redis::start_on(&launcher, PROGRAM.as_ref(), &hosts, Redis::SERVICE, "");
-    let stores = vec![stores.await.unwrap()];
-    let site = Site::start(&launcher, &tenure, &apis, &hosts, stores, WAIT);
-    let mut site = site.await.unwrap();
+    let cluster = Cluster::start(Options::servers(1)).await.unwrap();
+    let mut site = Site::with_redis(cluster, WAIT).await.unwrap();
     let primary = site.replicating().await.unwrap();
     site.store(primary).kill().unwrap();
 
     let [old, new] = [1, 2].map(|epoch| format!("service{{service=redis-server epoch={epoch}}}"));
+    let server = site.cluster.servers()[0].process();
     let agents: Vec<_> = site.nodes.iter().map(|it| &it.agent).collect();
     line_with(&agents, &[&old, "process is gone"]).await;
-    line_with(&[&servers[0]], &[&old, "exited"]).await;
-    line_with(&[&servers[0]], &[&new, "proposing"]).await;
-    line_with(&[&servers[0]], &[&new, "committed"]).await;
+    line_with(&[server], &[&old, "exited"]).await;
+    line_with(&[server], &[&new, "proposing"]).await;
+    line_with(&[server], &[&new, "committed"]).await;
     line_with(&agents, &[&new, "Promote"]).await;
     line_with(&agents, &[&new, "Follow"]).await;
-    line_with(&[&servers[0]], &[&new, "the new primary serves"]).await;
-    let log = servers[0].log();
+    line_with(&[server], &[&new, "the new primary serves"]).await;
+    let log = server.log();
     let is_noise = |it: &&str| it.contains("INFO") && it.contains("openraft");
     assert_eq!(log.lines().find(is_noise), None);
     assert!(!log.contains("request{"), "{log}");
@@ -54,16 +48,18 @@ async fn one_search_finds_a_failover_in_the_logs_of_leader_and_agents() {
 
 #[tokio::test]
 async fn a_server_logs_the_chosen_modules_as_json_and_numbers_its_requests() {
-    let (tenure, dir) = (binary::tenure().unwrap(), tempfile::tempdir().unwrap());
-    let (texts, apis) = config::servers(&[Host::LOOPBACK], dir.path()).unwrap();
+    let mut cluster = Cluster::start(Options::servers(1)).await.unwrap();
+    cluster.kill(0).unwrap();
     let filter = "off,tenure_server::api=debug,openraft=info";
-    let words = ["server", "--json", "--log", filter, "--config"];
-    let launcher = Launcher::new(dir.path(), None);
-    let server = launcher.start(&Host::LOOPBACK, "server.toml", &tenure, &words, &texts[0]);
-    let mut server = server.unwrap();
-    let client = operator::connect(&apis, WAIT).await.unwrap();
+    let file = cluster.dir().join("server-1.toml").display().to_string();
+    let words = ["server", "--json", "--log", filter, "--config", &file];
+    let words = words.map(str::to_owned).into();
+    let mut server = cluster
+        .launcher()
+        .process(&Host::LOOPBACK, "json", cluster.program(), words);
+    server.start().unwrap();
     let (service, policy) = ("a".parse().unwrap(), operator::lossless_policy());
-    let added = operator::add_service(&client, &service, policy, WAIT);
+    let added = operator::add_service(cluster.client(), &service, policy, WAIT);
     added.await.unwrap();
 
     let parse = |line: &str| serde_json::from_str::<Value>(line).expect(line);

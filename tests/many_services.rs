@@ -1,15 +1,14 @@
 //! Many services on few nodes: they are registered in a bounded time, and the log is not filled with
 //! attempts that change nothing.
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tenure_agent::{Handle, Launch};
-use tenure_client::{Client, Options};
+
 use tenure_core::{PeersPolicy, Policy, ServiceName, State};
+use testkit::cluster::{Options, in_process::Servers};
 use testkit::site::config::{self, AgentConfig};
-use testkit::site::in_process::Servers;
 
 const SERVICES: usize = 300;
 const NODES: usize = 3;
@@ -19,7 +18,8 @@ fn name(at: usize) -> String {
     format!("s{at:04}")
 }
 
-async fn agent(place: &Path, api: SocketAddr, node: usize) -> Handle {
+async fn agent(place: &Path, servers: &Servers, node: usize) -> Handle {
+    let api = servers.apis[0];
     let settings = format!(
         "[services.settings]\ncheck = \"tcp\"\nendpoint = \"{api}\"\nevery = '20s'\nwithin = '5s'\nrise = 1\nfall = 2\n"
     );
@@ -28,16 +28,24 @@ async fn agent(place: &Path, api: SocketAddr, node: usize) -> Handle {
         config::service(&name(at), "peer", endpoint) + config::LEAVE_ON_STOP + &settings
     };
     let services: String = (0..SERVICES).map(table).collect();
-    let config = AgentConfig::new(node, &[api], place).parse(&services);
-    Launch::new(config).start().await.expect("it starts")
+    let config = AgentConfig::new(node, &[api], place);
+
+    servers
+        .admin
+        .enrol_agent(&config, &services)
+        .await
+        .expect("a login");
+    Launch::new(config.parse(&services))
+        .start()
+        .await
+        .expect("it starts")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_services_are_registered_once_each() {
     let place = tempfile::tempdir().expect("a folder");
-    let mut servers = Servers::new(1, place.path()).await;
-    let (server, api) = (&servers.running[&0], servers.apis[0]);
-    let client = Client::new([api.to_string()], Options::default()).expect("a client");
+    let mut servers = Servers::new(Options::servers(1), place.path()).await;
+    let (server, client) = (&servers.running[&0], servers.admin.client());
     let began = Instant::now();
     for at in 0..SERVICES {
         let policy = Policy::Peers(PeersPolicy::default());
@@ -56,7 +64,7 @@ async fn many_services_are_registered_once_each() {
     let began = Instant::now();
     let mut agents = Vec::new();
     for node in 1..=NODES {
-        agents.push(agent(place.path(), api, node).await);
+        agents.push(agent(place.path(), &servers, node).await);
     }
     loop {
         let there = server

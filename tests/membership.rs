@@ -2,14 +2,14 @@
 
 use std::time::Instant;
 
-use tenure_client::{Client, Consistency, Options as ClientOptions};
+use tenure_client::{Consistency, Options as ClientOptions};
 use tenure_core::{Filter, Record, RecordKind, RejectCode};
 use tenure_proto::v1;
 use testkit::cluster::pump::Pump;
 use testkit::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};
 
 const AWAY_ENTRIES: &str = "TENURE_AWAY_ENTRIES";
-const AWAY_ENTRIES_IN_GATE: u64 = 5_000;
+const AWAY_ENTRIES_BY_DEFAULT: u64 = 5_000;
 const WRITERS: usize = 96;
 
 /// Keeps little log, so that a returning server needs a snapshot.
@@ -44,7 +44,7 @@ fn away_entries() -> u64 {
         text.parse()
             .unwrap_or_else(|_| panic!("{AWAY_ENTRIES} = {text:?} is no number"))
     };
-    std::env::var(AWAY_ENTRIES).map_or(AWAY_ENTRIES_IN_GATE, parse)
+    std::env::var(AWAY_ENTRIES).map_or(AWAY_ENTRIES_BY_DEFAULT, parse)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -138,7 +138,9 @@ async fn catch_up(cluster: &Cluster, away: usize, target: u64) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn servers_join_and_leave_under_load_and_ids_are_never_used_again() {
-    let mut cluster = Cluster::start(keeping_little()).await.expect("a cluster");
+    let mut cluster = Cluster::start(keeping_little().production_timing())
+        .await
+        .expect("a cluster");
     let registers = cluster
         .make_registers("registers", 50)
         .await
@@ -222,9 +224,7 @@ async fn refuse_the_removed_server(cluster: &mut Cluster, pump: &Pump) {
         "the refusal of the removed server",
         SETTLE_BOUND,
         async || {
-            let log = cluster.servers()[0]
-                .log()
-                .map_err(|error| error.to_string())?;
+            let log = cluster.servers()[0].log();
             if log.contains("never used again") {
                 Ok(())
             } else {
@@ -267,7 +267,7 @@ async fn a_wiped_server_is_refused_and_told_what_to_do() {
         .await
         .expect("the server exits by itself");
     assert_eq!(code, Some(2), "it could not start");
-    let log = cluster.servers()[wiped].log().expect("its log");
+    let log = cluster.servers()[wiped].log();
     let id = cluster.servers()[wiped].listed.id;
     for told in [
         "by another data folder",
@@ -300,7 +300,7 @@ async fn a_wiped_server_is_refused_and_told_what_to_do() {
 
 /// Waits until every server is bound to its data folder.
 async fn wait_for_bound_folders(cluster: &Cluster) {
-    let client = Client::connect(cluster.endpoints(), ClientOptions::default()).await;
+    let client = cluster.connect(ClientOptions::default()).await;
     let client = client.expect("a client");
     let filter = Filter {
         kinds: [RecordKind::Server].into(),
@@ -380,7 +380,7 @@ async fn end_the_leader(cluster: &mut Cluster) {
             .any(|(server, term)| *server != before.server && *term > before.term),
         "another server should lead when the old leader is gone, not {leaders:?}"
     );
-    let log = cluster.servers()[leader].log().expect("its log");
+    let log = cluster.servers()[leader].log();
     assert!(
         log.contains("handed leadership over"),
         "it should say that it handed over:\n{log}"

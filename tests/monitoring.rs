@@ -4,5 +4,5 @@ mod files;
 mod hooks;
 mod metrics;
 mod receiver;
-mod site;
+mod scrape;
 mod trials;

@@ -3,6 +3,7 @@
 
 mod library;
 mod pages;
+mod programs;
 mod singleton;
-mod site;
+
 mod wrapper;

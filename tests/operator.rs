@@ -2,13 +2,13 @@
 
 use serde_json::Value;
 use std::process::Output;
-use testkit::site::example::{Example, Options};
+use testkit::cluster::Options;
+use testkit::site::example::{Example, Stores};
 
-const OPEN: Options = Options {
-    servers: 3,
-    redis: false,
-    secure: false,
-};
+async fn example() -> Example {
+    let started = Example::start(Options::default(), Stores::Records);
+    started.await.expect("the example starts")
+}
 
 /// The exit code, and stdout as JSON.
 fn json(output: &Output) -> (Option<i32>, Value) {
@@ -38,7 +38,7 @@ fn day(dev: &Example, lines: &[(&str, i32)]) {
 
 #[tokio::test]
 async fn everyday_operator_commands_work() {
-    let dev = Example::start(OPEN).await.unwrap();
+    let dev = example().await;
     let primary = text(&dev, 3, &["primary", "mysql-server"]);
     assert!(primary.starts_with("10.0.2.1:3306 epoch 1 node db-1\nUNKNOWN"));
     let moved = [
@@ -106,7 +106,7 @@ async fn everyday_operator_commands_work() {
 
 #[tokio::test]
 async fn a_service_is_added_changed_and_removed() {
-    let dev = Example::start(OPEN).await.unwrap();
+    let dev = example().await;
     day(
         &dev,
         &[
@@ -152,7 +152,7 @@ async fn a_service_is_added_changed_and_removed() {
 
 #[tokio::test]
 async fn a_node_that_never_had_an_agent_becomes_primary_by_hand() {
-    let dev = Example::start(OPEN).await.unwrap();
+    let dev = example().await;
     day(
         &dev,
         &[
@@ -177,7 +177,7 @@ async fn a_node_that_never_had_an_agent_becomes_primary_by_hand() {
 /// A joining node cannot drain, so a removal that drained it first would always fail.
 #[tokio::test]
 async fn a_joining_node_is_removed_with_its_instance_of_copies() {
-    let dev = Example::start(OPEN).await.unwrap();
+    let dev = example().await;
     day(
         &dev,
         &[
@@ -192,10 +192,10 @@ async fn a_joining_node_is_removed_with_its_instance_of_copies() {
 
 #[tokio::test]
 async fn a_topology_file_is_compared_and_applied() {
-    let dev = Example::start(OPEN).await.unwrap();
+    let dev = example().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("topology.toml");
-    let example = std::fs::read_to_string(dev.dir.path().join("topology.toml")).unwrap();
+    let example = std::fs::read_to_string(dev.site.cluster.dir().join("topology.toml")).unwrap();
     std::fs::write(&file, &example).unwrap();
     let path = file.to_str().unwrap();
     assert!(text(&dev, 0, &["cluster", "plan", path]).starts_with("nothing to do"));
@@ -227,12 +227,7 @@ async fn a_topology_file_is_compared_and_applied() {
 
 #[tokio::test]
 async fn the_secure_cluster_serves_only_logins() {
-    let options = Options {
-        servers: 1,
-        secure: true,
-        ..OPEN
-    };
-    let mut dev = Example::start(options).await.unwrap();
+    let mut dev = example().await;
     text(&dev, 3, &["primary", "redis-server"]);
     dev.login = None;
     assert!(text(&dev, 3, &["status"]).contains("it has no login"));

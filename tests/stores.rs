@@ -22,17 +22,17 @@ macro_rules! rows {
 }
 pub(crate) use rows;
 
-/// Makes a module that runs every scenario. The first one has the tier `$first`.
+/// Makes a module that runs every scenario on one store. Those that wait for a timeout have the tier `$timed`.
 macro_rules! scenarios {
-    ($module:ident, $site:expr, #[$first:meta], #[$tier:meta]) => {
+    ($module:ident, $store:ty, $plan:expr, #[$tier:meta], #[$timed:meta]) => {
         mod $module {
             use super::*;
-            rows! { #[$first] $site.await =>
+            rows! { #[$tier] Site::<$store>::of($plan).await =>
                 scenarios::a_killed_primary_is_replaced,
-            }
-            rows! { #[$tier] $site.await =>
-                scenarios::a_frozen_primary_is_replaced_and_acknowledges_nothing_when_it_wakes,
                 scenarios::a_switchover_under_load_fails_no_write,
+            }
+            rows! { #[$timed] Site::<$store>::of($plan.production_timing()).await =>
+                scenarios::a_frozen_primary_is_replaced_and_acknowledges_nothing_when_it_wakes,
                 scenarios::an_agent_that_is_back_within_its_grace_moves_nothing,
                 scenarios::a_primary_whose_agent_stays_away_is_replaced,
                 scenarios::without_servers_a_primary_serves_on_pledges,
@@ -42,14 +42,14 @@ macro_rules! scenarios {
     };
 }
 
-use site::Site;
+use site::{Plan, Site};
 use testkit::mariadb::{dialect::Dialect, server::Mariadb};
 use testkit::redis::Redis;
 
-scenarios!(in_memory, Site::<memory::Memory>::start(), #[cfg(test)], #[cfg(test)]);
-scenarios!(on_redis, Site::<Redis>::start(), #[ignore = "needs redis-server"], #[ignore = "needs redis-server"]);
-scenarios!(on_mariadb, Site::<Mariadb>::start(), #[ignore = "needs mariadbd"], #[ignore = "needs mariadbd"]);
-scenarios!(on_mysql, Site::of_store(Dialect::MySql), #[ignore = "needs mysqld"], #[ignore = "nightly; needs mysqld"]);
+scenarios!(in_memory, memory::Memory, Plan::default(), #[cfg(test)], #[ignore = "slow"]);
+scenarios!(on_redis, Redis, Plan::default(), #[ignore = "needs redis-server"], #[ignore = "needs redis-server"]);
+scenarios!(on_mariadb, Mariadb, Plan::default(), #[ignore = "needs mariadbd"], #[ignore = "needs mariadbd"]);
+scenarios!(on_mysql, Mariadb, Plan::on(Dialect::MySql), #[ignore = "needs mysqld"], #[ignore = "needs mysqld"]);
 
 mod released_redis {
     use super::*;
@@ -61,32 +61,26 @@ mod released_mariadb {
 }
 mod released_mysql {
     use super::*;
-    rows! { #[ignore = "nightly; needs mysqld"] Site::of_store(Dialect::MySql).await => scenarios::a_released_service_goes_on_without_tenure, }
+    rows! { #[ignore = "needs mysqld"] Site::of_store(Dialect::MySql).await => scenarios::a_released_service_goes_on_without_tenure, }
 }
 
 /// Makes a module that runs the conformance suite of drivers.
 macro_rules! conformance {
     ($module:ident, $store:ty, $dialect:expr, #[$tier:meta]) => {
         mod $module {
-            use super::{conformance::*, site::Plan, *};
+            use super::{conformance::*, *};
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[$tier]
             async fn with_spoilt_requests() {
-                let plan = Plan {
-                    dialect: $dialect,
-                    ..Plan::default()
-                };
+                let plan = Plan::on($dialect);
                 a_driver_reaches_each_goal_whichever_request_is_spoilt::<$store>(plan).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[$tier]
             async fn from_states_made_by_hand() {
-                let plan = Plan {
-                    dialect: $dialect,
-                    ..Plan::default()
-                };
+                let plan = Plan::on($dialect);
                 a_driver_reaches_each_goal_from_a_state_made_by_hand::<$store>(plan).await;
             }
         }
@@ -95,4 +89,4 @@ macro_rules! conformance {
 
 conformance!(conformance_on_redis, Redis, Dialect::default(), #[ignore = "needs redis-server"]);
 conformance!(conformance_on_mariadb, Mariadb, Dialect::MariaDb, #[ignore = "needs mariadbd"]);
-conformance!(conformance_on_mysql, Mariadb, Dialect::MySql, #[ignore = "nightly; needs mysqld"]);
+conformance!(conformance_on_mysql, Mariadb, Dialect::MySql, #[ignore = "needs mysqld"]);

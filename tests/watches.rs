@@ -21,9 +21,8 @@ async fn one_server(events_max: u64) -> Cluster {
         events_max,
     };
     let options = Options {
-        servers: 1,
         keeping: Some(keeping),
-        ..Options::default()
+        ..Options::servers(1)
     };
     Cluster::start(options)
         .await

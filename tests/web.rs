@@ -1,20 +1,16 @@
 //! The HTTP API, and the page in a real browser. The checks are scripts for Node, in `tests/web`.
 
 use serde_json::json;
-use testkit::site::example::{Example, Options};
-use testkit::{cluster::binary, process::Process, tools, wait::Wait};
-
-const OPEN: Options = Options {
-    servers: 3,
-    redis: true,
-    secure: false,
-};
+use testkit::cluster::{Options, binary};
+use testkit::site::example::{Example, Stores};
+use testkit::{process::Process, tools, wait::Wait};
 
 /// Runs a script against the example. `kit.js` reads `site.json`. A server or store that the script kills starts again.
 async fn passes(script: &str, options: Options) {
-    let mut example = Example::start(options).await.expect("the example starts");
-    let (dir, apis) = (example.dir.path(), &example.apis);
-    let site = example.site.as_mut().expect("Redis is real");
+    let example = Example::start(options, Stores::Redis).await;
+    let Example { mut site, login } = example.expect("the example starts");
+    let (dir, apis) = (&site.cluster.dir().to_owned(), site.cluster.apis());
+    let login = login.as_ref().map(tenure_client::Login::path);
     let mut keep_running = || {
         let pid = |process: &mut Process| {
             if process.check().is_err() {
@@ -22,10 +18,10 @@ async fn passes(script: &str, options: Options) {
             }
             process.pid()
         };
-        let servers: Vec<_> = example.servers.iter_mut().map(pid).collect();
+        let servers: Vec<_> = site.cluster.processes().map(pid).collect();
         let stores = site.nodes.iter_mut().map(|it| &mut it.stores[0].process);
         let pids = json!({"server": servers, "store": stores.map(pid).collect::<Vec<_>>()});
-        let now = json!({"servers": apis, "login": example.login, "pids": pids});
+        let now = json!({"servers": apis, "login": login, "pids": pids});
         std::fs::write(dir.join("site.new"), now.to_string()).expect("a file");
         std::fs::rename(dir.join("site.new"), dir.join("site.json")).expect("a file");
     };
@@ -51,18 +47,19 @@ async fn passes(script: &str, options: Options) {
 #[tokio::test]
 #[ignore = "needs node, redis-server"]
 async fn the_api_answers_as_the_command_line_and_keeps_other_sites_out() {
-    passes("api.test.js", OPEN).await;
+    // The cluster is open, because the script calls the API over plain HTTP.
+    passes("api.test.js", Options::default().open().production_timing()).await;
 }
 
 #[tokio::test]
 #[ignore = "needs node, redis-server, chromium"]
 async fn the_page_answers_an_operators_questions() {
-    passes("page.test.js", Options { servers: 1, ..OPEN }).await;
+    // The cluster is open, because the browser has no certificate.
+    passes("page.test.js", Options::servers(1).open()).await;
 }
 
 #[tokio::test]
 #[ignore = "needs node, redis-server"]
 async fn in_a_secure_cluster_each_caller_of_http_has_its_own_rights() {
-    let secure = true;
-    passes("secure.test.js", Options { secure, ..OPEN }).await;
+    passes("secure.test.js", Options::default()).await;
 }

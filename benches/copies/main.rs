@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use tenure_benches::{run::bounded, summary};
 use testkit::Error;
+use testkit::cluster;
+use testkit::launcher::Launcher;
 use testkit::site::holders::{FILES, GIT, Site, Wanted};
 use testkit::tools::in_repository;
 
@@ -47,8 +49,12 @@ async fn bench(options: &Options) -> Result<(), Error> {
         .tenure
         .canonicalize()
         .map_err(Error::file("find", &options.tenure))?;
+    // Open, as plain git and plain copies are.
+    let parent = Launcher::new(&std::env::temp_dir(), None);
     let mut site = Site::start(
-        &tenure,
+        cluster::Options::default()
+            .open()
+            .measuring(tenure, &parent),
         Wanted {
             services: &[FILES, GIT],
             ..Wanted::THREE
@@ -116,7 +122,7 @@ async fn repositories(site: &Site, rounds: usize) -> Vec<Vec<String>> {
     );
     let (http, bare) = (
         format!("http://{}/tenure", site.stores[0].port(GIT)),
-        site.dir.path().join("plain.git"),
+        site.dir().join("plain.git"),
     );
     let (source, bare) = (in_repository(""), bare.display());
     let first = format!(

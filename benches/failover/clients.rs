@@ -8,10 +8,11 @@ use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tenure_benches::summary::{median, range, table};
 use testkit::Error;
+use testkit::cluster::Access;
+use testkit::launcher::Launcher;
 use testkit::process::Process;
 use testkit::redis::Redis;
 use testkit::redis::apps::{App, NAME, Seen, USUAL};
-use testkit::site::launcher::Launcher;
 use testkit::store::Store as _;
 
 use crate::context::Context;
@@ -137,7 +138,7 @@ async fn site(
         Setup::Valkey { .. } => Err(Error::Refused("a cluster has no Sentinel".to_owned())),
         Setup::Tenure | Setup::Secure { .. } => {
             rounds(
-                Tenure::<Redis>::start(context, &launcher).await?,
+                Tenure::<Redis>::start(context, &launcher, Access::Open).await?,
                 &launcher,
                 fault,
                 count,

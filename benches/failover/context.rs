@@ -5,7 +5,7 @@ use std::path::Path;
 use tempfile::TempDir;
 use testkit::Error;
 use testkit::failover::network::Network;
-use testkit::site::launcher::Launcher;
+use testkit::launcher::Launcher;
 
 use crate::options::Options;
 

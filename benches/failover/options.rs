@@ -7,7 +7,7 @@ use clap::{Parser, ValueEnum};
 
 /// Measure failover under Tenure on this machine. For Redis, also measure Redis Sentinel and a Valkey cluster.
 ///
-/// Example: cargo xtask bench-failover --store mariadb --rounds 10 --json failover.json
+/// Example: cargo xtask bench failover --store mariadb --rounds 10 --json failover.json
 #[derive(Clone, Debug, Parser)]
 #[command(name = "failover")]
 pub struct Options {

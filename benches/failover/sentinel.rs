@@ -7,11 +7,11 @@ use std::time::Duration;
 use redis::RedisError;
 use testkit::Error;
 use testkit::failover::follower::Follower;
+use testkit::launcher::Launcher;
 use testkit::process::{self, Process, ProcessError};
 use testkit::redis::apps::NAME;
 use testkit::redis::{Redis, link};
 use testkit::site::NODES;
-use testkit::site::launcher::Launcher;
 use testkit::store::Store as _;
 use tokio::time::Instant;
 

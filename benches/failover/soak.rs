@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use testkit::Error;
+use testkit::cluster::Access;
 use testkit::failover::moment::Moment;
 use testkit::failover::writers::Writers;
 
@@ -19,7 +20,7 @@ const PACE: Duration = Duration::from_millis(10);
 /// Prints one line each minute. Fails if the primary has moved.
 pub async fn run<S: Measured>(context: &Context<'_>, minutes: u32) -> Result<(), Error> {
     let (_data, launcher) = context.launcher()?;
-    let stack = Tenure::<S>::start(context, &launcher).await?;
+    let stack = Tenure::<S>::start(context, &launcher, Access::Open).await?;
     let say = |line: String| drop(writeln!(std::io::stdout(), "{line}"));
     say(format!(
         "before the load: {}",

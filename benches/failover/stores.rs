@@ -6,13 +6,13 @@ use std::time::Duration;
 use tenure_benches::run::version_of;
 use testkit::Error;
 use testkit::failover::writer::Protocol;
+use testkit::launcher::Launcher;
 use testkit::mariadb::config::{Files, OPERATOR};
 use testkit::mariadb::server::{Mariadb, arguments, program};
 use testkit::mariadb::template::Template;
 use testkit::mariadb::writer::{Insert, prepare};
 use testkit::redis::Redis;
 use testkit::redis::writer::Set;
-use testkit::site::launcher::Launcher;
 use testkit::store::Store;
 use testkit::wait::Wait;
 

@@ -1,11 +1,12 @@
 //! The rounds. In each round, each system starts with empty data, runs alone, and suffers each fault once.
 
 use std::io::Write as _;
+use std::net::SocketAddr;
 
 use tenure_benches::conditions::Machine;
 use testkit::Error;
+use testkit::cluster::Access;
 use testkit::flood::Flood;
-use testkit::site::launcher::Launcher;
 
 use crate::context::Context;
 use crate::faults;
@@ -33,12 +34,8 @@ pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
             turn.progress("starting");
             match setup {
                 Setup::Secure { strangers } => {
-                    let launcher = Launcher {
-                        secure: true,
-                        ..launcher
-                    };
-                    let stack = Tenure::<S>::start(context, &launcher).await?;
-                    let _flood = flood(&launcher, strangers).await?;
+                    let stack = Tenure::<S>::start(context, &launcher, Access::Secure).await?;
+                    let _flood = flood(stack.ports()?, strangers).await?;
                     turn.run(stack, &mut report).await?;
                 }
                 Setup::Sentinel { down_after } => {
@@ -50,7 +47,7 @@ pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
                     turn.run(stack, &mut report).await?;
                 }
                 Setup::Tenure => {
-                    let stack = Tenure::<S>::start(context, &launcher).await?;
+                    let stack = Tenure::<S>::start(context, &launcher, Access::Open).await?;
                     turn.run(stack, &mut report).await?;
                 }
             }
@@ -61,8 +58,8 @@ pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
 }
 
 /// Returns once every stranger has connected.
-async fn flood(launcher: &Launcher, strangers: usize) -> Result<Flood, Error> {
-    let flood = Flood::start(launcher.ports()?, strangers)
+async fn flood(ports: Vec<SocketAddr>, strangers: usize) -> Result<Flood, Error> {
+    let flood = Flood::start(ports, strangers)
         .await
         .map_err(Error::failed("starting the flood"))?;
     let all = async || match flood.connected() {

@@ -7,10 +7,11 @@ use tenure_client::Consistency;
 use tenure_core::decision::{Fact, LeaseLimit};
 use tenure_core::{Command, Millis, Note, Policy, Receipt};
 use testkit::Error;
+use testkit::cluster::{self, Access, Cluster};
 use testkit::failover::follower::Follower;
-use testkit::process::{self, Process};
+use testkit::launcher::Launcher;
+use testkit::process::Process;
 use testkit::redis::apps::sentinel_tables;
-use testkit::site::launcher::Launcher;
 use testkit::site::processes::Site;
 use testkit::site::{NODES, SERVERS, operator};
 
@@ -33,7 +34,6 @@ pub fn describe(options: &Options) -> Result<String, Error> {
 }
 
 pub struct Tenure<S> {
-    servers: Vec<Process>,
     /// The addresses that answer the Sentinel protocol. Empty without `--clients`.
     sentinels: Vec<SocketAddr>,
     site: Site<S>,
@@ -41,7 +41,11 @@ pub struct Tenure<S> {
 
 impl<S: Measured> Tenure<S> {
     /// Starts all processes with empty data, and waits until the site has settled.
-    pub async fn start(context: &Context<'_>, launcher: &Launcher) -> Result<Self, Error> {
+    pub async fn start(
+        context: &Context<'_>,
+        launcher: &Launcher,
+        access: Access,
+    ) -> Result<Self, Error> {
         let (tenure, network) = (&context.options.tenure, &context.network);
         let stores = vec![S::start_all(context, launcher).await?];
         let hubs = vec![network.hub.clone(); SERVERS];
@@ -51,13 +55,19 @@ impl<S: Measured> Tenure<S> {
             .map(|hub| hub.free_address());
         let sentinels = sentinels.collect::<Result<Vec<_>, _>>()?;
         let tables = sentinel_tables(&sentinels, S::SERVICE);
-        let (servers, apis) = launcher.servers_with(tenure, &hubs, &tables)?;
-        let site = Site::start(launcher, tenure, &apis, &network.hosts, stores, SETTLE).await?;
-        let mut stack = Self {
-            servers,
-            sentinels,
-            site,
+        let options = cluster::Options {
+            access,
+            tables,
+            ..cluster::Options::on(&hubs).measuring(tenure, launcher)
         };
+        let site = Site::start(
+            Cluster::start(options).await?,
+            &network.hosts,
+            stores,
+            SETTLE,
+        )
+        .await?;
+        let mut stack = Self { sentinels, site };
         let primary = stack.settled().await?;
         S::prepare(stack.store(primary).address()).await?;
         if let Some(outage_ms) = context.options.outage_ms {
@@ -68,6 +78,11 @@ impl<S: Measured> Tenure<S> {
                 .await?;
         }
         Ok(stack)
+    }
+
+    /// Every address at which a server or an agent listens.
+    pub fn ports(&self) -> Result<Vec<SocketAddr>, Error> {
+        self.site.cluster.ports()
     }
 
     async fn aim_at(&self, outage: Millis) -> Result<(), String> {
@@ -140,7 +155,8 @@ impl<S: Measured> Stack for Tenure<S> {
     }
 
     async fn server(&mut self) -> Result<&mut Process, Error> {
-        Ok(&mut self.servers[self.site.leader().await?])
+        let leader = self.site.leader().await?;
+        Ok(self.site.cluster.process(leader))
     }
 
     async fn term(&self) -> Option<u64> {
@@ -159,7 +175,7 @@ impl<S: Measured> Stack for Tenure<S> {
 
     async fn settled(&mut self) -> Result<usize, Error> {
         let primary = self.site.replicating().await;
-        self.servers.iter_mut().try_for_each(Process::check)?;
+        self.site.cluster.check()?;
         primary
     }
 
@@ -187,8 +203,7 @@ impl<S: Measured> Stack for Tenure<S> {
         fitted.await.unwrap_or_else(|error| Some(error.to_string()))
     }
 
-    async fn stop(mut self) -> Result<(), Error> {
-        self.site.stop().await?;
-        Ok(process::stop_all(&mut self.servers).await?)
+    async fn stop(self) -> Result<(), Error> {
+        self.site.stop().await
     }
 }

@@ -11,13 +11,13 @@ use std::time::Duration;
 use clap::Parser;
 use tenure_benches::group::Group;
 use tenure_benches::run::bounded;
-use tenure_client::access::Terms;
-use tenure_core::access::Role;
+
+use testkit::cluster::{self, Cluster};
 use testkit::failover::network::Host;
+use testkit::launcher::Launcher;
 use testkit::redis::{PROGRAM, Redis, link};
-use testkit::site::launcher::Launcher;
 use testkit::site::processes::Site;
-use testkit::site::{NODES, SERVERS, config, secure};
+use testkit::site::{NODES, SERVERS, config};
 use testkit::store::Store as _;
 use testkit::wait::Wait;
 use testkit::{Error, tools};
@@ -58,13 +58,13 @@ fn main() -> ExitCode {
 async fn bench(options: &Options) -> Result<(), Error> {
     let data = tempfile::tempdir().map_err(Error::failed("making a folder"))?;
     let group = Group::begin(data.path()).map_err(Error::file("watch over", data.path()))?;
-    let mut launcher = Launcher::new(data.path(), Some(group.id()));
-    launcher.secure = true;
+    let launcher = Launcher::new(data.path(), Some(group.id()));
     let (tenure, host, hosts) = (&options.tenure, &Host::LOOPBACK, [Host::LOOPBACK; NODES]);
     let (redis, roomy) = (PROGRAM.as_ref(), "maxclients 12000");
     let stores = Redis::start_on(&launcher, redis, &hosts, Redis::SERVICE, roomy).await?;
-    let (_servers, apis) = launcher.servers(tenure, &[Host::LOOPBACK; SERVERS])?;
-    let mut site = Site::start(&launcher, tenure, &apis, &hosts, vec![stores], WAIT).await?;
+    let cluster =
+        Cluster::start(cluster::Options::servers(SERVERS).measuring(tenure, &launcher)).await?;
+    let mut site = Site::start(cluster, &hosts, vec![stores], WAIT).await?;
     let primary = site.replicating().await?;
     let direct = site.store(primary).address();
 
@@ -73,10 +73,8 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let [first, second] = [durable, local].map(|it| config::proxy(it, Redis::SERVICE, "primary"));
     let table =
         format!("{first}connections_max = 11000\n{second}durable = false\nconnections_max = 400\n");
-    let app = config::AgentConfig::new(NODES + 1, &apis, data.path());
-    let terms = Terms::new(Role::Node, app.node.as_str());
-    secure::enrol(&site.client, &terms, &app.state_dir.join("login.pem")).await?;
-    let agent = launcher.agent(tenure, host, NODES + 1, &apis, &table)?;
+    let app = site.cluster.agent_config(host, NODES + 1)?;
+    let agent = site.cluster.start_agent(host, &app, &table).await?;
     let single = host.free_address()?;
     let program = tools::find("haproxy").unwrap_or_else(|| "haproxy".into());
     let haproxy = |name, global, address| {

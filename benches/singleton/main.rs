@@ -11,9 +11,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use tenure_benches::{group::Group, run::bounded, run::version_of, summary};
 use tenure_core::{Millis, Policy, PrimaryPolicy};
 use testkit::Error;
+use testkit::cluster::{self, Cluster};
 use testkit::failover::network::{Network, enter_new};
+use testkit::launcher::Launcher;
 use testkit::process::Process;
-use testkit::site::{launcher::Launcher, operator};
+use testkit::site::operator;
 use testkit::wait::Wait;
 
 const WAIT: Wait = Wait::seconds(60).every_ms(1);
@@ -88,16 +90,17 @@ async fn bench(options: &Options, data: &Path) -> Result<(), Error> {
     let network = Network::namespaces(6, Some(group.id()), data)
         .map_err(Error::failed("making a network"))?;
     let launcher = Launcher::new(data, Some(group.id()));
-    let (_servers, apis) = launcher.servers(&options.tenure, &network.hosts[..3])?;
+    // Open, as etcd is here.
+    let servers = cluster::Options::on(&network.hosts[..3]).open();
+    let cluster = Cluster::start(servers.measuring(&options.tenure, &launcher)).await?;
     let (_etcd, endpoints) = start_etcd(&launcher, &network)?;
-    let client = operator::connect(&apis, WAIT).await?;
-    let servers = Vec::from_iter(apis.iter().map(ToString::to_string)).join(",");
+    let servers = cluster.endpoints().join(",");
     let policy = Policy::Primary(PrimaryPolicy {
         outage_ms: Millis(options.outage_ms),
         ..PrimaryPolicy::stateless()
     });
     operator::add_service(
-        &client,
+        cluster.client(),
         &"cron".parse().map_err(Error::failed("a name"))?,
         policy,
         WAIT,

@@ -12,8 +12,8 @@ use tenure_core::{
 };
 use testkit::Error;
 use testkit::failover::network::Host;
+use testkit::launcher::Launcher;
 use testkit::process::Process;
-use testkit::site::launcher::Launcher;
 
 use crate::member::LightMember;
 use crate::site::{Site, WAIT, add_instance, client, name};

@@ -21,7 +21,7 @@ use tenure_benches::group::Group;
 use tenure_benches::run::bounded;
 use tenure_benches::summary::{median, quantile, readable};
 use testkit::Error;
-use testkit::site::launcher::Launcher;
+use testkit::launcher::Launcher;
 
 use crate::crowd::Crowd;
 use crate::primaries::Trio;
@@ -33,7 +33,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Measure memory, CPU and failovers of a large site on this machine.
 ///
-/// Example: cargo xtask bench-size --agents 5000 --slow-heartbeat-ms 3000
+/// Example: cargo xtask bench size --agents 5000 --slow-heartbeat-ms 3000
 #[derive(Debug, Parser)]
 #[command(name = "size")]
 struct Options {

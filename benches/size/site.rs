@@ -8,14 +8,14 @@ use tenure_client::copies::PlaceItem;
 use tenure_client::{Client, Consistency, Options};
 use tenure_core::copies::{ItemName, Reported};
 use tenure_core::{
-    Attributes, Automation, Command, Endpoint, Filter, Incarnation, Millis, NodeId, NodeRef,
-    Record, Revision, Role, ServiceName, Zone,
+    Attributes, Command, Endpoint, Filter, Incarnation, Millis, NodeId, NodeRef, Record, Role,
+    ServiceName, Zone,
 };
 use testkit::Error;
-use testkit::failover::network::Host;
+use testkit::cluster::{self, Cluster, Server};
+use testkit::launcher::Launcher;
 use testkit::process::Process;
 use testkit::site::config::node_name;
-use testkit::site::launcher::Launcher;
 use testkit::wait::Wait;
 
 use crate::say;
@@ -29,7 +29,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 pub struct Site {
     pub client: Client,
     pub apis: Vec<SocketAddr>,
-    servers: Vec<Process>,
+    cluster: Cluster,
     nodes: u64,
 }
 
@@ -63,25 +63,20 @@ impl Site {
         tenure: &Path,
         slow_heartbeat_ms: u64,
     ) -> Result<Self, Error> {
-        let (servers, apis) = launcher.servers(tenure, &[Host::LOOPBACK; 3])?;
-        let client = client(&apis, Options::default())?;
-        let automation = Automation {
-            slow_heartbeat: Millis(slow_heartbeat_ms),
-            ..Automation::default()
-        };
-        let set = Command::SetAutomation {
-            expected: Revision(0),
-            automation,
-        };
-        client
+        // Open, because the crowd has no logins.
+        let options = cluster::Options::default().open();
+        let cluster = Cluster::start(options.measuring(tenure, launcher)).await?;
+        let slow_heartbeat = Millis(slow_heartbeat_ms);
+        cluster
             .admin()
-            .execute(set)
-            .await
-            .map_err(Error::failed("setting the heartbeat"))?;
+            .change_automation(|settings| settings.slow_heartbeat = slow_heartbeat)
+            .await?;
+        let apis = cluster.apis();
+        let client = client(&apis, Options::default())?;
         Ok(Self {
             client,
             apis,
-            servers,
+            cluster,
             nodes: 0,
         })
     }
@@ -185,7 +180,8 @@ impl Site {
 
     /// Prints what each server costs during some seconds, and what the bench itself takes from the same cores.
     pub async fn idle(&self, seconds: u64, crowd: &[Process]) -> Result<(), Error> {
-        let processes = self.servers.iter().chain(crowd);
+        let servers = self.cluster.servers();
+        let processes = servers.iter().map(Server::process).chain(crowd);
         let pids: Vec<_> = processes
             .filter_map(Process::pid)
             .chain([std::process::id()])
@@ -200,7 +196,7 @@ impl Site {
         let status = self.client.admin().status(Consistency::Linearizable).await;
         let status = status.map_err(Error::failed("asking for the leader"))?;
         let cores = |at: usize| (after[at].cpu_s - before[at].cpu_s) / took;
-        for (at, usage) in after.iter().enumerate().take(self.servers.len()) {
+        for (at, usage) in after.iter().enumerate().take(servers.len()) {
             let leads = status.leader.is_some_and(|id| id.0 == at as u64 + 1);
             let role = if leads { "leader" } else { "follower" };
             say(&format!(
@@ -211,7 +207,7 @@ impl Site {
                 usage.files
             ));
         }
-        let callers: f64 = (self.servers.len()..pids.len()).map(cores).sum();
+        let callers: f64 = (servers.len()..pids.len()).map(cores).sum();
         say(&format!("  agents and watchers: {callers:.2} cores"));
         Ok(())
     }

@@ -6,15 +6,13 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use tempfile::TempDir;
-use tenure_benches::process::Process;
 use tenure_benches::run::version_of;
 use tenure_proto::calls::CallStream;
 use tenure_proto::v1::{
     self, admin_client::AdminClient, discovery_client::DiscoveryClient, watch_response::Kind,
 };
-use testkit::failover::network::Host;
-use testkit::site::launcher::Launcher;
+use testkit::cluster::Access;
+use testkit::launcher::Launcher;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
@@ -42,7 +40,6 @@ pub fn describe(options: &Options) -> Result<String, BenchError> {
 
 #[derive(Debug)]
 struct Member {
-    process: Process,
     address: String,
     admin: AdminClient<Channel>,
 }
@@ -51,9 +48,8 @@ struct Member {
 #[derive(Debug)]
 pub struct Cluster {
     pub tls: Option<Tls>,
-    // The processes must exit before their files are deleted. So this field stands before `data`, and is dropped first.
     members: Vec<Member>,
-    data: TempDir,
+    servers: Box<testkit::cluster::Cluster>,
     /// Whether new connections send their calls on a stream.
     pub streams: bool,
 }
@@ -68,38 +64,30 @@ impl Cluster {
     }
 
     async fn spawn(options: &Options, dir: &Path, secure: bool) -> Result<Self, BenchError> {
-        let data = TempDir::with_prefix_in("tenure-", dir).map_err(|source| BenchError::Io {
-            what: "create a folder below",
-            path: dir.to_path_buf(),
-            source,
-        })?;
-        let launcher = Launcher {
-            secure,
-            ..Launcher::new(data.path(), None)
+        let parent = Launcher::new(dir, None);
+        let servers = testkit::cluster::Options {
+            access: if secure { Access::Secure } else { Access::Open },
+            ..testkit::cluster::Options::servers(MEMBERS).measuring(&options.tenure, &parent)
         };
-        let (processes, apis) = launcher.servers(&options.tenure, &[Host::LOOPBACK; MEMBERS])?;
-        let tls = launcher
+        let servers = testkit::cluster::Cluster::start(servers).await?;
+        let tls = servers
             .admin()
-            .await?
+            .login()
             .map(|it| Tls::of(it.path()))
             .transpose();
-        let tls = tls.map_err(testkit::Error::file("read the login in", data.path()))?;
-        if secure {
-            testkit::site::secure::wait_for_keys(&launcher, &apis).await?;
-        }
+        let tls = tls.map_err(testkit::Error::file("read the login in", servers.dir()))?;
         let mut members = Vec::new();
-        for (process, api) in processes.into_iter().zip(apis) {
+        for api in servers.apis() {
             let address = format!("http://{api}");
             members.push(Member {
                 admin: AdminClient::new(connect_lazily(&address, tls.clone())?),
-                process,
                 address,
             });
         }
         Ok(Self {
             tls,
             members,
-            data,
+            servers: Box::new(servers),
             streams: false,
         })
     }
@@ -127,9 +115,7 @@ impl Cluster {
     pub async fn settled(&mut self) -> Result<usize, BenchError> {
         let deadline = Instant::now() + SETTLE_BOUND;
         loop {
-            for member in &mut self.members {
-                member.process.check()?;
-            }
+            self.servers.check()?;
             let last = match self.agreed_leader().await {
                 Ok(leader) => return Ok(leader),
                 Err(why) => why,
@@ -138,7 +124,7 @@ impl Cluster {
                 return Err(BenchError::TooLate {
                     what: format!(
                         "agreement of the servers below {}",
-                        self.data.path().display()
+                        self.servers.dir().display()
                     ),
                     bound: SETTLE_BOUND,
                     last,
@@ -172,20 +158,15 @@ impl Cluster {
     }
 
     pub fn kill(&mut self, member: usize) -> Result<(), BenchError> {
-        Ok(self.members[member].process.kill()?)
+        Ok(self.servers.kill(member)?)
     }
 
     pub fn restart(&mut self, member: usize) -> Result<(), BenchError> {
-        Ok(self.members[member].process.start()?)
+        Ok(self.servers.launch(member)?)
     }
 
     pub async fn stop(mut self) -> Result<(), BenchError> {
-        for member in &mut self.members {
-            member.process.terminate()?;
-        }
-        for member in &mut self.members {
-            member.process.finish().await?;
-        }
+        testkit::process::stop_all(self.servers.processes()).await?;
         Ok(())
     }
 }

@@ -70,7 +70,7 @@ async fn a_crashed_leader_is_replaced_and_comes_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_transferred_to_the_named_server() {
     // Any voter may win instead, if the named one lacks entries, or is not scheduled before an ordinary election.
-    let cluster = Cluster::patient(3).await;
+    let cluster = Cluster::formed(3).await;
     cluster.write("known").await;
     let from = cluster.leader().await;
     let to = from % 3 + 1;

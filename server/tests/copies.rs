@@ -15,7 +15,7 @@ fn reason(status: &Status) -> Reason {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_server_locates_placed_and_written_items() {
-    let cluster = Cluster::patient(3).await;
+    let cluster = Cluster::formed(3).await;
     let _members = site(&cluster, 5, policy(3, 0)).await;
     let mut leader = copies(&cluster).await;
     let placed = leader.place(place(&["a", "b", "c"])).await.expect("placed");
@@ -70,7 +70,7 @@ async fn every_server_locates_placed_and_written_items() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_items_are_refused_one_by_one_and_requests_are_bounded() {
-    let cluster = Cluster::patient(3).await;
+    let cluster = Cluster::formed(3).await;
     let _members = site(&cluster, 4, policy(3, 0)).await;
     let mut leader = copies(&cluster).await;
     let placed = leader.place(place(&["a", "", "b"])).await.expect("placed");

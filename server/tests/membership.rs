@@ -287,7 +287,7 @@ async fn servers_that_all_moved_find_each_other_by_their_configuration() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removal_that_would_end_the_quorum_is_refused() {
-    let mut cluster = Cluster::patient(3).await;
+    let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     let (dead, living) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.stop(dead).await;

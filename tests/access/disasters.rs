@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use testkit::failover::network::Host;
 
+use super::identities::says;
 use super::pages::{Site, own_loopback};
-use super::world::says;
 
 const FIRST_SITE: &str = include_str!("../../docs/site.md");
 const KILL_SERVER: &str = "kill -9 %'tenure server'; wait %'tenure server' || true";

@@ -8,20 +8,23 @@ use tenure_client::{Client, Consistency, Login, Target};
 use tenure_core::access::Role;
 use tenure_proto::identity::{InviteLine, LoginFile};
 use tenure_proto::secret;
+use testkit::cluster::Options;
 
-use super::world::{WAIT, World, client, endpoint, findings, patient, refused, says};
+use super::identities::{
+    Identities, WAIT, client, endpoint, findings, patient, refused, says, start,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invite_admits_one_key() {
-    let world = World::start(1).await;
-    let line = world.invite(Terms::new(Role::Reader, "ann")).await;
+    let cluster = start(Options::servers(1)).await;
+    let line = cluster.invite(Terms::new(Role::Reader, "ann")).await;
     let parsed = InviteLine::parse(&line).expect("a line");
-    let join = async |line: &str, file: &str| world.join(line, Place::Invited, file).await;
+    let join = async |line: &str, file: &str| cluster.join(line, Place::Invited, file).await;
     let applied = async || {
-        let status = world
-            .root
+        let status = cluster
+            .client()
             .admin()
-            .raft_status(Target::At(endpoint(world.apis[0])))
+            .raft_status(Target::At(endpoint(cluster.apis()[0])))
             .await;
         status.expect("a status").applied
     };
@@ -51,7 +54,7 @@ async fn an_invite_admits_one_key() {
     let short = patient(None).with_deadline(Duration::from_secs(2));
     refused(
         elsewhere
-            .join(Place::Invited, &world.file("x"), short)
+            .join(Place::Invited, &cluster.file("x"), short)
             .await,
         "has another authority",
     );
@@ -75,7 +78,7 @@ async fn an_invite_admits_one_key() {
     // The answer was lost, or the process died before it wrote the file.
     let key = LoginFile::read(ann.path()).expect("a file").key;
     secret::write(
-        &secret::beside(&world.file("again"), "key"),
+        &secret::beside(&cluster.file("again"), "key"),
         key.pem().as_bytes(),
     )
     .expect("written");
@@ -88,22 +91,22 @@ async fn an_invite_admits_one_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_invite_admits_no_key() {
-    let world = World::start(1).await;
-    let late = world
+    let cluster = start(Options::servers(1)).await;
+    let late = cluster
         .invite(Terms::new(Role::Reader, "late").with_valid(Duration::from_millis(1)))
         .await;
-    findings(&world.root).await.expect("a status");
+    findings(cluster.client()).await.expect("a status");
     refused(
-        world.join(&late, Place::Invited, "late").await,
+        cluster.join(&late, Place::Invited, "late").await,
         "it expired at",
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_renewal_that_fails_or_is_cut_off_locks_nobody_out() {
-    let world = World::start(1).await;
-    let login = world.enrol(Role::Node, "db-1", &[]).await;
-    let (path, old) = (login.path(), world.copy(&login, "old"));
+    let cluster = start(Options::servers(1)).await;
+    let login = cluster.enrol(Role::Node, "db-1", &[]).await;
+    let (path, old) = (login.path(), cluster.copy(&login, "old"));
     let restarted = || client(&Login::load(path).expect("a login"));
     let chmod =
         |mode| std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).expect("a mode");
@@ -136,21 +139,19 @@ async fn a_renewal_that_fails_or_is_cut_off_locks_nobody_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_has_missed_a_key_still_serves_its_reads() {
-    let mut world = World::start(3).await;
-    let line = world.invite(Terms::new(Role::Operator, "ann")).await;
-    world.servers[2].kill().expect("killed");
-    let ann = world
+    let mut cluster = start(Options::servers(3)).await;
+    let line = cluster.invite(Terms::new(Role::Operator, "ann")).await;
+    cluster.kill(2).expect("killed");
+    let ann = cluster
         .join(&line, Place::Invited, "ann")
         .await
         .expect("it joins")
         .login;
-    world.servers[..2]
-        .iter_mut()
-        .for_each(|it| it.kill().expect("killed"));
-    world.servers[2].start().expect("started");
+    (0..2).for_each(|at| cluster.kill(at).expect("killed"));
+    cluster.launch(2).expect("started");
 
     let alone =
-        Client::new([world.apis[2].to_string()], patient(Some(ann.clone()))).expect("a client");
+        Client::new([cluster.apis()[2].to_string()], patient(Some(ann.clone()))).expect("a client");
     alone
         .admin()
         .status(Consistency::ANY_AGE)
@@ -158,12 +159,12 @@ async fn a_server_that_has_missed_a_key_still_serves_its_reads() {
         .expect("a read without a quorum");
     let checkpoint = alone
         .admin()
-        .checkpoint(Target::At(endpoint(world.apis[2])))
+        .checkpoint(Target::At(endpoint(cluster.apis()[2])))
         .await;
     let error = checkpoint.expect_err("nothing else");
     assert!(error.is_retryable(), "{error}");
     says(error, "does not know the caller's key yet");
 
-    world.servers[0].start().expect("started");
+    cluster.launch(0).expect("started");
     alone.access().who().await.expect("it has caught up");
 }

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use testkit::ports::free_ports;
 use testkit::process::Process;
 
-use super::world::{WAIT, tenure};
+use super::identities::{WAIT, tenure};
 
 pub const YEAR: i64 = 365 * 86_400;
 

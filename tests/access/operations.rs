@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use testkit::failover::network::Host;
 
+use super::identities::says;
 use super::pages::{Site, own_loopback};
-use super::world::says;
 
 /// Two Redis on each machine, replicating by hand from machine 1. Then three servers, and nodes without an agent.
 const BEFORE: &str = r#"
@@ -318,7 +318,7 @@ async fn a_reload_adds_a_service_under_load_and_a_balance_spreads_the_two() {
             .any(|it| site.read(it, "events").contains("db-2"))
             .then_some(())
     };
-    super::world::WAIT
+    super::identities::WAIT
         .eventually("the hook's event", has_event)
         .await;
 }

@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 use testkit::failover::network::{Host, Network, enter_new, permitted};
 
-use super::world::{WAIT, says, tenure};
+use super::identities::{WAIT, says, tenure};
 
 /// A shell with its own home. It exits at the first command that fails.
 struct Shell {

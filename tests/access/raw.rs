@@ -15,7 +15,7 @@ pub fn channel(to: impl std::fmt::Display, security: &Security) -> Channel {
 }
 
 pub fn security(login: &Login) -> Security {
-    testkit::site::secure::security(Some(login)).expect("a login")
+    testkit::cluster::admin::security_of(login).expect("a login")
 }
 
 /// Sends messages, and returns the first answer.

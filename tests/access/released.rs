@@ -9,8 +9,8 @@ use tenure_storage::format::{Meta, Pending, decode_command, decode_key, decode_r
 use testkit::failover::network::Host;
 use testkit::tools::in_repository;
 
+use super::identities::tenure;
 use super::pages::{Site, own_loopback};
-use super::world::tenure;
 
 /// Names the program of the latest release. The nightly run builds it from its tag.
 const RELEASED: &str = "TENURE_RELEASED";

@@ -1,45 +1,36 @@
 //! A Redis under a secure cluster keeps serving: with forgers, during a rotation, and in a flood of strangers.
 
 use std::cell::Cell;
-use std::path::Path;
 
 use prost::Message;
 use tenure_client::{Consistency, Login};
 use tenure_core::Epoch;
 use tenure_proto::net::Security;
 use tenure_proto::v1;
+use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 use testkit::flood::Flood;
-use testkit::redis::{PROGRAM, Redis, link};
+use testkit::redis::{Redis, link};
+use testkit::site::config::{self, AgentConfig};
 use testkit::site::processes::Site;
 use testkit::store::Store;
 
+use super::identities::{Identities, WAIT, findings, node_of, refused, says, start};
 use super::raw;
-use super::world::{WAIT, World, findings, node_of, refused, says, tenure};
 
-async fn site(world: &World) -> Site<Redis> {
-    let (launcher, hosts) = (&world.launcher, [Host::LOOPBACK; 3]);
-    let stores = Redis::start_on(launcher, Path::new(PROGRAM), &hosts, "redis", "").await;
-    let site = Site::start(
-        launcher,
-        &tenure(),
-        &world.apis,
-        &hosts,
-        vec![stores.expect("stores")],
-        WAIT,
-    )
-    .await;
+async fn site(options: Options) -> Site<Redis> {
+    let site = Site::with_redis(start(options).await, WAIT).await;
     let mut site = site.expect("a site");
     assert_eq!(site.replicating().await.expect("in sync"), 0);
     site
 }
 
-fn login_of(world: &World, agent: usize) -> Login {
-    Login::load(world.file(&format!("agent-{agent}/login"))).expect("a login")
+fn login_of(cluster: &Cluster, agent: usize) -> Login {
+    Login::load(cluster.file(&format!("agent-{agent}/login"))).expect("a login")
 }
 
 /// Forges a report that the primary's process has exited. The leader would accept that as proof of a fence.
-async fn forge_exit(world: &World) {
+async fn forge_exit(cluster: &Cluster) {
     let status = v1::InstanceStatus {
         service: Redis::SERVICE.to_owned(),
         presence: v1::Presence::Exited.into(),
@@ -55,18 +46,21 @@ async fn forge_exit(world: &World) {
         kind: Some(v1::member_message::Kind::Heartbeat(beat)),
     };
     let messages = vec![
-        raw::hello(node_of(&login_of(world, 1))).encode_to_vec(),
+        raw::hello(node_of(&login_of(cluster, 1))).encode_to_vec(),
         beat.encode_to_vec(),
     ];
     for (forger, why) in [
         (Security::Plain, "it has no login"),
-        (raw::security(&login_of(world, 2)), "only speak for itself"),
         (
-            raw::security(world.root.login().expect("a login")),
+            raw::security(&login_of(cluster, 2)),
+            "only speak for itself",
+        ),
+        (
+            raw::security(cluster.client().login().expect("a login")),
             "only speak for itself",
         ),
     ] {
-        for api in &world.apis {
+        for api in cluster.apis() {
             refused(
                 raw::call(
                     raw::channel(api, &forger),
@@ -80,11 +74,14 @@ async fn forge_exit(world: &World) {
     }
 }
 
-async fn rotate(world: &World) {
-    let (access, old) = (world.root.access(), login_of(world, 1).authorities_pem());
+async fn rotate(cluster: &Cluster) {
+    let (access, old) = (
+        cluster.client().access(),
+        login_of(cluster, 1).authorities_pem(),
+    );
     access.rotate_authority().await.expect("rotated");
     says(
-        findings(&world.root).await.expect("a status"),
+        findings(cluster.client()).await.expect("a status"),
         "the old authority is still trusted",
     );
     let finish = async || {
@@ -98,7 +95,7 @@ async fn rotate(world: &World) {
         .expect("finished");
     let forgotten = async || {
         (1..=3)
-            .all(|it| !login_of(world, it).authorities_pem().contains(&old))
+            .all(|it| !login_of(cluster, it).authorities_pem().contains(&old))
             .then_some(())
     };
     WAIT.eventually("the end of all trust in the old authority", forgotten)
@@ -108,11 +105,12 @@ async fn rotate(world: &World) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs redis-server"]
 async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
-    let world = World::start(3).await;
-    let mut site = site(&world).await;
+    // The revoked agent is replaced only after its lease.
+    let mut site = site(Options::default().production_timing()).await;
     let (primary, is_over, service) = (site.store(0).address(), Cell::new(false), site.service());
+    let cluster = &site.cluster;
     // This client shares its login file with an agent. So the agent's renewals replace the client's key too.
-    let reader = super::world::client(&login_of(&world, 3));
+    let reader = super::identities::client(&login_of(cluster, 3));
     let load = async {
         let mut rounds = 0;
         while !is_over.get() {
@@ -128,8 +126,8 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
                 .resolve(&service, Consistency::Linearizable)
                 .await
                 .expect("a read");
-            world
-                .root
+            cluster
+                .client()
                 .admin()
                 .execute(tenure_core::Command::Batch(Vec::new()))
                 .await
@@ -138,8 +136,8 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
         rounds
     };
     let trouble = async {
-        forge_exit(&world).await;
-        rotate(&world).await;
+        forge_exit(cluster).await;
+        rotate(cluster).await;
         is_over.set(true);
     };
     let (rounds, ()) = tokio::join!(load, trouble);
@@ -149,14 +147,14 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
         Epoch(1)
     );
     assert!(
-        !findings(&world.root)
+        !findings(cluster.client())
             .await
             .expect("a status")
             .contains("CRITICAL")
     );
 
     // The revoked agent gets no more grants, and its successor serves.
-    let access = world.root.access();
+    let access = cluster.client().access();
     refused(access.revoke("node/db-1", false).await, "is the primary");
     access.revoke("node/db-1", true).await.expect("revoked");
     let moved = async || {
@@ -168,14 +166,13 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
     WAIT.eventually("a failover", moved).await;
 }
 
-/// `cargo xtask bench-failover --strangers N` measures the times, and counts elections.
+/// `cargo xtask bench failover --strangers N` measures the times, and counts elections.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs redis-server"]
 async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
     const STRANGERS: usize = 2_000;
-    let mut world = World::start(3).await;
-    let mut site = site(&world).await;
-    let ports = world.launcher.ports().expect("ports");
+    let mut site = site(Options::default().production_timing()).await;
+    let ports = site.cluster.ports().expect("ports");
     assert_eq!(ports.len(), 12);
     let flood = Flood::start(ports, STRANGERS).await.expect("a flood");
     WAIT.eventually("all strangers", async || {
@@ -183,7 +180,7 @@ async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
     })
     .await;
 
-    world
+    site.cluster
         .enrol(tenure_core::access::Role::Reader, "ann", &[])
         .await;
     site.store(0).kill().expect("killed");
@@ -202,10 +199,10 @@ async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
         (flood.thrown_out() == STRANGERS).then_some(())
     })
     .await;
-    for server in &mut world.servers {
+    for server in site.cluster.processes() {
         server.check().expect("it runs");
         assert!(
-            server.log().matches("audit:").count() < 20,
+            server.log().matches("WARN audit:").count() < 20,
             "{}",
             server.log_tail()
         );
@@ -215,23 +212,20 @@ async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs redis-server"]
 async fn an_agent_finds_the_servers_of_its_login_when_those_in_its_file_are_gone() {
-    let world = World::start(1).await;
-    let terms = tenure_client::access::Terms::new(tenure_core::access::Role::Node, "db-1");
-    let file = world.file("agent-1/login");
-    testkit::site::secure::enrol(&world.root, &terms, &file)
-        .await
-        .expect("it joins");
-    let gone = [([127, 0, 0, 1], 1).into()];
-    let service =
-        testkit::site::config::service("web", "peer", "127.0.0.1:2") + "settings.check = 'tcp'\n";
-    let mut agent = world
-        .launcher
-        .agent(&tenure(), &Host::LOOPBACK, 1, &gone, &service)
-        .expect("an agent");
+    let cluster = start(Options::servers(1)).await;
+    let config = AgentConfig {
+        servers: vec!["127.0.0.1:1".to_owned()],
+        ..cluster.agent_config(&Host::LOOPBACK, 1).expect("ports")
+    };
+    let service = config::service("web", "peer", "127.0.0.1:2") + "settings.check = 'tcp'\n";
+    let agent = cluster
+        .start_agent(&Host::LOOPBACK, &config, &service)
+        .await;
+    let mut agent = agent.expect("an agent");
     let joined = async || {
         agent.check().expect("it runs");
-        let history = world
-            .root
+        let history = cluster
+            .client()
             .admin()
             .history(9, Consistency::Linearizable)
             .await

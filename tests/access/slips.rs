@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use super::identities::WAIT;
 use super::machines::Machine;
-use super::world::WAIT;
 
 #[tokio::test]
 async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {

@@ -1,18 +1,19 @@
 //! A stream of calls gives its caller no further right.
 
 use tenure_core::access::Role;
+use testkit::cluster::Options;
 use tonic::Code;
 
+use super::identities::{Identities, start};
 use super::raw;
-use super::world::World;
 use crate::calls::{add, opened, resolve};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_call_on_a_stream_is_judged_by_itself() {
-    let world = World::start(1).await;
+    let cluster = start(Options::servers(1)).await;
     let stream_of = async |role, name| {
-        let login = world.enrol(role, name, &[]).await;
-        opened(raw::channel(world.apis[0], &raw::security(&login))).await
+        let login = cluster.enrol(role, name, &[]).await;
+        opened(raw::channel(cluster.apis()[0], &raw::security(&login))).await
     };
     let reader = stream_of(Role::Reader, "ann").await;
     let admin = stream_of(Role::Admin, "bob").await;
@@ -24,8 +25,8 @@ async fn each_call_on_a_stream_is_judged_by_itself() {
         .await
         .expect("a reader reads");
     assert!(reader.is_open() && admin.is_open());
-    world
-        .root
+    cluster
+        .client()
         .access()
         .revoke("login/ann", false)
         .await

@@ -15,10 +15,11 @@ use tenure_core::{
 use tenure_proto::identity::{InviteLine, LoginFile, Signer};
 use tenure_proto::net::{Credentials, Security};
 use tenure_proto::{raft, v1};
+use testkit::cluster::{Cluster, Options};
 use tonic::Code;
 
+use super::identities::{Identities, other_authority, service, start};
 use super::raw;
-use super::world::{World, other_authority, service};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/access/calls.txt");
 const LEGEND: &str = "\
@@ -144,10 +145,10 @@ fn request(method: &str) -> Vec<u8> {
     }
 }
 
-async fn removed_node(world: &World) -> Login {
-    let login = world.enrol(Role::Node, "gone", &["blobs"]).await;
-    let listed = world
-        .root
+async fn removed_node(cluster: &Cluster) -> Login {
+    let login = cluster.enrol(Role::Node, "gone", &["blobs"]).await;
+    let listed = cluster
+        .client()
         .discovery()
         .list(&Filter::default(), Consistency::Linearizable)
         .await;
@@ -160,92 +161,97 @@ async fn removed_node(world: &World) -> Login {
                 expected: node.modified,
                 reason: Note::default(),
             };
-            world.root.admin().execute(remove).await.expect("removed");
+            cluster
+                .client()
+                .admin()
+                .execute(remove)
+                .await
+                .expect("removed");
         }
     }
     login
 }
 
-async fn identities(world: &World) -> Vec<(&'static str, Login)> {
-    let retired = world.copy(&world.enrol_server().await, "retired");
-    world
-        .root
+async fn identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
+    let retired = cluster.copy(&cluster.enrol_server().await, "retired");
+    cluster
+        .client()
         .admin()
         .remove_server(ServerId(2))
         .await
         .expect("removed");
-    let revoked = world.enrol(Role::Admin, "revoked", &[]).await;
-    world
-        .root
+    let revoked = cluster.enrol(Role::Admin, "revoked", &[]).await;
+    cluster
+        .client()
         .access()
         .revoke("login/revoked", false)
         .await
         .expect("revoked");
     let short = Terms::new(Role::Admin, "ended").with_lasts(Some(Duration::from_millis(1)));
-    let ended = world
-        .join(&world.invite(short).await, Place::Invited, "ended")
+    let ended = cluster
+        .join(&cluster.invite(short).await, Place::Invited, "ended")
         .await;
-    let replaced = world.copy(&world.enrol(Role::Admin, "admin", &[]).await, "replaced");
+    let replaced = cluster.copy(&cluster.enrol(Role::Admin, "admin", &[]).await, "replaced");
     let mut all = vec![
-        ("reader", world.enrol(Role::Reader, "reader", &[]).await),
+        ("reader", cluster.enrol(Role::Reader, "reader", &[]).await),
         (
             "service",
-            world.enrol(Role::Service, "shop", &["blobs"]).await,
+            cluster.enrol(Role::Service, "shop", &["blobs"]).await,
         ),
         (
             "another service",
-            world.enrol(Role::Service, "wiki", &["pages"]).await,
+            cluster.enrol(Role::Service, "wiki", &["pages"]).await,
         ),
         (
             "operator",
-            world.enrol(Role::Operator, "operator", &[]).await,
+            cluster.enrol(Role::Operator, "operator", &[]).await,
         ),
-        ("admin", world.enrol(Role::Admin, "admin", &[]).await),
-        ("node", world.enrol(Role::Node, "own", &["blobs"]).await),
+        ("admin", cluster.enrol(Role::Admin, "admin", &[]).await),
+        ("node", cluster.enrol(Role::Node, "own", &["blobs"]).await),
         (
             "another node",
-            world.enrol(Role::Node, "other", &["pages"]).await,
+            cluster.enrol(Role::Node, "other", &["pages"]).await,
         ),
-        ("server", world.enrol_server().await),
+        ("server", cluster.enrol_server().await),
         ("revoked admin", revoked),
         ("ended admin", ended.expect("it joins").login),
         ("replaced key of the admin", replaced),
-        ("removed node", removed_node(world).await),
+        ("removed node", removed_node(cluster).await),
         ("removed server", retired),
     ];
-    all.extend(forged_identities(world));
+    all.extend(forged_identities(cluster));
     all
 }
 
-fn forged_identities(world: &World) -> Vec<(&'static str, Login)> {
+fn forged_identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
     let elsewhere = Signer {
         cluster: "other".to_owned(),
-        ..world.authority()
+        ..cluster.authority()
     };
     vec![
         (
             "admin of another authority",
-            world.forge(&other_authority(), "login/admin"),
+            cluster.forge(&other_authority(), "login/admin"),
         ),
         (
             "node of another authority",
-            world.forge(&other_authority(), "node/1"),
+            cluster.forge(&other_authority(), "node/1"),
         ),
         (
             "server of another authority",
-            world.forge(&other_authority(), "server/3"),
+            cluster.forge(&other_authority(), "server/3"),
         ),
         (
             "server of another cluster",
-            world.forge(&elsewhere, "server/3"),
+            cluster.forge(&elsewhere, "server/3"),
         ),
         (
             "admin, forged with the authority's key",
-            world.forge(&world.authority(), "login/admin"),
+            cluster.forge(&cluster.authority(), "login/admin"),
         ),
         (
             "server, forged with the authority's key",
-            world.forge(&world.authority(), "server/3"),
+            cluster.forge(&cluster.authority(), "server/3"),
         ),
     ]
 }
@@ -282,10 +288,10 @@ async fn outcome(channel: tonic::transport::Channel, method: &str) -> char {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_call_with_every_identity() {
-    let world = World::start(1).await;
-    let logins = identities(&world).await;
+    let cluster = start(Options::servers(1)).await;
+    let logins = identities(&cluster).await;
     let line =
-        InviteLine::parse(&world.invite(Terms::new(Role::Reader, "x")).await).expect("a line");
+        InviteLine::parse(&cluster.invite(Terms::new(Role::Reader, "x")).await).expect("a line");
     let mut callers = vec![
         ("stranger", Security::Plain),
         ("stranger with TLS", Security::Pinned(line.pin)),
@@ -295,14 +301,13 @@ async fn every_call_with_every_identity() {
             .iter()
             .map(|(name, login)| (*name, unverifying(login))),
     );
-    let agent = Login::load(world.file("other")).expect("a login");
+    let agent = Login::load(cluster.file("other")).expect("a login");
     let mut questions = pledge::serve_as(([127, 0, 0, 1], 0).into(), Some(&agent))
         .await
         .expect("a port");
-    let (api, pledges) = (world.apis[0], questions.address());
+    let (api, pledges) = (cluster.apis()[0], questions.address());
     tokio::spawn(async move { while questions.next().await.is_some() {} });
-    let raft = world
-        .launcher
+    let raft = cluster
         .ports()
         .expect("ports")
         .into_iter()

@@ -7,12 +7,14 @@ use tenure_client::{Consistency, FailoverOptions, Login};
 use tenure_core::access::Role;
 use tenure_core::{Command, Filter, Incarnation, Kind, NodeId, Record};
 use tenure_proto::raft;
+use testkit::cluster::{Cluster, Options, admin::server_login};
 
+use super::identities::{
+    Identities, WAIT, client, endpoint, findings, node_of, other_authority, refused, says, service,
+    start,
+};
 use super::raw;
 use super::table::pledge_request;
-use super::world::{
-    WAIT, World, client, endpoint, findings, node_of, other_authority, refused, says, service,
-};
 
 fn add_instance(name: &str, node: NodeId) -> Command {
     Command::AddInstance {
@@ -25,13 +27,13 @@ fn add_instance(name: &str, node: NodeId) -> Command {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_key_of_a_node_speaks_for_that_node_until_it_is_revoked() {
-    let world = World::start(1).await;
-    world.add_service("web", Kind::Peers).await;
-    world.add_service("sql", Kind::Primary).await;
-    let stolen = world.enrol(Role::Node, "web-1", &["web"]).await;
+    let cluster = start(Options::servers(1)).await;
+    cluster.add_service("web", Kind::Peers).await;
+    cluster.add_service("sql", Kind::Primary).await;
+    let stolen = cluster.enrol(Role::Node, "web-1", &["web"]).await;
     let (own, other) = (
         node_of(&stolen),
-        node_of(&world.enrol(Role::Node, "db-1", &["sql"]).await),
+        node_of(&cluster.enrol(Role::Node, "db-1", &["sql"]).await),
     );
     let (thief, admin) = (client(&stolen), client(&stolen).admin());
 
@@ -71,15 +73,15 @@ async fn the_key_of_a_node_speaks_for_that_node_until_it_is_revoked() {
         refused(thief.access().who().await, "needs the role operator");
     }
     says(
-        findings(&world.root).await.expect("a status"),
+        findings(cluster.client()).await.expect("a status"),
         "most from node web-1 at 127.0.0.1",
     );
-    let log = world.servers[0].log();
+    let log = cluster.servers()[0].log();
     says(&log, "audit: node web-1 is refused: sql is not");
-    assert!(log.matches("audit:").count() < 5, "{log}");
+    assert!(log.matches("WARN audit:").count() < 5, "{log}");
 
-    world
-        .root
+    cluster
+        .client()
         .access()
         .revoke("node/web-1", false)
         .await
@@ -89,12 +91,12 @@ async fn the_key_of_a_node_speaks_for_that_node_until_it_is_revoked() {
             .await,
         "an admin has revoked it",
     );
-    the_history_names_each_author(&world).await;
+    the_history_names_each_author(&cluster).await;
 }
 
-async fn the_history_names_each_author(world: &World) {
-    let history = world
-        .root
+async fn the_history_names_each_author(cluster: &Cluster) {
+    let history = cluster
+        .client()
         .admin()
         .history(9, Consistency::Linearizable)
         .await
@@ -107,18 +109,21 @@ async fn the_history_names_each_author(world: &World) {
         &history,
         "node web-1 from 127.0.0.1: web was added on web-1",
     );
-    says(&history, "server 1 from 127.0.0.1: node web-1 was revoked");
     says(
         &history,
-        "of server 1, from 127.0.0.1: node web-1 got its identity",
+        "login admin from 127.0.0.1: node web-1 was revoked",
+    );
+    says(
+        &history,
+        "of login admin, from 127.0.0.1: node web-1 got its identity",
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copied_key_is_invalid_after_the_next_renewal_and_its_use_is_critical() {
-    let world = World::start(1).await;
-    let login = world.enrol(Role::Operator, "ann", &[]).await;
-    let thief = client(&world.copy(&login, "copy"));
+    let cluster = start(Options::servers(1)).await;
+    let login = cluster.enrol(Role::Operator, "ann", &[]).await;
+    let thief = client(&cluster.copy(&login, "copy"));
     let mut watch = thief.watch(&Filter::default());
     watch.next().await.expect("the copy works");
     let second_process = client(&Login::load(login.path()).expect("a login"));
@@ -141,11 +146,11 @@ async fn a_copied_key_is_invalid_after_the_next_renewal_and_its_use_is_critical(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
-    let world = World::start(1).await;
-    let primary = world.enrol(Role::Node, "db-1", &[]).await;
-    let replica = world.enrol(Role::Node, "db-2", &[]).await;
-    let third = world.enrol(Role::Node, "db-3", &[]).await;
-    let false_replica = world.forge(&other_authority(), "node/2");
+    let cluster = start(Options::servers(1)).await;
+    let primary = cluster.enrol(Role::Node, "db-1", &[]).await;
+    let replica = cluster.enrol(Role::Node, "db-2", &[]).await;
+    let third = cluster.enrol(Role::Node, "db-3", &[]).await;
+    let false_replica = cluster.forge(&other_authority(), "node/2");
     let request = pledge_request(node_of(&replica), node_of(&primary));
     let pledged = async |asker: Option<&Login>, asked: Option<&Login>| {
         let mut questions = pledge::serve_as(([127, 0, 0, 1], 0).into(), asked)
@@ -171,8 +176,8 @@ async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
     }
 
     // In the middle of a rotation, only the primary has renewed its key under the new authority.
-    world
-        .root
+    cluster
+        .client()
         .access()
         .rotate_authority()
         .await
@@ -180,13 +185,13 @@ async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
     assert_eq!(client(&primary).access().renew(false).await, Ok(true));
     assert!(pledged(Some(&primary), Some(&replica)).await);
     assert_eq!(client(&replica).access().renew(false).await, Ok(true));
-    let forged = world.forge(&world.authority(), "node/2");
+    let forged = cluster.forge(&cluster.authority(), "node/2");
     assert!(
         pledged(Some(&primary), Some(&forged)).await,
         "the old authority still counts"
     );
-    world
-        .root
+    cluster
+        .client()
         .access()
         .finish_rotation(true)
         .await
@@ -198,9 +203,9 @@ async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
-    let world = World::start(1).await;
-    let listed = world
-        .root
+    let cluster = start(Options::servers(1)).await;
+    let listed = cluster
+        .client()
         .discovery()
         .list(&Filter::default(), Consistency::Linearizable)
         .await;
@@ -211,14 +216,13 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         );
     }
 
-    let raft = world
-        .launcher
+    let raft = cluster
         .ports()
         .expect("ports")
         .into_iter()
-        .find(|it| *it != world.apis[0])
+        .find(|it| *it != cluster.apis()[0])
         .expect("a port");
-    let made_up = raw::security(&world.forge(&world.authority(), "server/9"));
+    let made_up = raw::security(&cluster.forge(&cluster.authority(), "server/9"));
     let identity = Some(raft::Identity {
         feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
         cluster: "test".to_owned(),
@@ -248,20 +252,20 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         "is not accepted as server 9",
     );
 
-    world
-        .root
+    cluster
+        .client()
         .admin()
-        .checkpoint(tenure_client::Target::At(endpoint(world.apis[0])))
+        .checkpoint(tenure_client::Target::At(endpoint(cluster.apis()[0])))
         .await
         .expect("a checkpoint");
-    only_one_private_file_has_the_authority(&world);
+    only_one_private_file_has_the_authority(&cluster);
 }
 
-fn only_one_private_file_has_the_authority(world: &World) {
+fn only_one_private_file_has_the_authority(cluster: &Cluster) {
     use std::os::unix::fs::PermissionsExt;
-    let pem = world.authority().key.pem();
+    let pem = cluster.authority().key.pem();
     let secret = pem.lines().nth(2).expect("a line of the key").as_bytes();
-    let (mut left, mut holders) = (vec![world.launcher.dir.join("server-1")], Vec::new());
+    let (mut left, mut holders) = (vec![cluster.dir().join("server-1")], Vec::new());
     while let Some(path) = left.pop() {
         let Ok(found) = path.metadata() else { continue };
         assert_eq!(found.permissions().mode() & 0o077, 0, "{path:?}");
@@ -282,18 +286,19 @@ fn only_one_private_file_has_the_authority(world: &World) {
     }
     assert_eq!(
         holders,
-        [world.launcher.dir.join("server-1/access/authority.pem")]
+        [cluster.dir().join("server-1/access/authority.pem")]
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_impersonation_invents_no_method_and_sends_no_heartbeat() {
-    let world = World::start(1).await;
-    let to = tonic::transport::Endpoint::from_shared(format!("http://{}", world.apis[0]));
+    let cluster = start(Options::servers(1)).await;
+    let to = tonic::transport::Endpoint::from_shared(format!("http://{}", cluster.apis()[0]));
     let to = to
         .and_then(|it| it.user_agent("tenure-for/anonymous"))
         .expect("an address");
-    let server = raw::security(world.root.login().expect("a login"));
+    let server = server_login(cluster.dir()).await;
+    let server = raw::security(&server.expect("a login"));
     for (security, method, why) in [
         (
             &Default::default(),

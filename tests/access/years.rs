@@ -1,7 +1,7 @@
 //! Wrong clocks, long absences and lost files, through the command line.
 
+use super::identities::{WAIT, refused, says};
 use super::machines::{Machine, YEAR};
-use super::world::{WAIT, refused, says};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]

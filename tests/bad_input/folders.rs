@@ -20,7 +20,7 @@ struct Used {
 impl Used {
     async fn new(nodes: usize, label_bytes: usize) -> Self {
         let mut cluster = one_server().await;
-        let client = patient(&cluster.endpoints()).await.expect("a client");
+        let client = patient(&cluster).await.expect("a client");
         add_nodes(&client, nodes, label_bytes).await.expect("nodes");
         for at in 0..20 {
             cluster

@@ -45,15 +45,13 @@ async fn full(whose: Whose) {
     let small = 1;
     let disk = SmallDisk::mount(cluster.servers()[small].data(), SIZE_MIB);
     cluster.expect_log(NO_ROOM);
-    for at in 0..3 {
-        cluster.launch(at).expect("started");
-    }
+    cluster.form().await.expect("a cluster");
     let registers = cluster
         .make_registers("r", REGISTERS)
         .await
         .expect("registers");
     lead(&mut cluster, small, whose).await;
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     let writers = Writers::start(&client, &registers);
     writers
         .progress(WRITES)
@@ -115,7 +113,7 @@ async fn lead(cluster: &mut Cluster, small: usize, whose: Whose) {
 async fn end_of(cluster: &mut Cluster, small: usize) -> String {
     let code = cluster.wait_for_end(small).await;
     let code = code.expect("a server with a full disk exits");
-    let log = cluster.servers()[small].log().expect("its log");
+    let log = cluster.servers()[small].log();
     assert_eq!(code, Some(CRITICAL), "{log}");
     log
 }
@@ -138,15 +136,11 @@ async fn check(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root for mounts"]
 async fn large_entries_fill_no_disk_and_the_reserve_is_kept() {
-    let options = Options {
-        servers: 1,
-        ..Options::default()
-    };
+    let options = Options::servers(1);
     let mut cluster = Cluster::prepare(options).expect("a server");
     let disk = SmallDisk::mount(cluster.servers()[0].data(), 128);
-    cluster.launch(0).expect("started");
-    cluster.wait_for_leader().await.expect("a leader");
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    cluster.form().await.expect("a cluster");
+    let client = patient(&cluster).await.expect("a client");
     let labels = (0..8)
         .map(|key| (format!("k{key}"), "x".repeat(1_000)))
         .collect();

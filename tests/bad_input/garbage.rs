@@ -15,7 +15,7 @@ use super::wire::{call, connect};
 #[tokio::test(flavor = "multi_thread")]
 async fn bytes_that_are_not_messages_are_refused() {
     let mut cluster = one_server().await;
-    let channel = connect(&cluster.endpoints()[0]).await;
+    let channel = connect(&cluster, &cluster.endpoints()[0]).await;
     let execute = "/tenure.v1.Admin/Execute";
     for bytes in [
         &b"\xff\xff\xff\xff"[..],

@@ -14,14 +14,13 @@ const CHANGES: usize = 250;
 
 async fn with_image(keeping: Option<Keeping>) -> Cluster {
     let options = Options {
-        servers: 1,
         keeping,
-        ..Options::default()
+        ..Options::servers(1)
     };
     let cluster = Cluster::start(options)
         .await
         .expect("a cluster of one server");
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     for at in 0..CHANGES {
         execute(&client, add_node(&format!("n-{at}")))
             .await
@@ -48,7 +47,7 @@ fn ruin(data: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_image_is_set_aside_and_rebuilt_from_a_complete_log() {
     let mut cluster = with_image(None).await;
-    let before = list(&patient(&cluster.endpoints()).await.expect("a client"))
+    let before = list(&patient(&cluster).await.expect("a client"))
         .await
         .expect("a list");
     end(&mut cluster).await;
@@ -56,11 +55,11 @@ async fn a_corrupt_image_is_set_aside_and_rebuilt_from_a_complete_log() {
     ruin(&data);
     cluster.launch(0).expect("started again");
     cluster.wait_for_leader().await.expect("it serves");
-    let after = list(&patient(&cluster.endpoints()).await.expect("a client"))
+    let after = list(&patient(&cluster).await.expect("a client"))
         .await
         .expect("a list");
     assert_eq!(after, before, "everything is there");
-    let log = cluster.servers()[0].log().expect("a log");
+    let log = cluster.servers()[0].log();
     assert!(log.contains("the image is rebuilt from the log"), "{log}");
     assert!(
         data.join("image.damaged-1").is_dir(),
@@ -77,7 +76,7 @@ async fn a_corrupt_image_is_refused_if_the_log_was_purged() {
         events_max: 1_000,
     };
     let mut cluster = with_image(Some(keeping)).await;
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     let before = list(&client).await.expect("a list");
     end(&mut cluster).await;
     let data = cluster.servers()[0].data().to_owned();
@@ -97,7 +96,7 @@ async fn a_corrupt_image_is_refused_if_the_log_was_purged() {
     copy(&spare, &data.join("image"));
     cluster.launch(0).expect("started again");
     cluster.wait_for_leader().await.expect("it serves");
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     assert_eq!(list(&client).await.expect("a list"), before);
     cluster.stop().await.expect("a clean end");
 }

@@ -1,11 +1,15 @@
 //! Servers whose configuration is wrong about the other servers.
+//!
+//! These clusters are open. With identities, TLS would turn the wrong server away before the checks under test see it.
 
 use std::fs;
 
+use tenure_client::Client;
+use tenure_proto::net::Security;
 use testkit::cluster::config::ServerConfig;
 use testkit::cluster::registers::add_node;
-use testkit::cluster::{Cluster, Listed, Options, SETTLE_BOUND, until};
-use testkit::watches::content::{execute, list, patient};
+use testkit::cluster::{Cluster, Listed, Options, SETTLE_BOUND, Timing, until};
+use testkit::watches::content::{execute, list};
 
 use super::attempt::CRITICAL;
 
@@ -16,7 +20,7 @@ fn configure(cluster: &Cluster, at: usize, name: &str, own: &Listed, servers: &[
         own,
         data_dir: cluster.servers()[at].data(),
         servers,
-        timing: None,
+        timing: Timing::Relaxed.elections(),
         keeping: None,
     }
     .text();
@@ -26,11 +30,14 @@ fn configure(cluster: &Cluster, at: usize, name: &str, own: &Listed, servers: &[
     fs::write(path, text).expect("the configuration is written");
 }
 
+fn client_of_first_two(cluster: &Cluster) -> Client {
+    let endpoints = cluster.endpoints().into_iter().take(2);
+    Client::new(endpoints, Timing::Relaxed.client_options()).expect("a client")
+}
+
 async fn logged(cluster: &Cluster, at: usize, text: &str) {
     let look = async || {
-        let log = cluster.servers()[at]
-            .log()
-            .map_err(|error| error.to_string())?;
+        let log = cluster.servers()[at].log();
         if log.contains(text) { Ok(()) } else { Err(log) }
     };
     until(
@@ -44,14 +51,13 @@ async fn logged(cluster: &Cluster, at: usize, text: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_of_another_cluster_is_kept_out_and_both_say_why() {
-    let mut cluster = Cluster::prepare(Options::default()).expect("three servers");
+    let mut cluster = Cluster::prepare(Options::default().open()).expect("three servers");
     let own = cluster.forming()[2].clone();
     configure(&cluster, 2, "another", &own, cluster.forming());
     for at in 0..3 {
         cluster.launch(at).expect("started");
     }
-    let endpoints = cluster.endpoints();
-    let client = patient(&endpoints[..2]).await.expect("a client");
+    let client = client_of_first_two(&cluster);
     let written = execute(&client, add_node("a"))
         .await
         .expect("two of three go on");
@@ -98,7 +104,7 @@ async fn a_server_of_another_cluster_is_kept_out_and_both_say_why() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_with_swapped_addresses_is_noticed_by_both_ends() {
-    let mut cluster = Cluster::prepare(Options::default()).expect("three servers");
+    let mut cluster = Cluster::prepare(Options::default().open()).expect("three servers");
     let mut swapped = cluster.forming().to_vec();
     let own = swapped[2].clone();
     (swapped[0].id, swapped[1].id) = (swapped[1].id, swapped[0].id);
@@ -134,11 +140,7 @@ async fn a_list_with_swapped_addresses_is_noticed_by_both_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_server_at_an_address_gets_nothing_and_the_others_go_on() {
-    let mut cluster = Cluster::prepare(Options {
-        servers: 4,
-        ..Options::default()
-    })
-    .expect("four servers");
+    let mut cluster = Cluster::prepare(Options::servers(4).open()).expect("four servers");
     // Server 4 sits at the address of server 3, which is not there.
     let list = cluster.forming()[..3].to_vec();
     for at in 0..2 {
@@ -152,7 +154,7 @@ async fn a_wrong_server_at_an_address_gets_nothing_and_the_others_go_on() {
     for at in [0, 1, 3] {
         cluster.launch(at).expect("started");
     }
-    let client = patient(&cluster.endpoints()[..2]).await.expect("a client");
+    let client = client_of_first_two(&cluster);
     execute(&client, add_node("a"))
         .await
         .expect("two of three go on");
@@ -171,7 +173,7 @@ async fn a_wrong_server_at_an_address_gets_nothing_and_the_others_go_on() {
     )
     .await;
     let api = &list[2].api;
-    let calls = testkit::cluster::Calls::new(tenure_core::ServerId(4), api);
+    let calls = testkit::cluster::Calls::new(tenure_core::ServerId(4), api, &Security::Plain);
     assert_eq!(
         calls.digest().await.expect("it answers for itself").applied,
         0,

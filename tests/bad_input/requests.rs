@@ -162,7 +162,7 @@ fn check_invalid(status: &Status, text: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_commands_are_refused_with_the_field() {
     let mut cluster = one_server().await;
-    let mut admin = AdminClient::new(connect(&cluster.endpoints()[0]).await);
+    let mut admin = AdminClient::new(connect(&cluster, &cluster.endpoints()[0]).await);
     for (kind, text) in wrong_nodes()
         .into_iter()
         .chain(wrong_fields())
@@ -207,7 +207,7 @@ async fn invalid_commands_are_refused_with_the_field() {
         &admin.execute(large).await.expect_err("too large an entry"),
         "send it in parts",
     );
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     let (_, records) = list(&client).await.expect("a list");
     let touched = records
         .keys()
@@ -236,7 +236,7 @@ fn some_more() -> impl Iterator<Item = Kind> {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_reads_are_refused_with_the_field() {
     let cluster = one_server().await;
-    let channel = connect(&cluster.endpoints()[0]).await;
+    let channel = connect(&cluster, &cluster.endpoints()[0]).await;
     let mut discovery = DiscoveryClient::new(channel.clone());
     let kinds = |kinds: Vec<i32>| v1::WatchRequest {
         kinds,

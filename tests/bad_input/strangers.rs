@@ -1,4 +1,4 @@
-//! Strangers on the Raft port.
+//! Strangers on the Raft port of an open cluster. A secure one ends their handshake, which `tests/access` checks.
 
 use futures::stream;
 use tenure_core::Record;
@@ -43,9 +43,9 @@ async fn link(client: &mut RaftClient<Channel>, identity: Option<pb::Identity>) 
 }
 
 /// Starts a cluster, and waits until every server is bound to its data folder.
-async fn start() -> Cluster {
-    let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+async fn start(options: Options) -> Cluster {
+    let mut cluster = Cluster::start(options.open()).await.expect("a cluster");
+    let client = patient(&cluster).await.expect("a client");
     let bound =
         |record: &Record| matches!(record, Record::Server(server) if server.folder_id.is_some());
     let known = until(
@@ -69,9 +69,9 @@ async fn start() -> Cluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_that_is_not_a_server_of_the_cluster_is_told_why() {
-    let mut cluster = start().await;
+    let mut cluster = start(Options::default()).await;
     let before = cluster.calls(0).raft_status().await.expect("a status");
-    let mut client = RaftClient::new(connect(&cluster.forming()[0].raft).await);
+    let mut client = RaftClient::new(connect(&cluster, &cluster.forming()[0].raft).await);
     let wrong = [
         (None, "did not say which server it is"),
         (identity("other", 2, 1, 16), "belongs to cluster \"other\""),
@@ -116,12 +116,12 @@ async fn a_caller_that_is_not_a_server_of_the_cluster_is_told_why() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_of_strangers_are_refused() {
-    let mut cluster = start().await;
+    let mut cluster = start(Options::default()).await;
     let before = cluster
         .wait_for_equal_digests()
         .await
         .expect("equal servers");
-    let mut client = RaftClient::new(connect(&cluster.forming()[0].raft).await);
+    let mut client = RaftClient::new(connect(&cluster, &cluster.forming()[0].raft).await);
     let data = |bytes: Vec<u8>| pb::SnapshotChunk {
         body: Some(Chunk::Data(bytes.into())),
     };
@@ -177,7 +177,7 @@ async fn snapshots_of_strangers_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_flood_of_strangers_does_not_stop_the_cluster() {
-    let mut cluster = start().await;
+    let mut cluster = start(Options::default().production_timing()).await;
     let leader = cluster.wait_for_leader().await.expect("a leader");
     let mut held = vec![];
     for listed in cluster.forming() {
@@ -189,7 +189,7 @@ async fn a_flood_of_strangers_does_not_stop_the_cluster() {
             );
         }
     }
-    let mut client = RaftClient::new(connect(&cluster.forming()[leader].raft).await);
+    let mut client = RaftClient::new(connect(&cluster, &cluster.forming()[leader].raft).await);
     let mut streams = tokio::task::JoinSet::new();
     for _ in 0..STREAMS {
         let mut client = client.clone();

@@ -1,6 +1,7 @@
 //! Calls with bytes in place of messages.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use testkit::cluster::Cluster;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
@@ -64,12 +65,12 @@ pub async fn call(
         .map(tonic::Response::into_inner)
 }
 
-/// A connection to an address.
-pub async fn connect(address: &str) -> Channel {
+/// A connection to a port of the cluster, as its administrator.
+pub async fn connect(cluster: &Cluster, address: &str) -> Channel {
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
-    endpoint
-        .expect("host:port")
-        .connect()
-        .await
-        .expect("a connection")
+    let connecting = cluster
+        .admin()
+        .security()
+        .connect(&endpoint.expect("host:port"));
+    connecting.await.expect("a connection")
 }

@@ -7,13 +7,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use testkit::failover::network::enter_new;
+use testkit::cluster::Options;
+use testkit::failover::network::{Network, enter_new};
 use testkit::power_loss::chance::Chance;
 use testkit::seeded::Seeded;
-use testkit::site::holders::{FILES, GIT, Site, Wanted, http, program_in};
+use testkit::site::holders::{Application, FILES, GIT, Site, Wanted};
 use tokio::sync::RwLock;
 
-use super::{start, verdict};
+use super::verdict;
 
 const ITEMS: usize = 4;
 const NODES: usize = 5;
@@ -49,6 +50,7 @@ struct Journal {
 
 struct Writer {
     own: usize,
+    application: Application,
     dir: PathBuf,
     ports: [Vec<SocketAddr>; 2],
     journal: Arc<Mutex<Journal>>,
@@ -73,7 +75,8 @@ impl Writer {
             );
             let put = tokio::time::timeout(
                 Duration::from_secs(5),
-                http(self.ports[0][node], "PUT", &item, &data),
+                self.application
+                    .http(self.ports[0][node], "PUT", &item, &data),
             )
             .await;
             let ended = matches!(put, Ok(Ok((200, _)))).then(Instant::now);
@@ -83,7 +86,7 @@ impl Writer {
                 began,
                 ended,
             });
-            let to = format!("http://{}/{item}", self.ports[1][node]);
+            let to = format!("{}/{item}", self.application.url(self.ports[1][node]));
             let script = format!(
                 "cd writer-{own}; echo {round} > {item}; git add .; git commit -qm {round}; timeout 5 git push -q {to} HEAD:refs/heads/by-{own}; git rev-parse HEAD"
             );
@@ -100,7 +103,9 @@ impl Writer {
     }
 
     async fn shell(&self, script: &str) -> Option<String> {
-        let output = program_in(&self.dir, "sh")
+        let output = self
+            .application
+            .program_in(&self.dir, "sh")
             .args(["-ec", script])
             .output()
             .await
@@ -307,27 +312,26 @@ async fn settle(site: &Site, journal: &Mutex<Journal>, (step, fault, at): (usize
 
 async fn trial(run: &Seeded) {
     use Fault::{Cut, Drain, Freeze, Kill, Leader, NewDisk, Restore, Rot, Snapshot};
-    let mut site = start(Wanted {
+    let wanted = Wanted {
         services: &[FILES, GIT],
-        namespaces: true,
         // The only node of a zone could not drain.
         zones: &["a", "b", "c", "d", "e"],
-        secure: false,
-    })
-    .await;
+    };
+    let dir = tempfile::tempdir().expect("a directory");
+    let network = Network::namespaces(NODES, None, dir.path()).expect("a network");
+    let options = Options::on(&vec![network.hub.clone(); 3]).production_timing();
+    let mut site = Site::start_in(network, options, wanted).await;
     let (journal, turn, mut writers) = (
         Arc::<Mutex<Journal>>::default(),
         Arc::<RwLock<()>>::default(),
         tokio::task::JoinSet::new(),
     );
     for own in 0..2 {
-        let (dir, ports) = (
-            site.dir.path().to_owned(),
-            [site.ports(FILES), site.ports(GIT)],
-        );
+        let (dir, ports) = (site.dir().to_owned(), [site.ports(FILES), site.ports(GIT)]);
         writers.spawn(
             Writer {
                 own,
+                application: site.application.clone(),
                 dir,
                 ports,
                 journal: journal.clone(),
@@ -376,7 +380,7 @@ async fn trial(run: &Seeded) {
 #[test]
 #[ignore = "needs root for namespaces, git"]
 fn every_fresh_copy_has_every_acknowledged_write() {
-    let run = Seeded::from_env("TENURE_HOLDERS", 9, "cargo xtask copies faults");
+    let run = Seeded::from_env("TENURE_HOLDERS", 9, "cargo xtask stress copies faults");
     let dir = tempfile::tempdir().expect("a folder");
     // The runtime's threads must inherit the namespace, and the other tests must not.
     let inside = || {

@@ -1,11 +1,11 @@
 //! Files, as a person stores them with `tenure` and `curl`.
 
 use tenure_core::access::Role;
-use testkit::site::holders::{FILES, Site, Wanted, http};
+use testkit::site::holders::{FILES, Site, Wanted};
 use testkit::small_disk::SmallDisk;
 use tokio::io::AsyncWriteExt;
 
-use super::{start, verdict};
+use super::{start, start_with_production_timing, verdict};
 
 async fn bad_requests_change_nothing(site: &Site, big: &[u8]) {
     let at = site.stores[0].port(FILES);
@@ -21,7 +21,11 @@ async fn bad_requests_change_nothing(site: &Site, big: &[u8]) {
         let said = site.says(&["copies", "put", "--", name, "big"], 3).await;
         assert!(said.contains(&format!("name {name:?}")), "{said}");
         assert_eq!(
-            http(at, "PUT", name, b"x").await.expect("an answer").0,
+            site.application
+                .http(at, "PUT", name, b"x")
+                .await
+                .expect("an answer")
+                .0,
             400,
             "{name}"
         );
@@ -35,13 +39,12 @@ async fn bad_requests_change_nothing(site: &Site, big: &[u8]) {
         .await;
     site.says(&["copies", "get", "none", "back"], 1).await;
     for item in ["a/big", "new"] {
-        let mut wire = tokio::net::TcpStream::connect(at)
-            .await
-            .expect("it listens");
+        let mut wire = site.application.connect(at).await.expect("it listens");
         let head = format!("PUT /{item} HTTP/1.1\r\nhost: x\r\ncontent-length: 9000000\r\n\r\n");
         wire.write_all(&[head.as_bytes(), big].concat())
             .await
             .expect("it reads");
+        wire.flush().await.expect("it reads");
         let is_under_way = || {
             site.stores.iter().any(|it| {
                 it.disk
@@ -70,7 +73,7 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
     let said = site.shell("head -c 3000000 /dev/urandom > big; tenure copies put a/big big; tenure copies get a/big back; cmp big back", 0).await;
     assert!(said.contains("a/big is stored: version 1"), "{said}");
     site.whole(FILES).await;
-    let big = std::fs::read(site.dir.path().join("big")).expect("it was made");
+    let big = std::fs::read(site.dir().join("big")).expect("it was made");
     assert!(
         verdict::contents(&site, "a/big")
             .await
@@ -78,11 +81,15 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
             .all(|it| it.1.as_ref() == Some(&big))
     );
     assert_eq!(
-        http(at, "PUT", "empty", b"").await.expect("an answer").0,
+        site.application
+            .http(at, "PUT", "empty", b"")
+            .await
+            .expect("an answer")
+            .0,
         200
     );
     assert_eq!(
-        http(other, "GET", "empty", b"").await,
+        site.application.http(other, "GET", "empty", b"").await,
         Ok((200, Vec::new()))
     );
 
@@ -93,7 +100,11 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
     )
     .await;
     assert_eq!(
-        http(other, "GET", "a/big", b"").await.expect("an answer").0,
+        site.application
+            .http(other, "GET", "a/big", b"")
+            .await
+            .expect("an answer")
+            .0,
         404
     );
     let is_gone = async || {
@@ -164,11 +175,14 @@ async fn no_reader_gets_a_rotten_copy_and_an_operator_can_take_the_last_one() {
         assert_eq!(store.rot(FILES, item), 1);
     }
     assert_eq!(
-        http(site.stores[0].port(FILES), "GET", "small", b"").await,
+        site.application
+            .http(site.stores[0].port(FILES), "GET", "small", b"")
+            .await,
         Ok((200, b"small\n".to_vec()))
     );
     assert!(
-        http(site.stores[0].port(FILES), "GET", "big", b"")
+        site.application
+            .http(site.stores[0].port(FILES), "GET", "big", b"")
             .await
             .is_err()
     );
@@ -210,7 +224,7 @@ async fn no_reader_gets_a_rotten_copy_and_an_operator_can_take_the_last_one() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn after_a_restore_one_command_brings_back_every_later_write() {
-    let mut site = start(Wanted::FIVE).await;
+    let mut site = start_with_production_timing(Wanted::FIVE).await;
     let put = |item: &str, text: &str| format!("echo {text} | tenure copies put {item} -\n");
     site.shell(
         &(put("same", "1") + &put("changed", "1") + &put("removed", "1") + "tenure backup old"),
@@ -320,22 +334,19 @@ async fn another_cluster_touches_no_folder_until_its_ledger_is_rebuilt() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn reads_go_on_without_servers_and_writes_do_not() {
-    let mut site = start(Wanted::FIVE).await;
+    let mut site = start_with_production_timing(Wanted::FIVE).await;
     site.shell(
         "echo 1 | tenure copies put one -; echo 2 | tenure copies put one -",
         0,
     )
     .await;
     for left in [1, 0] {
-        for server in site.servers[left..]
-            .iter_mut()
-            .filter(|it| it.pid().is_some())
-        {
+        for server in site.cluster.processes().skip(left) {
             server.kill().expect("it ran");
         }
         for at in site.ports(FILES) {
             assert_eq!(
-                http(at, "GET", "one", b"").await,
+                site.application.http(at, "GET", "one", b"").await,
                 Ok((200, b"2\n".to_vec()))
             );
         }
@@ -348,14 +359,16 @@ async fn reads_go_on_without_servers_and_writes_do_not() {
         }
     }
     assert_eq!(
-        http(site.stores[0].port(FILES), "GET", "other", b"")
+        site.application
+            .http(site.stores[0].port(FILES), "GET", "other", b"")
             .await
             .expect("an answer")
             .0,
         503
     );
     assert_eq!(
-        http(site.stores[0].port(FILES), "PUT", "one", b"3")
+        site.application
+            .http(site.stores[0].port(FILES), "PUT", "one", b"3")
             .await
             .expect("an answer")
             .0,
@@ -366,14 +379,15 @@ async fn reads_go_on_without_servers_and_writes_do_not() {
 #[tokio::test]
 #[ignore = "needs curl"]
 async fn a_holder_serves_only_logins_with_the_right_to_its_items() {
-    let site = start(Wanted {
-        secure: true,
-        ..Wanted::THREE
-    })
-    .await;
-    site.enrol(Role::Service, "shop", &[FILES]).await;
-    site.enrol(Role::Service, "other", &[]).await;
-    site.enrol(Role::Reader, "reader", &[]).await;
+    let site = start(Wanted::THREE).await;
+    for (role, name, services) in [
+        (Role::Service, "shop", &[FILES][..]),
+        (Role::Service, "other", &[]),
+        (Role::Reader, "reader", &[]),
+    ] {
+        let login = site.cluster.admin().enrol(role, name, services).await;
+        login.expect("a login");
+    }
     let at = site.stores[0].port(FILES);
     let curl = async |words: &str| {
         site.shell(
@@ -444,7 +458,10 @@ async fn full_disks_refuse_a_write_and_go_on_serving() {
         store.process.start().expect("it starts");
     }
     site.wait("a write reaches the new disks", async || {
-        let answer = http(site.stores[2].port(FILES), "PUT", "one", b"1").await?;
+        let answer = site
+            .application
+            .http(site.stores[2].port(FILES), "PUT", "one", b"1")
+            .await?;
         String::from_utf8_lossy(&answer.1)
             .contains("\"copies\":3")
             .then_some(())
@@ -479,7 +496,7 @@ async fn of_writers_with_one_condition_one_wins_also_with_the_same_data() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_folder_that_is_gone_is_not_made_again() {
-    let mut site = start(Wanted::THREE).await;
+    let mut site = start_with_production_timing(Wanted::THREE).await;
     site.shell(
         "echo 1 | tenure copies put one -; for n in 1 2 3; do mv store-$n unmounted-$n; done",
         0,
@@ -556,7 +573,10 @@ async fn a_late_disk_replaces_no_write_whose_holders_are_away() {
 }
 
 async fn late_disk(others_are_away: bool) {
-    let (old, mut new) = (start(Wanted::THREE).await, start(Wanted::THREE).await);
+    let (old, mut new) = (
+        start(Wanted::THREE).await,
+        start_with_production_timing(Wanted::THREE).await,
+    );
     old.shell("echo 1 | tenure copies put only -; for n in 1 2 3; do echo old | tenure copies put both -; done", 0).await;
     old.whole(FILES).await;
     new.shell("for it in both gone; do echo new | tenure copies put $it -; done; tenure copies remove gone", 0).await;

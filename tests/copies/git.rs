@@ -3,7 +3,7 @@
 use testkit::site::holders::{GIT, Site, Wanted};
 use testkit::tools::in_repository;
 
-use super::{start, verdict};
+use super::{start, start_with_production_timing, verdict};
 
 const THREE: Wanted = Wanted {
     services: &[GIT],
@@ -12,7 +12,7 @@ const THREE: Wanted = Wanted {
 const NEW: &str = "git init -q -b main work; cd work; echo 1 > a; git add .; git commit -qm one";
 
 fn url(site: &Site, at: usize, name: &str) -> String {
-    format!("http://{}/{name}", site.stores[at].port(GIT))
+    format!("{}/{name}", site.application.url(site.stores[at].port(GIT)))
 }
 
 /// What a day of work does. `remote` is the address of a repository that does not exist yet.
@@ -30,7 +30,7 @@ fn day(remote: &str) -> String {
 }
 
 #[tokio::test]
-#[ignore = "needs git"]
+#[ignore = "needs git, curl"]
 async fn git_works_over_http_and_bad_pushes_change_nothing() {
     let site = start(THREE).await;
     site.shell(&day(&url(&site, 0, "team/app.git")), 0).await;
@@ -50,6 +50,7 @@ async fn git_works_over_http_and_bad_pushes_change_nothing() {
         .await
     };
     let (before, tip, zero) = (disks().await, &refs[..40], "0".repeat(40));
+    let login = site.application.curl_options();
     let tree = site.shell("git -C work rev-parse main^{tree}", 0).await;
     for (name, old, new, pack, why) in [
         (
@@ -86,7 +87,7 @@ async fn git_works_over_http_and_bad_pushes_change_nothing() {
         );
         let said = site
             .shell(
-                &format!("curl -s -H '{kind}' --data-binary '{body}' {to}"),
+                &format!("curl -s {login} -H '{kind}' --data-binary '{body}' {to}"),
                 0,
             )
             .await;
@@ -115,11 +116,7 @@ async fn git_works_over_http_and_bad_pushes_change_nothing() {
 #[tokio::test]
 #[ignore = "needs root for namespaces, git, sshd"]
 async fn git_works_over_the_real_sshd_in_a_secure_cluster() {
-    let site = start(Wanted {
-        secure: true,
-        ..THREE
-    })
-    .await;
+    let site = start(THREE).await;
     let (_sshd, ssh) = site.sshd("sshd", true).await;
     site.shell(
         &format!(
@@ -188,7 +185,7 @@ async fn pushes_to_different_branches_all_win_and_to_one_branch_only_one() {
 #[tokio::test]
 #[ignore = "needs git"]
 async fn this_repository_outlives_a_holder_and_rot() {
-    let mut site = start(Wanted {
+    let mut site = start_with_production_timing(Wanted {
         services: &[GIT],
         ..Wanted::FIVE
     })
@@ -232,7 +229,8 @@ async fn this_repository_outlives_a_holder_and_rot() {
     })
     .await;
     for at in site.ports(GIT) {
-        site.shell(&format!("git clone -q http://{at}/tenure clone; diff -r -x .git work clone; test $(git -C clone rev-parse HEAD) = $(git -C work rev-parse HEAD); rm -rf clone"), 0).await;
+        let holder = site.application.url(at);
+        site.shell(&format!("git clone -q {holder}/tenure clone; diff -r -x .git work clone; test $(git -C clone rev-parse HEAD) = $(git -C work rev-parse HEAD); rm -rf clone"), 0).await;
     }
     site.stop().await;
 }

@@ -51,6 +51,10 @@ async fn a_drained_node_holds_nothing_and_a_removed_one_is_gone() {
     assert!(empty.contains(&("store-1".to_owned(), 0)), "{empty:?}");
     traffic.goes_on(MORE).await;
     tenure(&site, &["node", "activate", "store-1"], 0).await;
+    // The removal revokes the node's identity, so it can serve nobody from then on.
+    let mut others = site.ports(FILES);
+    others.retain(|port| *port != site.stores[1].port(FILES));
+    traffic.speak_with(others);
     let remove = site.begin(&["node", "remove", "store-2", "--reason", "sold"]);
     site.lose_leader().await;
     let remove = remove.await.expect("nothing panics");

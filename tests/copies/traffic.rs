@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use testkit::site::holders::http;
+use testkit::site::holders::{Application, FILES, Site};
 use tokio::task::JoinSet;
 
 /// How long a user retries across nodes before that counts as an error. Longer than a node's own
@@ -29,6 +29,7 @@ struct Written {
 /// What all users share.
 #[derive(Debug, Default)]
 struct Ground {
+    application: Application,
     items: Mutex<BTreeMap<String, Written>>,
     nodes: Mutex<Vec<SocketAddr>>,
     wrong: Mutex<Vec<String>>,
@@ -96,7 +97,11 @@ impl Ground {
         };
         let began = Instant::now();
         loop {
-            match http(self.node(), "PUT", item, &data(item, number)).await {
+            match self
+                .application
+                .http(self.node(), "PUT", item, &data(item, number))
+                .await
+            {
                 Ok((200, _)) => break,
                 why if began.elapsed() > TRIES_FOR => {
                     return self.complain(format!("{item} cannot be written: {why:?}"));
@@ -114,7 +119,7 @@ impl Ground {
         let least = lock(&self.items).get(item).copied().unwrap_or_default();
         let began = Instant::now();
         let found = loop {
-            match http(self.node(), "GET", item, b"").await {
+            match self.application.http(self.node(), "GET", item, b"").await {
                 Ok((200, found)) => break Ok(found),
                 // A running node finds a copy by itself. Retry elsewhere only if the node was
                 // killed.
@@ -141,9 +146,12 @@ impl Ground {
 
 impl Traffic {
     /// Writes `items` items once, then starts continuous writers and readers.
-    pub async fn start(nodes: Vec<SocketAddr>, items: usize) -> Self {
-        let ground = Arc::new(Ground::default());
-        *lock(&ground.nodes) = nodes;
+    pub async fn start(site: &Site, items: usize) -> Self {
+        let ground = Arc::new(Ground {
+            application: site.application.clone(),
+            nodes: Mutex::new(site.ports(FILES)),
+            ..Ground::default()
+        });
         let names: Vec<String> = (0..items).map(|at| format!("box-{at}/item")).collect();
         let mut first = JoinSet::new();
         for part in names.chunks(items.div_ceil(8).max(1)) {

@@ -217,7 +217,9 @@ fn summary(run: &Run) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn local_reads_tell_their_age_and_respect_the_bound() {
-    let mut cluster = Cluster::start(Options::default()).await.expect("a cluster");
+    let mut cluster = Cluster::start(Options::default().production_timing())
+        .await
+        .expect("a cluster");
     let registers = cluster
         .make_registers("registers", 1)
         .await

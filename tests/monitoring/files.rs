@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::tools;
 
-use super::site::piped;
+use super::scrape::piped;
 
 pub const RULES: &str = include_str!("../../examples/alerts.yml");
 pub const DASHBOARD: &str = include_str!("../../examples/dashboard.json");

@@ -6,17 +6,18 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use tenure_core::{Epoch, Phase};
+use testkit::cluster::Options;
 use testkit::site::operator;
 use testkit::store::Store as _;
 use testkit::tools;
 
 use super::receiver::{Receiver, SILENT, certified};
-use super::site::{CALM, Site, WAIT, append, piped, servers, shows, tenure};
+use super::scrape::{Monitored as _, WAIT, append, piped, servers, shows, site, tenure};
 
 #[tokio::test]
 async fn events_arrive_in_order_after_the_death_of_the_leader_and_of_all_servers() {
     let chat = Receiver::start(None).await;
-    let mut cluster = servers(3, CALM, &chat.hook("chat", "added")).await;
+    let mut cluster = servers(Options::servers(3), &chat.hook("chat", "added")).await;
     tenure(&cluster, "node add first").await;
     tenure(&cluster, "pause --cluster --reason unwanted").await;
     chat.got("node first", 200).await;
@@ -72,16 +73,16 @@ async fn a_failover_reaches_a_program_and_is_one_trace() {
         collector.port,
         folder.path(),
     );
-    let mut site = Site::on(servers(1, CALM, &more).await).await;
+    let mut site = site(Options::servers(1), &more).await;
     let [old, ..] = site.whole().await;
-    site.redis.store(old).kill().expect("killed");
+    site.store(old).kill().expect("killed");
     let read = |name: &str| fs::read_to_string(folder.path().join(name)).ok();
     let event = WAIT.eventually("the event", async || read("event")).await;
     let event: Value = serde_json::from_str(&event).expect("JSON");
-    let (change, service) = (&event["change"], site.redis.service());
+    let (change, service) = (&event["change"], site.service());
     let told = json!([change["from"], change["cause"], change["lossless"]]);
     assert_eq!(told, json!([format!("db-{}", old + 1), "exited", true]));
-    let now = operator::resolve(&site.redis.client, &service)
+    let now = operator::resolve(&site.client, &service)
         .await
         .expect("an answer");
     let endpoint = &now.primary().expect("a primary").endpoint;
@@ -95,7 +96,7 @@ async fn a_failover_reaches_a_program_and_is_one_trace() {
         .await;
     assert!(trace.head.starts_with("POST /v1/traces "), "{trace:?}");
     let epoch = Epoch(change["epoch"].as_u64().expect("an epoch"));
-    let receipt = operator::receipt(&site.redis.client, &service, epoch, WAIT).await;
+    let receipt = operator::receipt(&site.client, &service, epoch, WAIT).await;
     let timeline = receipt.expect("a receipt").account.timeline;
     let steps = Phase::ALL.map(|phase| format!("{} {}\n", phase.step(), timeline[&phase].0));
     let mut official = tools::command("python3");
@@ -104,12 +105,12 @@ async fn a_failover_reaches_a_program_and_is_one_trace() {
         piped(&mut official, &trace.body.to_string()),
         steps.concat()
     );
-    site.stop().await;
+    site.stop_with_clean_logs().await;
 }
 
 #[tokio::test]
 async fn a_new_hook_posts_new_events_only_to_a_trusted_receiver_and_logs_no_secret() {
-    let mut cluster = servers(1, CALM, "").await;
+    let mut cluster = servers(Options::servers(1), "").await;
     tenure(&cluster, "service add wanted kind=peers").await;
     cluster.kill(0).expect("killed");
     let [right, trusted, headers, file] =
@@ -145,7 +146,7 @@ async fn a_new_hook_posts_new_events_only_to_a_trusted_receiver_and_logs_no_secr
     )
     .await;
     assert_eq!(pager.all().len(), 1);
-    let log = cluster.servers()[0].log().expect("a log");
+    let log = cluster.servers()[0].log();
     assert!(
         log.contains("certificate") && !log.contains("s3cret"),
         "{log}"

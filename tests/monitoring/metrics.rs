@@ -5,14 +5,18 @@ use std::io::Write as _;
 use std::net::TcpStream;
 
 use tenure_core::{Command, Policy, PrimaryPolicy, ServerId};
-use testkit::cluster::{Calls, binary};
+use tenure_proto::net::Security;
+use testkit::cluster::{Calls, Cluster};
 use testkit::failover::network::Host;
-use testkit::site::launcher::Launcher;
+
+use testkit::cluster::Options;
 use testkit::store::Store as _;
 use testkit::tools;
 
 use super::files::{DASHBOARD, PAGE, RULES};
-use super::site::{CALM, Site, WAIT, append, get, piped, servers, shows, tenure, value};
+use super::scrape::{
+    Monitored as _, Site, WAIT, append, get, piped, servers, shows, site, tenure, value,
+};
 
 /// The metric that a series belongs to.
 fn metric(series: &str) -> &str {
@@ -60,44 +64,15 @@ fn compare_with_the_files(scrapes: &[String]) {
 
 /// A secure server refuses a stranger's scrape, unless its file allows that. Returns a scrape that shows a refusal.
 async fn secure_server() -> String {
-    let (folder, program) = (
-        tempfile::tempdir().expect("a folder"),
-        binary::tenure().expect("the program"),
-    );
-    let launcher = Launcher {
-        secure: true,
-        ..Launcher::new(folder.path(), None)
-    };
-    let (mut servers, apis) = launcher
-        .servers(&program, &[Host::LOOPBACK])
-        .expect("a server");
-    let answer = async |path: &str| {
-        let served = WAIT.until("the port", async || get(apis[0], "/status").await);
-        served.await.expect("an answer");
-        get(apis[0], path).await
-    };
-    assert!(
-        answer("/metrics")
-            .await
-            .expect_err("a refusal")
-            .contains(" 403 ")
-    );
-    let file = folder.path().join("server-1.toml");
-    let text = std::fs::read_to_string(&file).expect("a file");
-    let opened = format!("access.strangers_may_see = ['metrics']\n{text}");
-    std::fs::write(file, opened).expect("written");
-    servers[0]
-        .kill()
-        .and_then(|()| servers[0].start())
-        .expect("a restart");
-    answer("/metrics").await.expect("the metrics");
-    let stranger = Calls::new(ServerId(1), &apis[0].to_string());
+    let closed = Cluster::start(Options::servers(1)).await.expect("a server");
+    let refusal = get(closed.apis()[0], "/metrics").await;
+    assert!(refusal.expect_err("a refusal").contains(" 403 "));
+
+    let cluster = servers(Options::servers(1), "").await;
+    let api = &cluster.endpoints()[0];
+    let stranger = Calls::new(ServerId(1), api, &Security::Plain);
     stranger.raft_status().await.expect_err("a refusal");
-    shows(
-        &apis[0].to_string(),
-        &[r#"access_refusals_total{reason="stranger"} > 0"#],
-    )
-    .await
+    shows(api, &[r#"access_refusals_total{reason="stranger"} > 0"#]).await
 }
 
 /// Restarts an agent with a proxy. Returns its scrape once a client has connected.
@@ -108,7 +83,7 @@ async fn waiting_proxy(site: &mut Site, node: usize) -> String {
         &file,
         &format!("[[proxies]]\nlisten = '{listen}'\nservice = 'redis-server'"),
     );
-    let agent = &mut site.redis.nodes[node].agent;
+    let agent = &mut site.nodes[node].agent;
     agent
         .kill()
         .and_then(|()| agent.start())
@@ -124,7 +99,7 @@ async fn waiting_proxy(site: &mut Site, node: usize) -> String {
 #[ignore = "needs redis-server, promtool"]
 async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
     let hook = "[[hooks]]\nname = 'all'\nevents = ['*']\nprogram = ['true']";
-    let mut site = Site::on(servers(1, CALM, hook).await).await;
+    let mut site = site(Options::servers(1), hook).await;
     let (server, _holders) = (&site.cluster.endpoints()[0], site.holders().await);
     tenure(&site.cluster, "pause blobs --reason test").await;
     tenure(&site.cluster, "raft checkpoint 1").await;
@@ -149,13 +124,13 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
         shows(&site.agent(first), &leased).await,
     ];
 
-    site.redis.store(first).kill().expect("killed");
+    site.store(first).kill().expect("killed");
     let moved = [
         r#"change_outage_seconds_count{S,cause="exited"} = 1"#,
         "receipts_unacknowledged{S} > 0",
     ];
     shows(server, &moved).await;
-    site.redis.store(first).start().expect("started");
+    site.store(first).start().expect("started");
     let [primary, one, other] = site.whole().await;
     for node in [one, other] {
         tenure(
@@ -170,14 +145,14 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
         r#"service_failover_blocked{S,reason="no_candidate"} = 1"#,
     ];
     scrapes.push(shows(server, &unguarded).await);
-    site.redis.store(primary).kill().expect("killed");
+    site.store(primary).kill().expect("killed");
     let held = [
         "service_status{S} = 2",
         r#"service_held{S,reason="no_candidate"} = 1"#,
     ];
     scrapes.push(shows(server, &held).await);
     scrapes.push(waiting_proxy(&mut site, primary).await);
-    site.stop().await;
+    site.stop_with_clean_logs().await;
     scrapes.push(secure_server().await);
     compare_with_the_files(&scrapes);
 }
@@ -185,7 +160,7 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
 #[tokio::test]
 #[ignore = "needs redis-server, promtool"]
 async fn an_agent_reports_why_it_fenced_and_when_it_relies_on_pledges() {
-    let mut site = Site::on(servers(1, CALM, "").await).await;
+    let mut site = site(Options::servers(1).production_timing(), "").await;
     let [old, ..] = site.whole().await;
     tenure(&site.cluster, "switchover redis-server").await;
     shows(
@@ -199,19 +174,19 @@ async fn an_agent_reports_why_it_fenced_and_when_it_relies_on_pledges() {
     shows(&agent, &["agent_pledged{S} = 0", &connected(1)]).await;
     site.cluster.kill(0).expect("killed");
     shows(&agent, &["agent_pledged{S} = 1", &connected(0)]).await;
-    site.redis.nodes[replica].agent.kill().expect("killed");
+    site.nodes[replica].agent.kill().expect("killed");
     let expired = [
         r#"agent_fences_total{S,cause="lease_expired"} > 0"#,
         "agent_lease_remaining_seconds{S} = 0",
     ];
     shows(&agent, &expired).await;
-    site.stop().await;
+    site.stop_with_clean_logs().await;
 }
 
 #[tokio::test]
 #[ignore = "needs promtool, dig"]
 async fn only_the_leader_forecasts_and_without_a_quorum_it_reports_only_its_own_metrics() {
-    let mut cluster = servers(2, CALM, "").await;
+    let mut cluster = servers(Options::servers(2).production_timing(), "").await;
     let add = |number| Command::AddService {
         name: format!("s{number}").parse().expect("a name"),
         policy: Policy::Primary(PrimaryPolicy::default()),
@@ -250,7 +225,8 @@ async fn only_the_leader_forecasts_and_without_a_quorum_it_reports_only_its_own_
 async fn each_surface_counts_its_requests_and_watchers() {
     let [sentinel, dns] = [(); 2].map(|()| Host::LOOPBACK.free_address().expect("a port"));
     let ports = format!("[sentinel]\nlisten = '{sentinel}'\n[dns]\nlisten = '{dns}'");
-    let cluster = servers(1, CALM, &ports).await;
+    // The cluster is open, because the test watches over plain HTTP.
+    let cluster = servers(Options::servers(1).open(), &ports).await;
     let api = &cluster.endpoints()[0];
     let open = |address: &str, request: &str| {
         let mut stream = TcpStream::connect(address).expect("a connection");

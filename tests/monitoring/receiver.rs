@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
 
-use super::site::WAIT;
+use super::scrape::WAIT;
 
 /// In place of a status: the receiver reads the request, and never answers.
 pub const SILENT: u16 = 0;

@@ -1,4 +1,4 @@
-//! A real Prometheus scrapes a site. `cargo xtask alerts` runs these tests; in the gate they do nothing.
+//! A real Prometheus scrapes a site. `cargo xtask verify alerts` runs these tests; the full tier leaves them out.
 #![allow(clippy::print_stdout, reason = "a long run prints its progress")]
 
 use std::collections::BTreeSet;
@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use testkit::cluster::Timing;
+
+use testkit::cluster::Options;
 use testkit::failover::network::Host;
 use testkit::process::Process;
 use testkit::store::Store as _;
@@ -16,7 +17,7 @@ use testkit::tools;
 
 use super::files::{RULES, alerts, queries};
 use super::receiver::Receiver;
-use super::site::{CALM, Site, WAIT, get, servers, tenure};
+use super::scrape::{Monitored as _, Site, WAIT, get, site, tenure};
 
 /// The time between two operator actions during normal operation.
 const ACT_EVERY: Duration = Duration::from_secs(20);
@@ -33,9 +34,13 @@ struct Trial {
 }
 
 impl Trial {
-    async fn start(rules: &str, timing: Option<Timing>) -> Trial {
+    async fn start(rules: &str) -> Trial {
         let chat = Receiver::start(None).await;
-        let mut site = Site::on(servers(3, timing, &chat.hook("chat", "*")).await).await;
+        let mut site = site(
+            Options::default().production_timing(),
+            &chat.hook("chat", "*"),
+        )
+        .await;
         site.whole().await;
         let job =
             |name, targets| json!({ "job_name": name, "static_configs": [{ "targets": targets }] });
@@ -143,7 +148,7 @@ impl Trial {
 
     async fn break_the_service(&mut self) {
         let [first, ..] = self.site.whole().await;
-        self.site.redis.store(first).kill().expect("killed");
+        self.site.store(first).kill().expect("killed");
         // After one more loss, no replica would be left to confirm a write.
         self.fires(&[
             "PrimaryMoved",
@@ -151,27 +156,23 @@ impl Trial {
             "FailoverWouldFail",
         ])
         .await;
-        self.site.redis.store(first).start().expect("started");
+        self.site.store(first).start().expect("started");
         self.run("service ack redis-server").await;
         self.ends("PrimaryMoved|FailoverWouldFail").await;
 
         let [primary, ..] = self.site.whole().await;
         self.run("service set redis-server loss=available").await;
         for node in (0..3).filter(|node| *node != primary) {
-            self.site.redis.store(node).kill().expect("killed");
+            self.site.store(node).kill().expect("killed");
         }
         self.fires(&["FailoverWouldFail"]).await;
-        self.site.redis.store(primary).kill().expect("killed");
+        self.site.store(primary).kill().expect("killed");
         self.fires(&["ServiceDown", "ServiceHeld"]).await;
         for query in queries() {
             self.finds(&format!("last_over_time(({query})[10m:1s])"))
                 .await;
         }
-        self.site
-            .redis
-            .store((primary + 1) % 3)
-            .start()
-            .expect("started");
+        self.site.store((primary + 1) % 3).start().expect("started");
         self.fires(&["WritesMaybeLost"]).await;
         self.ends("ServiceDown|ServiceHeld").await;
     }
@@ -185,8 +186,8 @@ impl Trial {
             4 => self.run("pause redis-server --reason work --for 90s").await,
             6 => {
                 let [_, replica, _] = self.site.whole().await;
-                self.site.redis.store(replica).kill().expect("killed");
-                self.site.redis.store(replica).start().expect("started");
+                self.site.store(replica).kill().expect("killed");
+                self.site.store(replica).start().expect("started");
             }
             7 if number % 18 == 7 => {
                 let cluster = &mut self.site.cluster;
@@ -203,19 +204,19 @@ impl Trial {
         let rules = get(self.address, "/api/v1/rules").await.expect("the rules");
         assert_eq!(rules.matches(r#""health":"ok""#).count(), alerts().count());
         self.prometheus.kill().expect("it ran until now");
-        self.site.stop().await;
+        self.site.stop_with_clean_logs().await;
     }
 }
 
 /// Every `for` is 10 s here, and the rules run each second. All expressions are unchanged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "cargo xtask alerts runs it"]
+#[ignore = "cargo xtask verify alerts runs it"]
 async fn each_alert_fires_on_its_fault() {
     let hurried = RULES.lines().map(|line| match line.split_once(" for: ") {
         Some((indent, _)) => format!("{indent} for: 10s\n"),
         None => line.replace("interval: 5s", "interval: 1s") + "\n",
     });
-    let mut trial = Trial::start(&hurried.collect::<String>(), CALM).await;
+    let mut trial = Trial::start(&hurried.collect::<String>()).await;
     trial.fires(&[]).await;
     let slow = trial.slow_disk().await;
     trial.fires(&["SlowDisk"]).await;
@@ -277,10 +278,10 @@ async fn each_alert_fires_on_its_fault() {
 
 /// The rules are unchanged, and the servers have their default timing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "cargo xtask alerts runs it"]
+#[ignore = "cargo xtask verify alerts runs it"]
 async fn no_alert_fires_in_normal_operation() {
     let seconds = testkit::seeded::number("TENURE_ALERTS_QUIET_S").unwrap_or(60);
-    let mut trial = Trial::start(RULES, None).await;
+    let mut trial = Trial::start(RULES).await;
     let (_holders, began) = (trial.site.holders().await, Instant::now());
     for number in (0..).take_while(|_| began.elapsed().as_secs() < seconds) {
         trial.act(number).await;

@@ -41,7 +41,7 @@ impl Site {
             settings: by_hand(dialect),
             ..Plan::default()
         };
-        let site = Site::unattended(plan).await;
+        let site = Site::unattended(plan.production_timing()).await;
         for node in ALL {
             let account = [
                 "SET SESSION sql_log_bin = 0",
@@ -122,10 +122,6 @@ impl Site {
                 "--port",
                 &address.port().to_string(),
             ]);
-            // The unpacked MySQL runs under the name of its loader.
-            if self.plan.dialect == Dialect::MySql {
-                command.args(["--driver", "mysql"]);
-            }
             let ended = command
                 .arg("--password-file")
                 .arg(&given)

@@ -9,7 +9,7 @@ use testkit::mariadb::link;
 use tokio::task::JoinSet;
 
 use super::setup::shown;
-use super::site::{Site, eventually};
+use super::site::{Plan, Site, eventually};
 use crate::stores::conformance::Conforms as _;
 
 const WAITING: u64 = 10;
@@ -37,7 +37,7 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_fence_confirms_no_commit_of_a_waiting_group() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let (primary, _) = site.primary().await;
     let address = site.address(primary);
     let ids = async |which: &str| -> Vec<u64> {
@@ -192,7 +192,7 @@ pub async fn two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them(
 }
 
 async fn the_successor_fences_a_primary_whose_agent_is_gone(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
+    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
     site.decide_by(|it| it.agent_grace = tenure_core::Millis(2_000))
         .await;
     let (primary, epoch) = site.primary().await;
@@ -217,7 +217,7 @@ async fn the_successor_fences_mariadb() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "nightly; needs mysqld"]
+#[ignore = "needs mysqld"]
 async fn the_successor_fences_mysql() {
     the_successor_fences_a_primary_whose_agent_is_gone(Dialect::MySql).await;
 }

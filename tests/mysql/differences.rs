@@ -7,7 +7,7 @@ use testkit::mariadb::link;
 
 use super::sessions::Session;
 use super::setup::shown;
-use super::site::{ALL, Site, rounds};
+use super::site::{ALL, Plan, Site, rounds};
 
 impl Site {
     async fn set_lifecycle(&self, node: u64, to: Lifecycle) {
@@ -39,7 +39,7 @@ impl Site {
 }
 
 pub async fn a_primary_whose_gtids_are_reset_is_replaced_and_copied(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
+    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
     let mut load = site.busy().await;
     load.rest().await;
     let (primary, epoch) = site.primary().await;
@@ -57,7 +57,7 @@ pub async fn a_primary_whose_gtids_are_reset_is_replaced_and_copied(dialect: Dia
 
 /// The links break between the arrival of a commit and its acknowledgement.
 pub async fn broken_links_cause_no_copy(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
+    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
     let (load, before) = (site.busy().await, site.primary().await);
     for _ in 0..rounds(2) {
         site.freeze(2);
@@ -130,15 +130,15 @@ pub async fn a_failover_waits_for_no_backup_and_no_long_statement(dialect: Diale
 }
 
 pub async fn in_maintenance_a_stopped_replica_stays_stopped(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
+    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
     let load = site.busy().await;
     site.set_lifecycle(3, Lifecycle::Maintenance).await;
-    load.outlasts(1).await;
+    site.outlast_leases(&load, 1).await;
     site.tell(3, &["STOP REPLICA", "SET GLOBAL sync_binlog = 0"])
         .await;
-    load.outlasts(2).await;
+    site.outlast_leases(&load, 2).await;
     site.restart_agents(&[3]).await;
-    load.outlasts(2).await;
+    site.outlast_leases(&load, 2).await;
     assert_eq!(shown(&site, 3, "VARIABLES LIKE 'sync_binlog'").await, "0");
     site.names(3, "is down").await;
     // The fence stays.

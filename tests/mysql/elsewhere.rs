@@ -14,7 +14,7 @@ const LATE: u64 = 2;
 impl Site {
     /// A site whose primary appears to run on another machine.
     async fn with_primary_elsewhere() -> Site {
-        let mut site = Site::unattended(Plan::default()).await;
+        let mut site = Site::unattended(Plan::default().production_timing()).await;
         let pid = site.stores[&PRIMARY].files.folder.join("pid");
         std::fs::remove_file(pid).expect("it has written one");
         for node in super::site::ALL {

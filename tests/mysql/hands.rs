@@ -69,7 +69,7 @@ async fn statements_on_replicas_that_change_no_data_stop_no_replication() {
 }
 
 pub async fn settings_tables_and_accounts_are_restored(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
+    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
     let (primary, epoch) = site.primary().await;
     let settings: &[_] = match dialect {
         Dialect::MariaDb => &[

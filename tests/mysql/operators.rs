@@ -5,7 +5,7 @@ use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 use testkit::mariadb::server::Mariadb;
 
-use super::site::{ALL, Site};
+use super::site::{ALL, Plan, Site};
 use crate::stores::operators;
 
 /// What an operator does.
@@ -147,8 +147,13 @@ pub async fn dropped_accounts_stop_no_replica(dialect: Dialect) {
 
 pub async fn ordinary_acts_lose_nothing_and_move_nothing_without_need(dialect: Dialect) {
     let repeat = match dialect {
-        Dialect::MariaDb => "cargo xtask operators --only mariadb",
-        Dialect::MySql => "cargo xtask operators --only mysql",
+        Dialect::MariaDb => "cargo xtask stress operators --only mariadb",
+        Dialect::MySql => "cargo xtask stress operators --only mysql",
     };
-    operators::run::<_, Act>(Site::of_store(dialect).await, 6, repeat).await;
+    operators::run::<_, Act>(
+        Site::of(Plan::on(dialect).production_timing()).await,
+        6,
+        repeat,
+    )
+    .await;
 }

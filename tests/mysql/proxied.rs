@@ -90,8 +90,7 @@ async fn pools_follow_the_primary_through_the_local_proxy_and_through_haproxy() 
         let mut tables = site.stores[&node].agent_config(SERVICE);
         tables += &format!("[agent_check]\nlisten = \"{check}\"\n");
         tables.extend((node == 1).then(|| proxy(local, SERVICE, "primary")));
-        let config = site.agent_config(node).parse(&tables);
-        site.launch_agent(node, config).await;
+        site.launch_agent(node, &tables).await;
     }
     site.serving().await;
     let file = site.folder.path().join("haproxy.cfg");

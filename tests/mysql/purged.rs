@@ -49,7 +49,7 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;

@@ -16,7 +16,7 @@ const NO_END: Millis = Millis(600_000);
 impl Site {
     /// Starts a site whose leader drops no replica, and waits for a silent agent.
     pub async fn patient() -> Site {
-        let site = Site::start().await;
+        let site = Site::with_production_timing().await;
         site.decide_by(|it| (it.replica_grace, it.agent_grace) = (NO_END, NO_END))
             .await;
         site

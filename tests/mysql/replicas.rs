@@ -4,12 +4,12 @@ use tenure_core::Cause;
 use testkit::mariadb::config::{KEEPER, OPERATOR};
 
 use super::sessions::Session;
-use super::site::{Site, eventually, rounds};
+use super::site::{Plan, Site, eventually, rounds};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
 pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
+    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
     let load = site.busy().await;
     // The agent sets `super_read_only` again at its next observation, so both statements go together.
     let rename = |tables| match dialect {

@@ -124,10 +124,6 @@ impl Conforms for Mariadb {
 
 impl Site {
     pub async fn of_store(dialect: Dialect) -> Site {
-        let plan = Plan {
-            dialect,
-            ..Plan::default()
-        };
-        Self::of(plan).await
+        Self::of(Plan::on(dialect)).await
     }
 }

@@ -17,7 +17,7 @@ use testkit::mariadb::server::Mariadb;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_primary_whose_commits_all_hang_is_moved_although_it_answers() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
@@ -119,7 +119,7 @@ async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
     let disk = Frozen::mount(place.path());
     let mut site = Site::of(Plan {
         first: Some(disk.at.join("mariadbd")),
-        ..Plan::default()
+        ..Plan::default().production_timing()
     })
     .await;
     let load = site.busy().await;
@@ -157,7 +157,7 @@ async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
 async fn a_primary_whose_fence_fails_is_killed_before_its_stop_program_runs() {
     let folder = tempfile::tempdir().expect("a folder");
     let record = |node: u64| folder.path().join(node.to_string());
-    let mut site = Site::unattended(Plan::default()).await;
+    let mut site = Site::unattended(Plan::default().production_timing()).await;
     for node in ALL {
         let pid = site.stores[&node].pid().expect("the server runs");
         let record = record(node).display().to_string();

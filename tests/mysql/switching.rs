@@ -6,11 +6,11 @@ use testkit::mariadb::config::{KEEPER, OPERATOR, WRITER};
 use testkit::mariadb::link;
 
 use super::sessions::Session;
-use super::site::{Site, rounds};
+use super::site::{Plan, Site, rounds};
 use testkit::mariadb::dialect::Dialect;
 
 pub async fn a_long_transaction_in_the_way_is_ended(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
+    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
     let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, _) = site.primary().await;
@@ -40,7 +40,7 @@ pub async fn a_long_transaction_in_the_way_is_ended(dialect: Dialect) {
 /// A backup holds the global read lock, which blocks all writes. So the primary is stuck, and is
 /// moved.
 pub async fn a_read_lock_in_the_way_is_ended(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
+    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
     let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;
@@ -57,7 +57,7 @@ pub async fn a_read_lock_in_the_way_is_ended(dialect: Dialect) {
 }
 
 pub async fn a_switchover_is_cancelled_if_the_candidate_does_not_catch_up(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
+    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
     let load = site.busy().await;
     for _ in 0..rounds(1) {
         let (primary, epoch) = site.primary().await;

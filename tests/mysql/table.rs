@@ -9,17 +9,14 @@ use super::{
 };
 use crate::stores::rows;
 
-/// The first rows have the tier `$first`.
 macro_rules! table {
-    ($module:ident, $dialect:expr, #[$first:meta], #[$tier:meta]) => {
+    ($module:ident, $dialect:expr,  #[$tier:meta]) => {
         mod $module {
             use super::*;
-            rows! { #[$first] $dialect =>
+            rows! { #[$tier] $dialect =>
                 hands::settings_tables_and_accounts_are_restored,
                 returns::an_old_primary_that_packs_its_transactions_saves_them_as_well,
                 alone::a_primary_stopped_while_its_replicas_are_away_confirms_nothing,
-            }
-            rows! { #[$tier] $dialect =>
                 differences::a_primary_whose_gtids_are_reset_is_replaced_and_copied,
                 differences::broken_links_cause_no_copy,
                 differences::the_servers_defaults_for_sessions_do_not_reach_the_agent,
@@ -46,5 +43,5 @@ macro_rules! table {
     };
 }
 
-table!(on_mariadb, Dialect::MariaDb, #[ignore = "needs mariadbd"], #[ignore = "needs mariadbd"]);
-table!(on_mysql, Dialect::MySql, #[ignore = "needs mysqld"], #[ignore = "nightly; needs mysqld"]);
+table!(on_mariadb, Dialect::MariaDb, #[ignore = "needs mariadbd"]);
+table!(on_mysql, Dialect::MySql, #[ignore = "needs mysqld"]);

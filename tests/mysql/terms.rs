@@ -30,7 +30,7 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn more_acknowledgements_than_mariadb_waits_for_are_refused_and_that_is_explained() {
-    let mut site = Site::empty(Plan::default()).await;
+    let mut site = Site::empty(Plan::default().production_timing()).await;
     site.policy(|policy| policy.write_acks = 2).await;
     site.choose_first().await;
     println!("{}", site.explains(TWO).await);
@@ -92,7 +92,7 @@ async fn a_serving_primary_switches_to_a_policy_of_no_loss() {
 /// A failover would not help: a new primary would lack the same replica. MySQL waits for two replicas here, MariaDB for
 /// one.
 pub async fn a_primary_that_lacks_one_acknowledgement_keeps_its_role(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
+    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
     let before = site.primary().await;
     let lost: &[u64] = match dialect {
         Dialect::MariaDb => &[2, 3],

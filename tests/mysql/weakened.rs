@@ -42,7 +42,7 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let load = site.busy().await;
     for _ in 0..rounds(1) {
         for (statement, said) in WAYS {

@@ -139,7 +139,7 @@ fn a_primary_that_hears_nobody_is_replaced() {
 const FENCED_BY: Duration = Duration::from_secs(2);
 
 #[test]
-#[ignore = "nightly; needs root for namespaces, redis-server"]
+#[ignore = "needs root for namespaces, redis-server"]
 fn a_primary_cut_off_with_one_of_two_replicas_stops_in_time() {
     run(Wanted::default(), async |trial| {
         let service = trial.service();
@@ -196,7 +196,7 @@ fn a_primary_cut_off_with_one_of_two_replicas_stops_in_time() {
 }
 
 #[test]
-#[ignore = "nightly; needs root for namespaces, redis-server"]
+#[ignore = "needs root for namespaces, redis-server"]
 fn a_primary_that_does_not_hear_the_servers_is_replaced() {
     run(Wanted::short_grace(), async |trial| {
         one_way(trial, OneWay::Deaf, &servers(0..SERVERS)).await;
@@ -204,7 +204,7 @@ fn a_primary_that_does_not_hear_the_servers_is_replaced() {
 }
 
 #[test]
-#[ignore = "nightly; needs root for namespaces, redis-server"]
+#[ignore = "needs root for namespaces, redis-server"]
 fn a_primary_that_the_servers_do_not_hear_is_replaced() {
     run(Wanted::short_grace(), async |trial| {
         one_way(trial, OneWay::Mute, &servers(0..SERVERS)).await;
@@ -212,7 +212,7 @@ fn a_primary_that_the_servers_do_not_hear_is_replaced() {
 }
 
 #[test]
-#[ignore = "nightly; needs root for namespaces, redis-server"]
+#[ignore = "needs root for namespaces, redis-server"]
 fn a_primary_that_nobody_hears_is_replaced() {
     run(Wanted::default(), async |trial| {
         one_way(trial, OneWay::Mute, &all_others()).await

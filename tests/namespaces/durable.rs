@@ -70,7 +70,7 @@ fn plain_clients_of_the_plain_proxy_lose_answered_writes() {
 }
 
 #[test]
-#[ignore = "nightly; needs root for namespaces, redis-server, redis-sentinel"]
+#[ignore = "needs root for namespaces, redis-server, redis-sentinel"]
 fn plain_clients_of_sentinel_lose_answered_writes() {
     loses_writes(Way::Sentinel);
 }
@@ -85,7 +85,7 @@ fn loses_writes(way: Way) {
     });
 }
 
-async fn findings(mut trial: Trial, way: Way, in_gate: u64) -> Vec<Finding> {
+async fn findings(mut trial: Trial, way: Way, by_default: u64) -> Vec<Finding> {
     let service = trial.service();
     if way == Way::Sentinel {
         sentinel::take_over(&mut trial).await;
@@ -95,7 +95,7 @@ async fn findings(mut trial: Trial, way: Way, in_gate: u64) -> Vec<Finding> {
         (0..NODES).for_each(|node| trial.restart_agent_with(node, &table));
     }
     let clients = Clients::start(&trial.network.hosts[SERVERS..], way);
-    let faults = number(FAULTS).unwrap_or(in_gate);
+    let faults = number(FAULTS).unwrap_or(by_default);
     for (round, fault) in (0..faults).zip(ALL.into_iter().cycle()) {
         let primary = guarded(&trial, way).await;
         clients.begin(round).await;

@@ -19,7 +19,7 @@ fn leader_and_primary_killed_in_the_same_moment() {
         let traffic = Traffic::start(&trial, &service).await;
         let leader = trial.leader().await;
         let killed = Moment::now();
-        trial.servers[leader].kill().expect("killed");
+        trial.cluster.kill(leader).expect("killed");
         trial.nodes[old].stores[0].kill().expect("killed");
         let (served, _) = traffic.moved(trial.address(old, &service), killed).await;
         traffic.acknowledged(150).await;
@@ -82,7 +82,7 @@ const LEASE_OVER: Duration = Duration::from_millis(1_500);
 const AT_RETURN_MS: f64 = 2_000.0;
 
 #[test]
-#[ignore = "nightly; needs root for namespaces, redis-server"]
+#[ignore = "needs root for namespaces, redis-server"]
 fn leader_and_primary_cut_off_in_the_same_moment() {
     run(Wanted::default(), async |trial| {
         let service = trial.service();
@@ -116,7 +116,7 @@ fn away() -> Duration {
 }
 
 #[test]
-#[ignore = "nightly; needs root for namespaces, redis-server"]
+#[ignore = "needs root for namespaces, redis-server"]
 fn without_servers_a_primary_keeps_serving_on_pledges() {
     run(Wanted::default(), async |mut trial| {
         let service = trial.service();
@@ -148,7 +148,7 @@ fn without_servers_a_primary_keeps_serving_on_pledges() {
 }
 
 #[test]
-#[ignore = "nightly; needs root for namespaces, redis-server"]
+#[ignore = "needs root for namespaces, redis-server"]
 fn without_servers_a_primary_that_must_not_pledge_stops_when_its_lease_expires() {
     let automation = Automation {
         control_loss: ControlLoss::Fence,
@@ -201,7 +201,7 @@ fn without_servers_a_primary_that_must_not_pledge_stops_when_its_lease_expires()
 /// The lease has expired when the agent returns, so the agent fences first. The replicas then link
 /// to the same primary again.
 #[test]
-#[ignore = "nightly; needs root for namespaces, redis-server"]
+#[ignore = "needs root for namespaces, redis-server"]
 fn an_agent_that_returns_within_its_grace_costs_no_failover() {
     run(Wanted::default(), async |mut trial| {
         let service = trial.service();
@@ -235,7 +235,7 @@ fn an_agent_that_returns_within_its_grace_costs_no_failover() {
 }
 
 #[test]
-#[ignore = "nightly; needs root for namespaces, redis-server"]
+#[ignore = "needs root for namespaces, redis-server"]
 fn ten_services_lose_the_node_of_their_primaries_together() {
     let wanted = Wanted {
         services: 10,

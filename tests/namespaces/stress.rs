@@ -20,7 +20,7 @@ const STALL: Duration = Duration::from_millis(500);
 const BETWEEN_STALLS: Duration = Duration::from_millis(1_500);
 
 #[test]
-#[ignore = "disturbs other tests; cargo xtask trials runs it"]
+#[ignore = "disturbs other tests; cargo xtask stress trials runs it"]
 fn busy_cores_and_stalls_of_leader_and_agents_move_nothing() {
     run(Wanted::default(), async |trial| {
         let service = trial.service();
@@ -61,7 +61,7 @@ fn busy_cores_and_stalls_of_leader_and_agents_move_nothing() {
 async fn stall(trial: &Trial, chance: &mut Chance) {
     let leader = trial.leader().await;
     let process = match chance.up_to(NODES) {
-        0 => &trial.servers[leader],
+        0 => trial.cluster.servers()[leader].process(),
         agent => &trial.nodes[agent - 1].agent,
     };
     process.freeze().expect("stopped");

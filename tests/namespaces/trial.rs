@@ -3,14 +3,11 @@
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
-use tempfile::TempDir;
 use tenure_core::{Automation, Epoch, Millis, Receipt, ServiceName};
 use testkit::Error;
-use testkit::cluster::binary;
+use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::{Network, Place, enter_new};
-use testkit::process::Process;
 use testkit::redis::{PROGRAM, Redis};
-use testkit::site::launcher::Launcher;
 use testkit::site::operator;
 use testkit::site::processes::Site;
 pub use testkit::site::{NODES, SERVERS};
@@ -54,13 +51,11 @@ impl Default for Wanted {
     }
 }
 
-/// All processes of one test. The order of the fields lets files and namespaces outlive the processes.
+/// A site and its network. The order of the fields lets the namespaces outlive the processes.
 #[derive(Debug)]
 pub struct Trial {
     site: Site<Redis>,
-    pub servers: Vec<Process>,
     pub network: Network,
-    dir: TempDir,
 }
 
 /// Starts a settled site and runs `body`, on a thread in a new network namespace.
@@ -74,7 +69,7 @@ pub fn run(wanted: Wanted, body: impl AsyncFnOnce(Trial) + Send + 'static) {
             .build()
             .expect("a runtime");
         runtime.block_on(async {
-            let trial = Trial::start(dir, wanted).await;
+            let trial = Trial::start(dir.path(), wanted).await;
             body(trial.unwrap_or_else(|error| panic!("{error}"))).await;
         });
     });
@@ -94,35 +89,27 @@ pub fn nodes(at: impl IntoIterator<Item = usize>) -> Vec<Place> {
 }
 
 impl Trial {
-    async fn start(dir: TempDir, wanted: Wanted) -> Result<Self, Error> {
-        let (tenure, redis) = (binary::tenure()?, Path::new(PROGRAM));
-        let network = Network::namespaces(SERVERS + NODES, None, dir.path()).expect("a network");
+    async fn start(dir: &Path, wanted: Wanted) -> Result<Self, Error> {
+        let network = Network::namespaces(SERVERS + NODES, None, dir).expect("a network");
         let (server_hosts, hosts) = network.hosts.split_at(SERVERS);
-        let mut launcher = Launcher::new(dir.path(), None);
-        // As in a real site, each connection that a cut has broken needs a new handshake.
-        launcher.secure = true;
-        launcher.log = "info";
-        let (servers, apis) = launcher.servers(&tenure, server_hosts)?;
+        let cluster = Cluster::start(Options::on(server_hosts).production_timing()).await?;
         let mut stores = Vec::new();
         for at in 0..wanted.services {
             let name = format!("redis-{at}");
-            stores.push(Redis::start_on(&launcher, redis, hosts, &name, "").await?);
+            stores.push(
+                Redis::start_on(cluster.launcher(), PROGRAM.as_ref(), hosts, &name, "").await?,
+            );
         }
-        let site = Site::start(&launcher, &tenure, &apis, hosts, stores, WAIT).await?;
-        let trial = Self {
-            site,
-            servers,
-            network,
-            dir,
-        };
+        let site = Site::start(cluster, hosts, stores, WAIT).await?;
+        let trial = Self { site, network };
         for service in &trial.services {
             trial.settled(service).await;
         }
         if wanted.automation != Automation::default() {
-            let unset = Automation::default().modified;
-            let admin = trial.client.admin();
-            let set = admin.set_automation(unset, wanted.automation).await;
-            set.expect("automation is set");
+            let admin = trial.cluster.admin();
+            admin
+                .change_automation(|settings| *settings = wanted.automation)
+                .await?;
         }
         Ok(trial)
     }
@@ -154,7 +141,7 @@ impl Trial {
 
     /// Kills a node's agent, and starts it with more tables in its file.
     pub fn restart_agent_with(&mut self, node: usize, tables: &str) {
-        let file = self.dir.path().join(format!("agent-{}.toml", node + 1));
+        let file = self.cluster.dir().join(format!("agent-{}.toml", node + 1));
         let text = std::fs::read_to_string(&file).expect("the agent's file");
         std::fs::write(file, text + tables).expect("written");
         let agent = &mut self.nodes[node].agent;
@@ -164,28 +151,23 @@ impl Trial {
             .expect("restarted");
     }
 
-    /// The folder of all configurations and logs.
-    pub fn folder(&self) -> &Path {
-        self.dir.path()
-    }
-
     /// Kills all servers.
     pub fn kill_servers(&mut self) {
-        for server in &mut self.servers {
+        for server in self.cluster.processes() {
             server.kill().expect("killed");
         }
     }
 
     /// Starts the servers that do not run.
     pub fn start_servers(&mut self) {
-        for server in &mut self.servers {
+        for server in self.cluster.processes() {
             server.start().expect("started");
         }
     }
 
     /// Checks that all processes still run, and kills them. Agents go first, so that no failover starts.
     pub fn stop(mut self) {
-        for server in &mut self.servers {
+        for server in self.cluster.processes() {
             server.check().expect("a server runs");
         }
         self.check().expect("agents and stores run");

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use tenure_client::access::Terms;
 use tenure_client::{Client, Lease, Node, NodeError, Role};
-use tenure_core::{Kind, Note, Policy, access};
+use tenure_core::{Kind, Millis, Note, Policy, access};
 use testkit::failover::network::Host;
-use testkit::site::{operator, secure};
 
-use super::site::{Site, WAIT, name, says, soon};
+use testkit::cluster::{Cluster, Options};
 
-async fn join(client: &Client, node: &str) -> Node {
+use super::programs::{Programs as _, WAIT, name, says, soon, start};
+
+async fn join(cluster: &Cluster, node: &str) -> Node {
+    let client = cluster.node_client(node, "cron").await;
     soon("a join", client.node(node).instance("cron").join())
         .await
         .expect("it joins")
@@ -23,27 +24,21 @@ async fn lease_of(node: &Node) -> Lease {
 }
 
 /// With this lease, only a handover can move a role within the time of a wait.
-async fn lengthen_leases(site: &Site) {
-    let args = [
-        "cluster",
-        "set",
-        "fast_lease=60s",
-        "agent_grace=60s",
-        "replica_grace=60s",
-    ];
-    let mut set = site.spawn(&Host::LOOPBACK, "set", &site.tenure, &args);
-    says(
-        WAIT.eventually("the setting", async || set.check().err())
-            .await,
-        "exit status: 0",
-    );
+async fn lengthen_leases(cluster: &Cluster) {
+    const WHOLE_WAIT: Millis = Millis(60_000);
+    let changed = cluster.admin().change_automation(|settings| {
+        settings.fast_lease = WHOLE_WAIT;
+        settings.agent_grace = WHOLE_WAIT;
+        settings.replica_grace = WHOLE_WAIT;
+    });
+    changed.await.expect("the settings are taken");
 }
 
 #[tokio::test]
 async fn a_dropped_lease_or_node_hands_over_and_each_lease_has_a_new_epoch() {
-    let site = Site::small().await;
-    lengthen_leases(&site).await;
-    let a = join(&site.client, "a").await;
+    let cluster = start(Options::servers(1)).await;
+    lengthen_leases(&cluster).await;
+    let a = join(&cluster, "a").await;
     let first = lease_of(&a).await;
     let (handle, epoch) = (first.validity(), first.epoch());
     drop(first);
@@ -55,8 +50,8 @@ async fn a_dropped_lease_or_node_hands_over_and_each_lease_has_a_new_epoch() {
         "a lone instance goes on in a new epoch"
     );
 
-    let b = join(&site.client, "b").await;
-    site.settled("cron", 2).await;
+    let b = join(&cluster, "b").await;
+    cluster.settled("cron", 2).await;
     assert!(matches!(
         b.next_role("cron").await,
         Ok(Role::Replica { .. })
@@ -67,21 +62,21 @@ async fn a_dropped_lease_or_node_hands_over_and_each_lease_has_a_new_epoch() {
     tokio::join!(b.leave(), async move { third.lost().await });
     assert!(lease_of(&a).await.is_valid());
     assert!(
-        !site.findings().await.contains("failed over"),
+        !cluster.findings().await.contains("failed over"),
         "a handover is no fault"
     );
-    drop(join(&site.client, "b").await);
+    drop(join(&cluster, "b").await);
 }
 
 #[tokio::test]
 async fn a_successor_begins_only_after_the_holder_has_dropped_its_lease() {
-    let site = Site::small().await;
-    lengthen_leases(&site).await;
-    let a = join(&site.client, "a").await;
+    let cluster = start(Options::servers(1)).await;
+    lengthen_leases(&cluster).await;
+    let a = join(&cluster, "a").await;
     let held = lease_of(&a).await;
-    let b = join(&site.client, "b").await;
-    site.settled("cron", 2).await;
-    let (admin, cron) = (site.client.admin(), name("cron"));
+    let b = join(&cluster, "b").await;
+    cluster.settled("cron", 2).await;
+    let (admin, cron) = (cluster.client().admin(), name("cron"));
     let hand_over = async {
         soon("the request to stop", held.lost()).await;
         let early = tokio::time::timeout(Duration::from_millis(300), b.next_lease("cron")).await;
@@ -94,12 +89,15 @@ async fn a_successor_begins_only_after_the_holder_has_dropped_its_lease() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_comes_back_with_other_settings() {
-    let site = Site::small().await;
+    // A new process of a node waits for one lease, because its predecessor may have given a pledge.
+    let cluster = start(Options::servers(1).production_timing()).await;
     for port in 1..=3 {
         let at = format!("127.0.0.1:{port}");
-        let node = site
-            .client
+        let node = cluster
+            .node_client("a", "cron")
+            .await
             .node("a")
             .instance_at("cron", &at)
             .preference(port);
@@ -110,62 +108,52 @@ async fn a_node_comes_back_with_other_settings() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_holder_that_fails_or_never_asks_is_replaced() {
-    let site = Site::small().await;
-    let _deaf = join(&site.client, "deaf").await;
+    let cluster = start(Options::servers(1).production_timing()).await;
+    let _deaf = join(&cluster, "deaf").await;
     WAIT.eventually("a finding", async || {
-        site.findings()
+        cluster
+            .findings()
             .await
             .contains("does not ask for its lease")
             .then_some(())
     })
     .await;
-    let a = join(&site.client, "a").await;
+    let a = join(&cluster, "a").await;
     let held = lease_of(&a).await;
-    let b = site
-        .client
+    let b = cluster
+        .node_client("b", "cron")
+        .await
         .node("b")
         .instance("cron")
         .preference(200)
         .join()
         .await
         .expect("it joins");
-    site.settled("cron", 3).await;
+    cluster.settled("cron", 3).await;
     a.set_failing("cron", Some("its disk is full"))
         .expect("it has that instance");
     let ((), next) = tokio::join!(async move { held.lost().await }, lease_of(&b));
     assert!(next.is_valid());
-    says(site.findings().await, "its disk is full");
+    says(cluster.findings().await, "its disk is full");
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_holder_outlives_the_servers_while_its_standby_pledges() {
-    let mut site = Site::start(&[Host::LOOPBACK], true).await;
+    let mut cluster = start(Options::servers(1).production_timing()).await;
     let mut nodes = Vec::new();
     for node in ["a", "b"] {
-        nodes.push(join(&client_of(&site, node, &["cron"]).await, node).await);
+        nodes.push(join(&cluster, node).await);
     }
     let held = lease_of(&nodes[0]).await;
-    site.settled("cron", 2).await;
-    site.servers[0].kill().expect("a signal");
+    cluster.settled("cron", 2).await;
+    cluster.kill(0).expect("a signal");
     let three_leases = tokio::time::timeout(Duration::from_secs(3), held.lost()).await;
     assert!(three_leases.is_err(), "the lease has ended");
     nodes.truncate(1);
     soon("the end of the lease", held.lost()).await;
-}
-
-async fn client_of(site: &Site, node: &str, services: &[&str]) -> Client {
-    let terms = Terms::new(access::Role::Node, node)
-        .with_services(services.iter().map(|it| name(it)).collect());
-    let login = secure::enrol(
-        &site.client,
-        &terms,
-        &site.launcher.dir.join(format!("{node}.pem")),
-    )
-    .await;
-    operator::connect_as(&site.apis, Some(login.expect("a login")), WAIT)
-        .await
-        .expect("a client")
 }
 
 async fn refused(node: tenure_client::NodeBuilder, advice: &str) {
@@ -176,11 +164,21 @@ async fn refused(node: tenure_client::NodeBuilder, advice: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_mistake_of_a_join_is_told_with_what_to_do() {
-    let site = Site::start(&[Host::LOOPBACK], true).await;
-    site.add("db", Policy::default_for(Kind::Primary)).await;
-    site.add("web", Policy::default_for(Kind::Peers)).await;
-    let a = client_of(&site, "a", &["cron", "db"]).await;
+    let cluster = start(Options::servers(1).production_timing()).await;
+    cluster
+        .add_service("db", Policy::default_for(Kind::Primary))
+        .await;
+    cluster
+        .add_service("web", Policy::default_for(Kind::Peers))
+        .await;
+    let login = cluster
+        .admin()
+        .enrol(access::Role::Node, "a", &["cron", "db"])
+        .await;
+    login.expect("a login");
+    let a = cluster.node_client("a", "cron").await;
     refused(a.node("A").instance("cron"), "use a-z").await;
     refused(a.node("a"), "call `instance`").await;
     refused(a.node("a").instance("corn"), "`tenure service add corn").await;
@@ -192,7 +190,7 @@ async fn each_mistake_of_a_join_is_told_with_what_to_do() {
     )
     .await;
     refused(
-        site.client.node("a").instance("cron"),
+        cluster.client().node("a").instance("cron"),
         "is not the login of node a",
     )
     .await;
@@ -201,10 +199,11 @@ async fn each_mistake_of_a_join_is_told_with_what_to_do() {
         "`tenure access set node a allow=web`",
     )
     .await;
-    let nobody = Client::new([site.apis[0].to_string()], Default::default()).expect("a client");
+    let nobody =
+        Client::new([cluster.apis()[0].to_string()], Default::default()).expect("a client");
     refused(nobody.node("a").instance("cron"), "TENURE_LOGIN").await;
 
-    let first = join(&a, "a").await;
+    let first = join(&cluster, "a").await;
     let held = lease_of(&first).await;
     refused(
         a.node("a").instance("cron"),
@@ -221,18 +220,21 @@ async fn each_mistake_of_a_join_is_told_with_what_to_do() {
 
 #[tokio::test]
 async fn a_peer_is_picked_until_it_fails_and_ends_with_its_node() {
-    let site = Site::small().await;
-    site.add("web", Policy::default_for(Kind::Peers)).await;
-    let peer = site
-        .client
+    let cluster = start(Options::servers(1)).await;
+    cluster
+        .add_service("web", Policy::default_for(Kind::Peers))
+        .await;
+    let peer = cluster
+        .node_client("w", "web")
+        .await
         .node("w")
         .instance_at("web", "127.0.0.1:80")
         .join()
         .await
         .expect("it joins");
     assert!(matches!(peer.next_role("web").await, Ok(Role::Peer)));
-    let balance = site
-        .client
+    let balance = cluster
+        .client()
         .balance(name("web"), Default::default())
         .await
         .expect("a balance");
@@ -243,10 +245,15 @@ async fn a_peer_is_picked_until_it_fails_and_ends_with_its_node() {
         .await;
     let removal =
         "$0 node drain w && $0 service instance remove web w && $0 node remove w --reason sold";
-    let tenure = site.tenure.display().to_string();
-    let _removal = site.spawn(
+    let tenure = cluster.program().display().to_string();
+    let operator = cluster
+        .admin()
+        .login_for(access::Role::Operator, "operator", &[])
+        .await;
+    let _removal = cluster.spawn(
         &Host::LOOPBACK,
         "remove",
+        operator.expect("a login"),
         "sh".as_ref(),
         &["-c", removal, &tenure],
     );

@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use tenure_core::access::Role;
 use tenure_core::{Kind, Note, Policy, PrimaryPolicy};
 use testkit::cluster::binary;
+use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 use testkit::process::Process;
 use testkit::site::config::node_name;
@@ -12,7 +14,7 @@ use testkit::site::operator;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::site::{Site, WAIT, name, says};
+use super::programs::{Programs as _, WAIT, name, says, start};
 
 const HERE: &Host = &Host::LOOPBACK;
 
@@ -24,8 +26,11 @@ fn block<'a>(page: &'a str, language: &str) -> &'a str {
     rest.split_once("```").expect("its end").0
 }
 
-fn example(site: &Site, log: &str, name: &str, args: &[&str]) -> Process {
-    site.spawn(HERE, log, &binary::example(name).expect("it builds"), args)
+/// Starts an example as the node that its first argument names.
+async fn example(cluster: &Cluster, name: &str, service: &str, args: &[&str]) -> Process {
+    let (node, program) = (args[0], binary::example(name).expect("it builds"));
+    let login = cluster.node_login(node, service).await;
+    cluster.spawn(HERE, node, login, &program, args)
 }
 
 async fn prints(process: &Process, words: &str) {
@@ -47,19 +52,25 @@ fn the_front_page_shows_the_examples_as_they_are() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_frozen_holder_does_no_work_after_it_wakes() {
-    let site = Site::small().await;
-    let follower = example(&site, "follow", "follow", &["cron"]);
-    let a = example(&site, "a", "hold", &["a"]);
+    let cluster = start(Options::servers(1).production_timing()).await;
+    let login = cluster
+        .admin()
+        .login_for(Role::Service, "follower", &[])
+        .await;
+    let program = binary::example("follow").expect("it builds");
+    let follower = cluster.spawn(HERE, "follow", login.expect("a login"), &program, &["cron"]);
+    let a = example(&cluster, "hold", "cron", &["a"]).await;
     prints(&a, "working in epoch 1").await;
-    let b = example(&site, "b", "hold", &["b"]);
-    site.settled("cron", 2).await;
+    let b = example(&cluster, "hold", "cron", &["b"]).await;
+    cluster.settled("cron", 2).await;
     a.freeze().expect("a signal");
     prints(&b, "working in epoch 2").await;
     prints(&follower, "is primary in epoch 2").await;
     let work = a.log().matches("working").count();
     a.thaw().expect("a signal");
-    site.settled("cron", 2).await;
+    cluster.settled("cron", 2).await;
     assert_eq!(a.log().matches("working").count(), work);
 }
 
@@ -77,8 +88,9 @@ async fn ask(at: SocketAddr, line: &str) -> Option<String> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
-    let site = Site::small().await;
+    let cluster = start(Options::servers(1).production_timing()).await;
     let Policy::Primary(usual) = Policy::default_for(Kind::Primary) else {
         panic!("a primary's policy")
     };
@@ -86,17 +98,18 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
         anti_flap_ms: tenure_core::Millis(0),
         ..usual
     };
-    site.add("words", Policy::Primary(policy)).await;
+    cluster.add_service("words", Policy::Primary(policy)).await;
     let nodes = [1, 2, 3].map(|it| {
         (
             node_name(it).to_string(),
             HERE.free_address().expect("a port"),
         )
     });
-    let mut stores = nodes
-        .each_ref()
-        .map(|(node, at)| example(&site, node, "store", &[node, &at.to_string()]));
-    operator::choose_first_primary(&site.client, &name("words"), WAIT)
+    let mut stores = Vec::new();
+    for (node, at) in &nodes {
+        stores.push(example(&cluster, "store", "words", &[node, &at.to_string()]).await);
+    }
+    operator::choose_first_primary(cluster.client(), &name("words"), WAIT)
         .await
         .expect("a primary");
     let (acknowledged, counter) = (std::cell::RefCell::new(Vec::new()), std::cell::Cell::new(0));
@@ -111,7 +124,7 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
     };
     let faults = async {
         for is_planned in [false, true, false] {
-            let (primary, epoch) = site.settled("words", 3).await;
+            let (primary, epoch) = cluster.settled("words", 3).await;
             let before = acknowledged.borrow().len();
             WAIT.eventually("writes", async || {
                 (acknowledged.borrow().len() > before + 5).then_some(())
@@ -119,7 +132,8 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
             .await;
             let store = &mut stores[nodes.iter().position(|it| it.0 == primary).expect("a node")];
             if is_planned {
-                site.client
+                cluster
+                    .client()
                     .admin()
                     .switchover(&name("words"), None, Note::default())
                     .await
@@ -131,13 +145,13 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
                     .expect("a restart");
             }
             WAIT.eventually("a successor", async || {
-                (site.settled("words", 3).await.1 > epoch).then_some(())
+                (cluster.settled("words", 3).await.1 > epoch).then_some(())
             })
             .await;
         }
     };
     tokio::select! { () = write => {}, () = faults => {} }
-    let (primary, _) = site.settled("words", 3).await;
+    let (primary, _) = cluster.settled("words", 3).await;
     let (_, at) = nodes.iter().find(|it| it.0 == primary).expect("a node");
     let kept = ask(*at, "LIST").await.expect("the words");
     for word in acknowledged.take() {
@@ -151,12 +165,13 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
 #[tokio::test]
 #[ignore = "needs python3, curl, jq"]
 async fn the_followers_in_python_and_shell_live_through_a_move_and_a_dead_server() {
-    let mut site = Site::start(&[Host::LOOPBACK; 3], false).await;
+    // The cluster is open, because these followers use plain HTTP.
+    let mut cluster = start(Options::default().open().production_timing()).await;
     let page = include_str!("../../docs/clients.md");
-    let urls = Vec::from_iter(site.apis.iter().map(|it| format!("http://{it}")));
+    let urls = Vec::from_iter(cluster.apis().iter().map(|it| format!("http://{it}")));
     // `timeout` leads a process group, and passes SIGTERM to all of it.
     let mut followers = [("python", "python3"), ("bash", "bash")].map(|(language, program)| {
-        std::fs::write(site.launcher.dir.join(language), block(page, language)).expect("a file");
+        std::fs::write(cluster.dir().join(language), block(page, language)).expect("a file");
         let args = [
             "120",
             program,
@@ -166,16 +181,17 @@ async fn the_followers_in_python_and_shell_live_through_a_move_and_a_dead_server
             &urls[1],
             &urls[2],
         ];
-        site.spawn(HERE, language, Path::new("timeout"), &args)
+        cluster.spawn(HERE, language, None, Path::new("timeout"), &args)
     });
-    let mut a = site.run(HERE, "a", "exec sleep 1000");
-    site.settled("cron", 1).await;
-    let mut b = site.run(HERE, "b", "exec sleep 1000");
+    let mut a = cluster.run(HERE, "a", "exec sleep 1000").await;
+    cluster.settled("cron", 1).await;
+    let mut b = cluster.run(HERE, "b", "exec sleep 1000").await;
     for follower in &followers {
         prints(follower, ":9 serves in epoch 1").await;
     }
-    site.settled("cron", 2).await;
-    site.servers[0]
+    cluster.settled("cron", 2).await;
+    cluster
+        .process(0)
         .kill()
         .and_then(|()| a.kill())
         .expect("signals");
@@ -219,47 +235,50 @@ impl Drop for Workers {
 #[tokio::test]
 #[ignore = "needs python3"]
 async fn the_script_of_the_command_driver_never_runs_twice() {
-    let site = Site::small().await;
+    let cluster = start(Options::servers(1).production_timing()).await;
     let page = include_str!("../../docs/command.md");
-    let script = site.launcher.dir.join("web.sh");
+    let script = cluster.dir().join("web.sh");
     std::fs::write(&script, block(page, "bash")).expect("a file");
-    site.add("web", Policy::Primary(PrimaryPolicy::stateless()))
+    cluster
+        .add_service("web", Policy::Primary(PrimaryPolicy::stateless()))
         .await;
     let workers = Workers(
         [1, 2]
-            .map(|it| site.launcher.dir.join(format!("web-{it}")))
+            .map(|it| cluster.dir().join(format!("web-{it}")))
             .into(),
     );
     let ports = [(); 2].map(|()| HERE.free_address().expect("a port"));
-    let mut agents = [0, 1].map(|at| {
+    let mut agents = Vec::new();
+    for (at, port) in ports.iter().enumerate() {
         std::fs::create_dir(&workers.0[at]).expect("a folder");
-        let table = block(page, "toml").replace("10.0.0.1:8080", &ports[at].to_string());
+        let table = block(page, "toml").replace("10.0.0.1:8080", &port.to_string());
         let table = table.replace(
             "\"/etc/tenure/web.sh\", \"/srv/web\"",
             &format!("\"bash\", {script:?}, {:?}", workers.0[at]),
         );
-        site.launcher
-            .agent(&site.tenure, HERE, at + 1, &site.apis, &table)
-            .expect("an agent")
-    });
+        let config = cluster.agent_config(HERE, at + 1).expect("ports");
+        let agent = cluster.start_agent(HERE, &config, &table).await;
+        agents.push(agent.expect("an agent"));
+    }
     let running = async || {
         [
             TcpStream::connect(ports[0]).await.is_ok(),
             TcpStream::connect(ports[1]).await.is_ok(),
         ]
     };
-    site.settled("web", 2).await;
-    site.client
+    cluster.settled("web", 2).await;
+    cluster
+        .client()
         .admin()
         .switchover(&name("web"), None, Note::default())
         .await
         .expect("it moves");
-    let (primary, epoch) = site.settled("web", 2).await;
+    let (primary, epoch) = cluster.settled("web", 2).await;
     let at = usize::from(primary == node_name(2).as_str());
     assert_eq!(running().await, [at == 0, at == 1]);
 
     agents[at].kill().expect("a signal");
-    let explained = async || operator::diagnosis(&site.client, &name("web")).await;
+    let explained = async || operator::diagnosis(cluster.client(), &name("web")).await;
     WAIT.eventually("a hold", async || {
         explained().await.contains("NotStopped").then_some(())
     })
@@ -270,5 +289,5 @@ async fn the_script_of_the_command_driver_never_runs_twice() {
         (running().await == [at == 1, at == 0]).then_some(())
     })
     .await;
-    assert_eq!(site.settled("web", 1).await.1, epoch + 1);
+    assert_eq!(cluster.settled("web", 1).await.1, epoch + 1);
 }

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tenure_core::Note;
+use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::{Network, Place, enter_new};
 use testkit::power_loss::chance::Chance;
 use testkit::process::Process;
 use testkit::seeded::number;
 
-use super::site::{Site, WAIT, name};
+use super::programs::{Programs as _, WAIT, name, start};
 
 /// It ignores SIGTERM in every other epoch, and starts a daemon in a session of its own.
 const PROGRAM: &str = r#"
@@ -84,7 +85,7 @@ type Request = [u64; 5];
 struct Trial {
     fronts: Vec<Process>,
     stopped: Vec<u64>,
-    site: Site,
+    cluster: Cluster,
     network: Network,
 }
 
@@ -100,7 +101,7 @@ impl Trial {
                 .try_into()
                 .ok()
         };
-        self.site
+        self.cluster
             .read("resource")
             .lines()
             .filter_map(parse)
@@ -126,12 +127,12 @@ impl Trial {
             [0, 1, 2].map(Place::Host),
         );
         let leader = self
-            .site
-            .client
+            .cluster
+            .client()
             .leader()
             .map_or(0, |it| usize::try_from(it.id.0).expect("1 to 3") - 1);
         let holder = [Place::Host(3 + machine)];
-        let all = &mut self.site.servers;
+        let mut all: Vec<&mut Process> = self.cluster.processes().collect();
         match fault {
             Fault::Send(signal, hit) => {
                 // docs/run.md: only the process group is guarded when both processes of Tenure fail.
@@ -158,11 +159,17 @@ impl Trial {
                 .expect("a cut"),
             Fault::KillServer => all[leader].kill().expect("a signal"),
             Fault::FreezeServer => all[leader].freeze().expect("a signal"),
-            Fault::KillServers => all.iter_mut().try_for_each(Process::kill).expect("signals"),
-            Fault::FreezeServers => all.iter().try_for_each(Process::freeze).expect("signals"),
+            Fault::KillServers => all
+                .into_iter()
+                .try_for_each(Process::kill)
+                .expect("signals"),
+            Fault::FreezeServers => all
+                .iter()
+                .try_for_each(|server| server.freeze())
+                .expect("signals"),
             // Beside another fault it may be refused, or never be answered.
             Fault::Switchover => {
-                let admin = self.site.client.admin();
+                let admin = self.cluster.client().admin();
                 tokio::spawn(async move {
                     admin.switchover(&name("cron"), None, Note::default()).await
                 });
@@ -181,7 +188,7 @@ impl Trial {
             .let_hear(&hosts.map(Place::Host), &hosts.map(Place::Host))
             .expect("a link");
         self.stopped.drain(..).for_each(|it| send(it, Signal::CONT));
-        for server in &mut self.site.servers {
+        for server in self.cluster.processes() {
             server
                 .start()
                 .and_then(|()| server.thaw())
@@ -198,12 +205,12 @@ impl Trial {
         let settle = async {
             // The log learns of a fault a moment later. After one lease it has.
             let (mut seen, mut since) = (
-                self.site.settled("cron", 3).await,
+                self.cluster.settled("cron", 3).await,
                 tokio::time::Instant::now(),
             );
             while since.elapsed() < Duration::from_millis(1_200) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
-                let now = self.site.settled("cron", 3).await;
+                let now = self.cluster.settled("cron", 3).await;
                 if now != seen {
                     (seen, since) = (now, tokio::time::Instant::now());
                 }
@@ -214,7 +221,7 @@ impl Trial {
     }
 
     fn check(&self) {
-        assert_eq!(self.site.read("overlaps"), "");
+        assert_eq!(self.cluster.read("overlaps"), "");
         for pair in self.requests().windows(2) {
             let is_same = pair[0][..2] == pair[1][..2];
             assert!(
@@ -230,18 +237,16 @@ async fn trial(network: Network) {
         number("SINGLETON_STEPS").unwrap_or(19),
         number("SINGLETON_SEED").unwrap_or(1),
     );
-    let site = Site::start(&network.hosts[..3], false).await;
-    let run = |at: usize| {
-        site.run(
-            &network.hosts[3 + at],
-            &format!("m{at}"),
-            &PROGRAM.replace("NODE", &at.to_string()),
-        )
-    };
+    let cluster = start(Options::on(&network.hosts[..3]).production_timing()).await;
+    let mut fronts = Vec::new();
+    for (at, host) in network.hosts[3..].iter().enumerate() {
+        let program = PROGRAM.replace("NODE", &at.to_string());
+        fronts.push(cluster.run(host, &format!("m{at}"), &program).await);
+    }
     let mut trial = Trial {
-        fronts: [0, 1, 2].map(run).into(),
+        fronts,
         stopped: Vec::new(),
-        site,
+        cluster,
         network,
     };
     let (mut chance, mut faults) = (Chance::new(seed), 0);
@@ -264,7 +269,7 @@ async fn trial(network: Network) {
             Some(second) => {
                 pause().await;
                 let latest = *trial.requests().last().expect("a request");
-                let is_gone = trial.site.servers.iter().any(|it| it.pid().is_none());
+                let is_gone = trial.cluster.servers().iter().any(|it| it.pid().is_none());
                 if !is_gone || !matches!(second, Fault::FreezeServer | Fault::FreezeServers) {
                     trial.inflict(second, latest).await;
                     faults += 1;

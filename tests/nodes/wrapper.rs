@@ -1,17 +1,22 @@
 //! What a caller of `tenure run` sees: exit codes, signals, input and output.
 
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU32, Ordering};
 
+use tenure_core::access::Role;
+use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 use tokio::{io::AsyncWriteExt, process::Command};
 
-use super::site::{Site, WAIT, says, soon};
+use super::programs::{Programs as _, WAIT, says, soon, start};
 
-async fn run(site: &Site, service: &str, program: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new("env");
+async fn run(cluster: &Cluster, service: &str, program: &[&str]) -> (Option<i32>, String) {
+    // A second process of one node would first wait for a lease.
+    static NODES: AtomicU32 = AtomicU32::new(0);
+    let node = format!("node-{}", NODES.fetch_add(1, Ordering::Relaxed));
+    let login = cluster.node_login(&node, service).await;
+    let mut command = Command::from(cluster.command(login.as_ref()));
     command
-        .arg(site.variable())
-        .arg(&site.tenure)
         .args(["run", service, "--log", "off", "--"])
         .args(program);
     command
@@ -37,20 +42,30 @@ async fn run(site: &Site, service: &str, program: &[&str]) -> (Option<i32>, Stri
 
 #[tokio::test]
 async fn the_program_gets_its_epoch_and_its_input_and_its_exit_code_passes() {
-    let site = Site::small().await;
+    let cluster = start(Options::servers(1)).await;
     // The output ends only when the daemon is gone too.
     let script = "setsid sleep 1000 & read word; echo $word $TENURE_EPOCH";
     assert_eq!(
-        run(&site, "cron", &["sh", "-c", script]).await,
+        run(&cluster, "cron", &["sh", "-c", script]).await,
         (Some(0), "hello 1\n".to_owned())
     );
     assert_eq!(
-        run(&site, "cron", &["sh", "-c", "echo $TENURE_EPOCH; exit 7"]).await,
+        run(
+            &cluster,
+            "cron",
+            &["sh", "-c", "echo $TENURE_EPOCH; exit 7"]
+        )
+        .await,
         (Some(7), "2\n".to_owned())
     );
-    says(site.findings().await, "the program has exited with code 7");
+    says(
+        cluster.findings().await,
+        "the program has exited with code 7",
+    );
     assert_eq!(
-        run(&site, "cron", &["sh", "-c", "kill -SEGV $$"]).await.0,
+        run(&cluster, "cron", &["sh", "-c", "kill -SEGV $$"])
+            .await
+            .0,
         Some(139)
     );
     for (service, program, code, advice) in [
@@ -58,7 +73,7 @@ async fn the_program_gets_its_epoch_and_its_input_and_its_exit_code_passes() {
         ("cron", "/etc/passwd", 126, "check its mode"),
         ("corn", "true", 125, "tenure service add corn"),
     ] {
-        let (ended, said) = run(&site, service, &[program]).await;
+        let (ended, said) = run(&cluster, service, &[program]).await;
         assert_eq!(ended, Some(code));
         says(said, advice);
     }
@@ -66,18 +81,20 @@ async fn the_program_gets_its_epoch_and_its_input_and_its_exit_code_passes() {
 
 #[tokio::test]
 async fn signals_pass_and_a_program_that_winds_down_keeps_its_role() {
-    let site = Site::small().await;
+    let cluster = start(Options::servers(1)).await;
     let script = "trap 'echo reload' HUP; trap 'echo stopping' TERM; echo up; until [ -e over ]; do sleep 0.01; done; exit 3";
-    let mut a = site.run(&Host::LOOPBACK, "a", script);
+    let mut a = cluster.run(&Host::LOOPBACK, "a", script).await;
     let prints = async |words| {
         WAIT.eventually(words, async || {
-            site.read("a.log").contains(words).then_some(())
+            cluster.read("a.log").contains(words).then_some(())
         })
         .await
     };
     prints("\nup\n").await;
-    let mut b = site.run(&Host::LOOPBACK, "b", "echo begun; exec sleep 1000");
-    let before = site.settled("cron", 2).await;
+    let mut b = cluster
+        .run(&Host::LOOPBACK, "b", "echo begun; exec sleep 1000")
+        .await;
+    let before = cluster.settled("cron", 2).await;
     a.hang_up().expect("a signal");
     prints("\nreload\n").await;
     let pid =
@@ -85,8 +102,8 @@ async fn signals_pass_and_a_program_that_winds_down_keeps_its_role() {
     rustix::process::kill_process(pid.expect("a pid"), rustix::process::Signal::TERM)
         .expect("a signal");
     prints("\nstopping\n").await;
-    assert_eq!(site.settled("cron", 2).await, before);
-    std::fs::write(site.launcher.dir.join("over"), "").expect("a file");
+    assert_eq!(cluster.settled("cron", 2).await, before);
+    std::fs::write(cluster.dir().join("over"), "").expect("a file");
     says(
         WAIT.eventually("the exit", async || a.check().err()).await,
         "exit status: 3",
@@ -96,18 +113,19 @@ async fn signals_pass_and_a_program_that_winds_down_keeps_its_role() {
     })
     .await;
     assert!(
-        !site.findings().await.contains("failed over"),
+        !cluster.findings().await.contains("failed over"),
         "a stop is no fault"
     );
     b.check().expect("it runs");
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_program_that_got_sigterm_is_killed_although_the_lease_is_renewed() {
-    let site = Site::small().await;
+    let cluster = start(Options::servers(1).production_timing()).await;
     let script =
         "trap 'echo stopping' TERM; echo epoch $TENURE_EPOCH; while :; do sleep 0.01; done";
-    let a = site.run(&Host::LOOPBACK, "a", script);
+    let a = cluster.run(&Host::LOOPBACK, "a", script).await;
     let prints = async |words| {
         WAIT.eventually(words, async || a.log().contains(words).then_some(()))
             .await
@@ -121,26 +139,30 @@ async fn a_program_that_got_sigterm_is_killed_although_the_lease_is_renewed() {
 
 #[tokio::test]
 async fn a_service_can_be_removed_once_its_program_has_ended() {
-    let site = Site::small().await;
-    let mut a = site.run(
-        &Host::LOOPBACK,
-        "a",
-        "until [ -e over ]; do sleep 0.01; done",
-    );
-    site.settled("cron", 1).await;
+    let cluster = start(Options::servers(1)).await;
+    let mut a = cluster
+        .run(
+            &Host::LOOPBACK,
+            "a",
+            "until [ -e over ]; do sleep 0.01; done",
+        )
+        .await;
+    cluster.settled("cron", 1).await;
+    let operator = cluster
+        .admin()
+        .login_for(Role::Operator, "operator", &[])
+        .await;
+    let operator = operator.expect("a login");
     let remove = async || {
-        let mut command = Command::new("env");
-        command
-            .arg(site.variable())
-            .arg(&site.tenure)
-            .args(["service", "remove", "cron"]);
+        let mut command = Command::from(cluster.command(operator.as_ref()));
+        command.args(["service", "remove", "cron"]);
         command.output().await.expect("it runs")
     };
     says(
         String::from_utf8_lossy(&remove().await.stderr),
         "may still run",
     );
-    std::fs::write(site.launcher.dir.join("over"), "").expect("a file");
+    std::fs::write(cluster.dir().join("over"), "").expect("a file");
     WAIT.eventually("the exit", async || a.check().err()).await;
     WAIT.eventually("the removal", async || {
         remove().await.status.success().then_some(())
@@ -150,13 +172,14 @@ async fn a_service_can_be_removed_once_its_program_has_ended() {
 
 #[tokio::test]
 async fn a_log_that_nobody_reads_and_blocked_signals_stop_nothing() {
-    let site = Site::small().await;
+    let cluster = start(Options::servers(1)).await;
     let script = r#"mkfifo "$1" && exec 2<> "$1" && { timeout 0.2 yes >&2; exec env --block-signal "$0" run "$1" -- touch begun; }"#;
-    let tenure = site.tenure.display().to_string();
+    let tenure = cluster.program().display().to_string();
     for (service, status) in [("corn", "exit status: 125"), ("cron", "exit status: 0")] {
-        let mut run = site.spawn(
+        let mut run = cluster.spawn(
             &Host::LOOPBACK,
             service,
+            cluster.node_login(service, service).await,
             "bash".as_ref(),
             &["-c", script, &tenure, service],
         );
@@ -166,5 +189,5 @@ async fn a_log_that_nobody_reads_and_blocked_signals_stop_nothing() {
             status,
         );
     }
-    assert!(site.launcher.dir.join("begun").exists());
+    assert!(cluster.dir().join("begun").exists());
 }

@@ -2,20 +2,19 @@
 
 use std::io::Read as _;
 use std::net::SocketAddr;
-use std::path::Path;
 
-use testkit::cluster::binary;
-use testkit::failover::network::Host;
+use testkit::cluster::Options;
+
 use testkit::process::Process;
 use testkit::redis::apps::{App, MORE, USUAL};
-use testkit::redis::{PROGRAM, Redis, link};
+use testkit::redis::link;
 use testkit::site::processes::Site;
 use testkit::store::Store as _;
 use testkit::tools;
 
-use super::rig::{ADDRESS, Raw, Rig, SERVICE, WAIT, dig, free, plain, shows};
+use super::rig::{ADDRESS, Raw, Rig, WAIT, dig, free, plain, shows};
 
-/// `cargo xtask clients` sets this variable, after it has installed more clients.
+/// `cargo xtask verify clients` sets this variable, after it has installed more clients.
 const ALL_CLIENTS: &str = "TENURE_ALL_CLIENTS";
 const SRV: &str = "+short primary.redis-server.service.tenure SRV";
 
@@ -36,18 +35,23 @@ impl Programs {
         conf += &format!(
             "LLMNR=no\nMulticastDNS=no\nDNSStubListener=no\nDNSStubListenerExtra={resolved}\n"
         );
-        for (number, (api, dns)) in (1..).zip(rig.apis.iter().zip(&rig.dns)) {
+        for (number, (api, dns)) in (1..).zip(rig.cluster.apis().iter().zip(&rig.dns)) {
             let real = format!("127.0.0.1, port_value: {}", api.port());
             yaml = yaml.replace(&format!("10.0.0.{number}, port_value: 7400"), &real);
             conf = conf.replace(&format!("10.0.0.{number}:7453"), &dns.to_string());
         }
-        let conf_file = rig.launcher.dir.join("resolved.conf").display().to_string();
+        let conf_file = rig
+            .cluster
+            .dir()
+            .join("resolved.conf")
+            .display()
+            .to_string();
         std::fs::write(&conf_file, conf).expect("written");
         let start = |at: SocketAddr, program: &str, arguments: &[&str]| {
             let mut process = tools::process(
                 program,
                 arguments,
-                rig.launcher.dir.join(format!("{at}.log")),
+                rig.cluster.dir().join(format!("{at}.log")),
             );
             process.start().expect("started");
             (process, at)
@@ -114,31 +118,19 @@ impl Programs {
     }
 }
 
-async fn site(rig: &Rig) -> Site<Redis> {
-    let (tenure, hosts) = (binary::tenure().expect("the program"), [Host::LOOPBACK; 3]);
-    let stores = Redis::start_on(&rig.launcher, Path::new(PROGRAM), &hosts, SERVICE, "").await;
-    let site = Site::start(
-        &rig.launcher,
-        &tenure,
-        &rig.apis,
-        &hosts,
-        vec![stores.expect("Redis")],
-        WAIT,
-    );
-    site.await.expect("a site")
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server, python3, node, dig"]
 async fn every_client_follows_the_primary_and_loses_no_acknowledged_write() {
-    let rig = Rig::start(3, "allow_failover = true").await;
-    let mut site = site(&rig).await;
-    let first = site.replicating().await.expect("a primary");
+    // The cluster is open, because a secure one allows `SENTINEL FAILOVER` only with a password, which the clients lack.
+    let rig = Rig::start(Options::default().open(), "allow_failover = true").await;
     let all = std::env::var_os(ALL_CLIENTS).is_some();
-    let libraries = USUAL.into_iter().chain(MORE.into_iter().filter(|_| all));
-    let start = |library| App::start(&rig.launcher, library, &rig.sentinels).expect("started");
-    let mut apps: Vec<App> = libraries.map(start).collect();
     let mut programs = all.then(|| Programs::start(&rig));
+    let mut site = Site::with_redis(rig.cluster, WAIT).await.expect("a site");
+    let first = site.replicating().await.expect("a primary");
+    let libraries = USUAL.into_iter().chain(MORE.into_iter().filter(|_| all));
+    let start =
+        |library| App::start(site.cluster.launcher(), library, &rig.sentinels).expect("started");
+    let mut apps: Vec<App> = libraries.map(start).collect();
     let mut follow = async |step: &str, primary: SocketAddr| {
         for app in &mut apps {
             let seen = app.settle(primary, WAIT).await.expect("writes");
@@ -183,8 +175,8 @@ async fn in_a_secure_cluster_the_password_allows_a_switchover_at_every_server() 
         "allow_failover = true\npassword_file = {:?}",
         password.path()
     );
-    let rig = Rig::start_as(true, 2, &more).await;
-    let mut site = site(&rig).await;
+    let rig = Rig::start(Options::servers(2), &more).await;
+    let mut site = Site::with_redis(rig.cluster, WAIT).await.expect("a site");
     for server in &rig.sentinels {
         let before = site.replicating().await.expect("a primary");
         let mut sentinel = Raw::open(*server);

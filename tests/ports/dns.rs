@@ -3,6 +3,7 @@
 use std::net::UdpSocket;
 
 use tenure_core::{Health, PeersPolicy, Policy};
+use testkit::cluster::Options;
 
 use super::rig::{Raw, Rig, SERVICE, dig, shows};
 
@@ -35,7 +36,7 @@ const ANSWERS: &[(&str, &str)] = &[
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs dig"]
 async fn names_have_the_records_of_usable_instances() {
-    let mut rig = Rig::start(1, "").await;
+    let mut rig = Rig::start(Options::servers(1), "").await;
     rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2", "[fd00::3]:3"])
         .await;
     let peers = Policy::Peers(PeersPolicy::default());

@@ -1,8 +1,9 @@
-//! Endpoint discovery, message by message. `cargo xtask clients` runs the real Envoy.
+//! Endpoint discovery, message by message. `cargo xtask verify clients` runs the real Envoy.
 
 use std::net::SocketAddr;
 
 use futures::{StreamExt as _, stream};
+use testkit::cluster::Options;
 use tokio::time::timeout;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
@@ -21,6 +22,14 @@ struct Discovery {
     resources: Vec<Vec<u8>>,
     #[prost(string, repeated, tag = "3")]
     names: Vec<String>,
+}
+
+/// Envoy has no login.
+fn with_public_endpoints(servers: usize) -> Options {
+    Options {
+        public: &["endpoints"],
+        ..Options::servers(servers)
+    }
 }
 
 async fn watch(server: SocketAddr, version: &str) -> Result<Streaming<Discovery>, Code> {
@@ -64,34 +73,37 @@ async fn next(answers: &mut Streaming<Discovery>) -> Result<String, Code> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_change_is_sent_once() {
-    let mut rig = Rig::start(1, "").await;
+    let mut rig = Rig::start(with_public_endpoints(1), "").await;
     rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2", "10.0.0.3:3"])
         .await;
-    let mut answers = watch(rig.apis[0], "").await.expect("a stream");
+    let mut answers = watch(rig.cluster.apis()[0], "").await.expect("a stream");
     assert_eq!(next(&mut answers).await, Ok("1|23|".into()));
     rig.promote(2).await;
     assert_eq!(next(&mut answers).await, Ok("2|13|".into()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_server_without_a_quorum_answers_but_never_with_older_endpoints() {
-    let mut rig = Rig::start(2, "").await;
+    let mut rig = Rig::start(with_public_endpoints(2).production_timing(), "").await;
     rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2"]).await;
     let mut client = Raw::open(rig.sentinels[0]);
     shows("+OK", || client.ask("SENTINEL CKQUORUM mymaster")).await;
-    rig.servers[1].kill().expect("killed");
-    let mut answers = watch(rig.apis[0], "").await.expect("a stream");
+    rig.cluster.kill(1).expect("killed");
+    let mut answers = watch(rig.cluster.apis()[0], "").await.expect("a stream");
     assert_eq!(next(&mut answers).await, Ok("1|2|".into()));
     assert_eq!(next(&mut answers).await, Err(Code::Unavailable));
-    let mut ahead = watch(rig.apis[0], "1000000").await.expect("a stream");
+    let mut ahead = watch(rig.cluster.apis()[0], "1000000")
+        .await
+        .expect("a stream");
     assert_eq!(next(&mut ahead).await, Err(Code::Unavailable));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_secure_cluster_gives_a_stranger_no_endpoints() {
-    let rig = Rig::start_as(true, 1, "").await;
+    let rig = Rig::start(Options::servers(1), "").await;
     assert_eq!(
-        watch(rig.apis[0], "").await.err(),
+        watch(rig.cluster.apis()[0], "").await.err(),
         Some(Code::Unauthenticated)
     );
 }

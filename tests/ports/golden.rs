@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
 use tenure_core::Health;
+use testkit::cluster::Options;
 use testkit::failover::network::Host;
 use testkit::process::Process;
 use testkit::redis::{PROGRAM, Redis};
@@ -50,7 +51,7 @@ async fn real_sentinel(rig: &Rig, primary: u16) -> (Process, SocketAddr) {
         address.port(),
         rig.sentinels[1].port()
     );
-    let process = rig.launcher.start(
+    let process = rig.cluster.launcher().start(
         &Host::LOOPBACK,
         "sentinel.conf",
         Path::new("redis-sentinel"),
@@ -71,11 +72,17 @@ async fn real_sentinel(rig: &Rig, primary: u16) -> (Process, SocketAddr) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server, redis-sentinel"]
 async fn the_answers_are_those_of_a_real_sentinel_and_go_on_without_a_quorum() {
-    let mut rig = Rig::start(2, "").await;
+    let mut rig = Rig::start(Options::servers(2).production_timing(), "").await;
     let hosts = [Host::LOOPBACK; 2];
-    let stores = Redis::start_on(&rig.launcher, Path::new(PROGRAM), &hosts, SERVICE, "")
-        .await
-        .expect("Redis");
+    let stores = Redis::start_on(
+        rig.cluster.launcher(),
+        Path::new(PROGRAM),
+        &hosts,
+        SERVICE,
+        "",
+    )
+    .await
+    .expect("Redis");
     let [primary, replica] = [0, 1].map(|at| stores[at].address());
     Raw::open(replica).ask(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     WAIT.until("a replica", async || stores[1].replicates(primary).await)
@@ -106,7 +113,7 @@ async fn the_answers_are_those_of_a_real_sentinel_and_go_on_without_a_quorum() {
     );
 
     let primaries = ours.ask("SENTINEL MASTERS");
-    rig.servers[1].kill().expect("killed");
+    rig.cluster.kill(1).expect("killed");
     shows("status: SERVFAIL", || dig(rig.dns[0], "new.service.tenure")).await;
     assert!(ours.ask(quorum).starts_with("-NOQUORUM"));
     shows("flags s_down,sentinel", || {
@@ -123,7 +130,7 @@ async fn the_answers_are_those_of_a_real_sentinel_and_go_on_without_a_quorum() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_use_sentinels_format_and_follow_the_answers() {
-    let mut rig = Rig::start(1, "").await;
+    let mut rig = Rig::start(Options::servers(1), "").await;
     rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2", "[fd00::3]:3"])
         .await;
     let [mut events, mut asks] = [(); 2].map(|()| Raw::open(rig.sentinels[0]));

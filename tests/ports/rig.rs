@@ -3,17 +3,16 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
-use tempfile::TempDir;
-use tenure_client::{Client, Resolved};
+use tenure_client::Resolved;
 use tenure_core::{
     Command, Endpoint, Health, Lifecycle, NodeId, NodeRef, Note, Policy, Report, ServiceName,
 };
-use testkit::cluster::binary;
+use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
-use testkit::process::Process;
+
 use testkit::redis::apps::sentinel_tables;
 use testkit::site::config::node_name;
-use testkit::site::launcher::Launcher;
+
 use testkit::site::operator;
 use testkit::tools;
 use testkit::wait::Wait;
@@ -22,15 +21,12 @@ pub const SERVICE: &str = "redis-server";
 pub const WAIT: Wait = Wait::seconds(60).every_ms(20);
 pub const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
+/// A cluster whose servers also answer the Sentinel protocol and DNS.
 pub struct Rig {
-    pub servers: Vec<Process>,
-    pub apis: Vec<SocketAddr>,
+    pub cluster: Cluster,
     pub sentinels: Vec<SocketAddr>,
     pub dns: Vec<SocketAddr>,
-    pub client: Client,
-    pub launcher: Launcher,
     nodes: u64,
-    _folder: TempDir,
 }
 
 pub fn free() -> SocketAddr {
@@ -42,61 +38,40 @@ fn name(service: &str) -> ServiceName {
 }
 
 impl Rig {
-    /// Starts `count` servers. `more` has extra lines for their `[sentinel]` table.
-    pub async fn start(count: usize, more: &str) -> Self {
-        Self::start_as(false, count, more).await
-    }
-
-    pub async fn start_as(secure: bool, count: usize, more: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let launcher = Launcher {
-            secure,
-            ..Launcher::new(folder.path(), None)
-        };
+    /// `more` has extra lines for each server's `[sentinel]` table.
+    pub async fn start(options: Options, more: &str) -> Self {
+        let count = options.hosts.len();
         let (sentinels, dns): (Vec<_>, Vec<_>) = (0..count).map(|_| (free(), free())).unzip();
         let tables = sentinel_tables(&sentinels, SERVICE).into_iter().zip(&dns);
         let tables: Vec<_> = tables
             .map(|(table, dns)| format!("{table}{more}\n[dns]\nlisten = \"{dns}\"\n"))
             .collect();
-        let (tenure, hosts) = (
-            binary::tenure().expect("the program"),
-            vec![Host::LOOPBACK; count],
-        );
-        let (servers, apis) = launcher
-            .servers_with(&tenure, &hosts, &tables)
-            .expect("servers");
-        for (at, server) in sentinels.iter().zip(&servers) {
+        let cluster = Cluster::start(Options { tables, ..options }).await;
+        let cluster = cluster.expect("a cluster");
+        for (at, server) in sentinels.iter().zip(cluster.servers()) {
             let open = WAIT.until("an open port", async || {
                 TcpStream::connect(at).map_err(|_| server.log())
             });
             open.await.expect("a server");
         }
-        let login = launcher.admin().await.expect("a login");
-        let client = operator::connect_as(&apis, login, WAIT)
-            .await
-            .expect("a client");
         Self {
-            servers,
-            apis,
+            cluster,
             sentinels,
             dns,
-            client,
-            launcher,
             nodes: 0,
-            _folder: folder,
         }
     }
 
     async fn resolve(&self, service: &str) -> Resolved {
-        operator::resolve(&self.client, &name(service))
+        operator::resolve(self.cluster.client(), &name(service))
             .await
             .expect("the service")
     }
 
     /// Adds a service with a healthy instance at each endpoint. Each gets a new node.
     pub async fn add(&mut self, service: &str, policy: Policy, endpoints: &[&str]) {
-        let admin = self.client.admin();
-        operator::add_service(&self.client, &name(service), policy, WAIT)
+        let admin = self.cluster.client().admin();
+        operator::add_service(self.cluster.client(), &name(service), policy, WAIT)
             .await
             .expect("added");
         for endpoint in endpoints {
@@ -135,7 +110,12 @@ impl Rig {
             epoch: assignment.epoch,
             in_sync: (1..=self.nodes).map(NodeId).collect(),
         };
-        self.client.admin().execute(command).await.expect("in sync");
+        self.cluster
+            .client()
+            .admin()
+            .execute(command)
+            .await
+            .expect("in sync");
     }
 
     pub async fn promote(&self, node: u64) {
@@ -145,7 +125,7 @@ impl Rig {
             .assignment
             .expect("an assignment")
             .epoch;
-        let (admin, to) = (self.client.admin(), NodeRef::Id(NodeId(node)));
+        let (admin, to) = (self.cluster.client().admin(), NodeRef::Id(NodeId(node)));
         admin
             .set_primary(name(SERVICE), to, epoch, false, Note::default())
             .await
@@ -163,7 +143,8 @@ impl Rig {
             health,
             ..Report::default()
         };
-        self.client
+        self.cluster
+            .client()
             .admin()
             .report(name(service), member, report)
             .await

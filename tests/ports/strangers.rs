@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::NamedTempFile;
+use testkit::cluster::Options;
 use testkit::tools;
 
 use super::rig::{ADDRESS, Raw, Rig, plain, shows};
@@ -20,7 +21,11 @@ fn file(text: &str) -> NamedTempFile {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_learns_nothing_without_the_current_password() {
     let passwords = file("old\n\nnew\n");
-    let rig = Rig::start(1, &format!("password_file = {:?}", passwords.path())).await;
+    let rig = Rig::start(
+        Options::servers(1),
+        &format!("password_file = {:?}", passwords.path()),
+    )
+    .await;
     let open = || Raw::open(rig.sentinels[0]);
     let mut client = open();
     for login in [
@@ -50,7 +55,7 @@ async fn tls_admits_only_the_certificates_of_its_authority() {
     });
     let pem = own.path();
     let rig = Rig::start(
-        1,
+        Options::servers(1),
         &format!("tls = {{ cert_file = {pem:?}, key_file = {pem:?}, ca_file = {pem:?} }}"),
     )
     .await;
@@ -80,7 +85,7 @@ async fn tls_admits_only_the_certificates_of_its_authority() {
 fn memory_kb(rig: &Rig) -> usize {
     let status = std::fs::read_to_string(format!(
         "/proc/{}/status",
-        rig.servers[0].pid().expect("a process")
+        rig.cluster.servers()[0].pid().expect("a process")
     ));
     let status = status.expect("its status");
     let mut words = status.split_whitespace().skip_while(|it| *it != "VmRSS:");
@@ -131,7 +136,7 @@ async fn five_thousand_subscribers_hear_a_switch_while_strangers_misbehave() {
         },
     )
     .expect("more files");
-    let mut rig = Rig::start(1, "").await;
+    let mut rig = Rig::start(Options::servers(1), "").await;
     rig.add_redis(&["10.0.0.1:1", "10.0.0.2:2"]).await;
     let (port, before_kb) = (rig.sentinels[0], memory_kb(&rig));
     let mut first = Raw::open(port);

@@ -28,11 +28,11 @@ async fn expect(port: u16, commands: &[&[&str]], expected: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     site.decide_by(|it| it.control_loss = ControlLoss::Fence)
         .await;
     let load = site.load().await;
-    load.outlasts(1).await;
+    site.outlast_leases(&load, 1).await;
     let (primary, epoch) = site.primary().await;
     let port = site.port(primary);
     ask(port, &["SET", "read", "me"]).await.expect("written");
@@ -97,7 +97,7 @@ async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn the_successor_fences_a_primary_whose_agent_is_gone() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     site.decide_by(|it| it.agent_grace = Millis(2_000)).await;
     site.policy(|it| it.loss = LossPolicy::Available).await;
     let (primary, epoch) = site.primary().await;

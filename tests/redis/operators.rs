@@ -120,6 +120,6 @@ async fn change_settings(site: &Site, primary: u64, replica: u64) {
 async fn ordinary_acts_of_operators_lose_nothing_and_move_nothing_without_need() {
     // Redis keeps its data, so that a restart loses nothing by itself.
     let plan = Plan::with("appendonly yes\nappendfsync always\nenable-debug-command local");
-    let repeat = "cargo xtask operators --only redis";
-    operators::run::<_, Act>(Site::of(plan).await, 8, repeat).await;
+    let repeat = "cargo xtask stress operators --only redis";
+    operators::run::<_, Act>(Site::of(plan.production_timing()).await, 8, repeat).await;
 }

@@ -28,8 +28,7 @@ impl Site {
         let socket = self.folder.path().join("replica.sock");
         let tables = proxy(address, service().as_str(), "primary")
             + &proxy(socket.display(), service().as_str(), "replica");
-        let config = self.agent_config(APP).parse(&tables);
-        self.launch_agent(APP, config).await;
+        self.launch_agent(APP, &tables).await;
     }
 
     async fn warns_of(&self, words: &str) {
@@ -57,7 +56,7 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_plain_client_sees_no_refusal_and_loses_nothing() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
     site.start_proxies(address).await;
     let (wait_ms, timeout, pace) = (None, BOUND, Duration::from_millis(1));
@@ -92,7 +91,7 @@ async fn a_plain_client_sees_no_refusal_and_loses_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_proxy_serves_without_servers_and_reads_outlive_the_replicas() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
     site.start_proxies(address).await;
     site.socket_leads_to("role:slave").await;
@@ -174,7 +173,7 @@ async fn a_switchover_answers_each_command_that_has_run() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_replica_that_is_no_instance_confirms_nothing() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
     site.start_proxies(address).await;
     let write = async || link::ask::<String>(address, &["SET", "a", "1"]).await.ok();

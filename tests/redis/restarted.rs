@@ -12,7 +12,7 @@ use super::site::{Site, eventually};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_primary_that_restarts_empty_without_its_agent_wipes_no_replica() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let load = site.busy().await;
     let (primary, epoch) = site.primary().await;
     let replicas: Vec<u64> = (1..=3).filter(|node| *node != primary).collect();

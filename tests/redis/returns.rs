@@ -72,7 +72,7 @@ async fn all_there(port: u16) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut_off() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let mut load = site.busy().await;
     let (first, _) = site.primary().await;
     let (second, third) = (first % 3 + 1, (first + 1) % 3 + 1);
@@ -123,7 +123,7 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_was_cut_off() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let load = site.busy().await;
     let (first, epoch) = site.primary().await;
     site.kill(first);

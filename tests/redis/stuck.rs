@@ -10,7 +10,7 @@ use crate::stores::scenarios::{hangs, the_disk_fills};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_primary_that_sleeps_is_replaced_and_acknowledges_nothing_when_it_wakes() {
-    let mut site = Site::of(Plan::with("enable-debug-command local")).await;
+    let mut site = Site::of(Plan::with("enable-debug-command local").production_timing()).await;
     let (load, port) = (site.busy().await, site.port(1));
     let (wakes, mut woke) = oneshot::channel();
     let sleep = async move { wakes.send(ask(port, &["DEBUG", "SLEEP", "9"]).await) };

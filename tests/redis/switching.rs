@@ -10,7 +10,7 @@ use crate::stores::site::rounds;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags() {
-    let mut site = Site::start().await;
+    let mut site = Site::with_production_timing().await;
     let load = site.busy().await;
     let (primary, epoch) = site.primary().await;
     let candidate = primary % 3 + 1;

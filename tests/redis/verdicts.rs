@@ -3,12 +3,12 @@
 use tenure_core::Severity::{self, Critical, Warning};
 use tenure_core::{Cause, Epoch};
 
-use super::site::{Plan, Site, ask};
+use super::site::{Site, ask};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_setting_that_stops_writes_or_a_failover_is_named() {
-    let site = Site::of(Plan::default()).await;
+    let site = Site::with_production_timing().await;
     let load = site.busy().await;
     let table: [(&[u64], _, _, _, _); 3] = [
         (
@@ -53,7 +53,7 @@ async fn a_setting_that_stops_writes_or_a_failover_is_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_primary_that_somebody_made_a_replica_is_replaced() {
-    let mut site = Site::of(Plan::default()).await;
+    let mut site = Site::with_production_timing().await;
     let load = site.busy().await;
     let empty = site.spare_store(None).await;
     let port = empty.port().to_string();

@@ -1,15 +1,15 @@
 //! The testkit: starts servers, agents and stores for tests and benches, and checks what clients saw.
 //!
-//! | to start | use |
+//! | harness | runs |
 //! |---|---|
-//! | servers inside the test's process | [`site::in_process`]; `tests/stores` adds agents and stores |
-//! | servers and agents as processes, on loopback or in network namespaces | [`site::processes`] |
-//! | the same with TLS and identities | `secure` of [`site::launcher::Launcher`], and [`site::secure`] |
-//! | the eleven nodes of the example, most of them only records | [`site::example`] |
-//! | servers alone, for tests of consensus | [`cluster`] |
-//! | one store | [`redis::Redis`], [`mariadb::server::Mariadb`] |
-//! | clients that write during a failover | [`failover::writers`] |
-//! | an outside program, such as a client in Python | [`tools`] |
+//! | [`cluster::Cluster`] | servers as processes; it also starts agents and commands, and hands out their logins |
+//! | [`site::processes::Site`] | a cluster, and three nodes with an agent and a store each, on loopback or in namespaces |
+//! | [`site::holders::Site`] | a cluster, and storage nodes for files and repositories |
+//! | [`cluster::in_process::Servers`] | servers inside the test's process; `tests/stores/site.rs` adds agents and stores |
+//!
+//! All four take [`cluster::Options`], so they are secure and have relaxed timing unless a test asks otherwise.
+//! [`site::example`] fills a site with the records of `examples/topology.toml`. [`redis`] and [`mariadb`] start one
+//! store, [`failover::writers`] write during a failover, and [`tools`] finds outside programs.
 
 pub mod chaos;
 pub mod cluster;
@@ -17,6 +17,7 @@ mod error;
 pub mod failover;
 pub mod faulty_proxy;
 pub mod flood;
+pub mod launcher;
 pub mod linearizability;
 pub mod mariadb;
 pub mod oracle;

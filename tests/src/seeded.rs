@@ -11,18 +11,18 @@ pub struct Seeded {
 }
 
 impl Seeded {
-    /// Reads both from the environment, as `PREFIX_STEPS` and `PREFIX_SEED`. The gate sets neither: then the run has
-    /// `in_gate` steps and the seed 1.
+    /// Reads both from the environment, as `PREFIX_STEPS` and `PREFIX_SEED`. The full tier sets neither: then the run has
+    /// `by_default` steps and the seed 1.
     ///
     /// `command` repeats a run when `--steps N --seed N` follows it.
     ///
     /// # Panics
     /// When a variable is set and is not a number.
     #[must_use]
-    pub fn from_env(prefix: &str, in_gate: u32, command: &'static str) -> Self {
+    pub fn from_env(prefix: &str, by_default: u32, command: &'static str) -> Self {
         let steps = number(&format!("{prefix}_STEPS"));
         Self {
-            steps: steps.map_or(in_gate, |steps| {
+            steps: steps.map_or(by_default, |steps| {
                 u32::try_from(steps).expect("a number of steps")
             }),
             seed: number(&format!("{prefix}_SEED")).unwrap_or(1),

@@ -1,4 +1,4 @@
-//! Runs the outside programs that the gate installs. `xtask/src/tools.rs` lists them.
+//! Runs the outside programs that the full tier installs. `xtask/src/tools.rs` lists them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -2,7 +2,7 @@
 //!
 //! One lap takes the drivers through every change of goal. In each change, the proxy between a driver and its store
 //! spoils the k-th request. Or a person has typed something at the store just before. After each change an oracle asks
-//! the store itself. The gate tries some k, and `TENURE_CONFORMANCE=all` tries every k.
+//! the store itself. The full tier tries some k, and `TENURE_CONFORMANCE=all` tries every k.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use super::site::{Kind, Plan};
 
-/// The gate tries every so many k.
+/// The full tier tries every so many k.
 const SAMPLE_EVERY: usize = 9;
 /// The probe writes once after each promotion, so that its requests are few among the counted ones.
 const SETTINGS: &str =

@@ -56,9 +56,9 @@ impl<S: Kind> Load<S> {
         enough.expect("writes go on");
     }
 
-    /// Waits until writes have gone on for `seconds`.
-    pub async fn outlasts(&self, seconds: u64) {
-        let lasted = self.0.outlast(Duration::from_secs(seconds), S::WAIT.bound);
+    /// Waits until writes have gone on for `time`.
+    pub async fn goes_on_for(&self, time: Duration) {
+        let lasted = self.0.outlast(time, S::WAIT.bound);
         lasted.await.expect("writes go on");
     }
 

@@ -139,11 +139,11 @@ async fn kill_while_paused<S: Kind>(site: &mut Site<S>, primary: u64) {
     site.execute(Command::RemovePause { scope, expected }).await;
 }
 
-/// Carries out `in_gate` actions, or as many as the environment says. `repeat` is the command that repeats a run.
+/// Carries out `by_default` actions, or as many as the environment says. `repeat` is the command that repeats a run.
 #[expect(clippy::print_stdout, reason = "a failure needs the steps before it")]
-pub async fn run<S: Kind, A: Act<S>>(mut site: Site<S>, in_gate: u32, repeat: &'static str) {
+pub async fn run<S: Kind, A: Act<S>>(mut site: Site<S>, by_default: u32, repeat: &'static str) {
     use Any::*;
-    let run = Seeded::from_env("TENURE_OPERATORS", in_gate, repeat);
+    let run = Seeded::from_env("TENURE_OPERATORS", by_default, repeat);
     let mut chance = Chance::new(run.seed);
     let mut acts = vec![RestartReplica, RestartAgent, RestartAgents, RestartServers];
     acts.extend([

@@ -87,13 +87,13 @@ pub async fn an_agent_that_is_back_within_its_grace_moves_nothing<S: Kind>(mut s
     for _ in 0..rounds(1) {
         site.stop_agent(primary).await;
         site.start_agent(primary).await;
-        load.outlasts(2).await;
+        site.outlast_leases(&load, 2).await;
         // The agent stays away for over a lease. But the replicas' agents see that the primary answers.
         site.drop_agent(primary);
         site.held(|hold| hold.why().contains("agent")).await;
         load.acknowledged(200).await;
         site.start_agent(primary).await;
-        load.outlasts(2).await;
+        site.outlast_leases(&load, 2).await;
         site.whole().await;
         assert_eq!(site.primary().await, (primary, epoch));
     }
@@ -130,13 +130,13 @@ pub async fn without_servers_a_primary_serves_on_pledges<S: Kind>(mut site: Site
     let (begun, before) = (Moment::now(), site.primary().await);
     site.servers.stop_all().await;
     // Longer than any lease.
-    load.outlasts(3).await;
+    site.outlast_leases(&load, 3).await;
     // A restarted agent remembers whom to ask for pledges.
     site.stop_agent(before.0).await;
     site.start_agent(before.0).await;
-    load.outlasts(2).await;
+    site.outlast_leases(&load, 2).await;
     site.servers.start_all().await;
-    load.outlasts(2).await;
+    site.outlast_leases(&load, 2).await;
     assert_eq!(site.primary().await, before);
     // A fenced primary would refuse writes. A late acknowledgement by a replica is not the primary's fault.
     assert_eq!(load.refused_since(begun), 0);
@@ -149,7 +149,11 @@ pub async fn the_disk_fills<S: Kind>(plan: Plan, mib: u32, causes: &[Cause]) {
     let place = tempfile::tempdir().expect("a folder");
     let disk = SmallDisk::mount(&place.path().join("disk"), mib);
     let first = Some(place.path().join("disk/store"));
-    let mut site = Site::<S>::of(Plan { first, ..plan }).await;
+    let mut site = Site::<S>::of(Plan {
+        first,
+        ..plan.production_timing()
+    })
+    .await;
     let (primary, epoch) = site.primary().await;
     assert_eq!(primary, 1, "the node with the small disk");
     let load = site.busy().await;
@@ -214,7 +218,7 @@ pub async fn a_restore_from_before_a_move_disturbs_no_writer<S: Kind>(mut site: 
             (now.primary.is_some() && now.modified.era() == era).then_some(now.epoch)
         };
         assert_eq!(site.until("the roll call", adopted).await, moved);
-        load.outlasts(2).await;
+        site.outlast_leases(&load, 2).await;
     }
     assert_eq!(
         (load.refused_since(begun), load.unknown_since(begun)),

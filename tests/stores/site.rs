@@ -10,16 +10,17 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tenure_agent::{Config, Handle, Launch};
 use tenure_client::Error;
-use tenure_client::{Client, Consistency, PrimaryWatcher, Resolved};
+use tenure_client::{Client, PrimaryWatcher, Resolved};
 use tenure_core::controller::HoldCode;
 use tenure_core::controller::{Explanation, Hold};
 use tenure_core::decision::Fact;
 use tenure_core::{Assignment, Cause, Note, Policy, PrimaryPolicy, Role, Severity};
 use tenure_core::{Attributes, Automation, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
+use testkit::cluster::in_process::Servers;
+use testkit::cluster::{Access, Options, Timing};
 use testkit::failover::writer::Protocol;
 use testkit::mariadb::dialect::Dialect;
 use testkit::site::config::{AgentConfig, node_name};
-use testkit::site::in_process::Servers;
 use testkit::site::operator;
 use testkit::store::Store;
 use testkit::wait::Wait;
@@ -39,9 +40,9 @@ pub fn node(number: u64) -> NodeRef {
     NodeRef::Name(node_name(number))
 }
 
-/// How often a test repeats its fault: `TENURE_STORE_ROUNDS`, or else `gate`.
-pub fn rounds(gate: u64) -> u64 {
-    testkit::seeded::number("TENURE_STORE_ROUNDS").unwrap_or(gate)
+/// How often a test repeats its fault: `TENURE_STORE_ROUNDS`, or else `by_default`.
+pub fn rounds(by_default: u64) -> u64 {
+    testkit::seeded::number("TENURE_STORE_ROUNDS").unwrap_or(by_default)
 }
 
 /// Shows the log with the output of the test. `TENURE_LOG=debug` shows more of it.
@@ -67,6 +68,10 @@ pub struct Plan {
     pub more_servers: usize,
     /// MariaDB or MySQL. Other stores ignore this.
     pub dialect: Dialect,
+    /// The leases and timeouts.
+    pub timing: Timing,
+    /// Whether callers need an identity.
+    pub access: Access,
 }
 
 impl Plan {
@@ -74,6 +79,21 @@ impl Plan {
         Self {
             settings,
             ..Self::default()
+        }
+    }
+
+    pub fn on(dialect: Dialect) -> Self {
+        Self {
+            dialect,
+            ..Self::default()
+        }
+    }
+
+    /// Chooses [`Timing::Production`].
+    pub fn production_timing(self) -> Self {
+        Self {
+            timing: Timing::Production,
+            ..self
         }
     }
 }
@@ -132,6 +152,11 @@ impl<S: Kind> Site<S> {
         Self::of(Plan::default()).await
     }
 
+    /// For a test whose subject is a timeout.
+    pub async fn with_production_timing() -> Self {
+        Self::of(Plan::default().production_timing()).await
+    }
+
     /// Starts a site that is [serving](Self::serving).
     pub async fn of(plan: Plan) -> Self {
         let site = Self::empty(plan).await;
@@ -167,16 +192,19 @@ impl<S: Kind> Site<S> {
             let store = stores.entry(node).or_insert(store);
             store.start().expect("the store starts");
         }
-        let servers = Servers::new(1 + plan.more_servers, folder.path()).await;
+        let options = Options {
+            timing: plan.timing,
+            access: plan.access,
+            ..Options::servers(1 + plan.more_servers)
+        };
+        let servers = Servers::new(options, folder.path()).await;
         for store in stores.values_mut() {
             store
                 .wait_until_up(S::WAIT)
                 .await
                 .expect("the store answers");
         }
-        let client = operator::connect(&servers.apis, S::WAIT)
-            .await
-            .expect("a client");
+        let client = servers.admin.client().clone();
         let service = ServiceName::new(S::SERVICE).expect("a valid name");
         let follow = client.follow(service.clone()).await.expect("a watch");
         let site = Self {
@@ -195,11 +223,7 @@ impl<S: Kind> Site<S> {
 
     /// Changes the automation settings, such as a grace that the test would wait for.
     pub async fn decide_by(&self, change: impl Fn(&mut Automation)) {
-        let admin = self.client.admin();
-        let now = admin.automation(Consistency::Linearizable).await;
-        let mut automation = now.expect("the settings");
-        change(&mut automation);
-        let set = admin.set_automation(automation.modified, automation).await;
+        let set = self.servers.admin.change_automation(change).await;
         set.expect("the settings are changed");
     }
 
@@ -231,8 +255,7 @@ impl<S: Kind> Site<S> {
     /// Starts the agent of a node's store.
     pub async fn start_agent(&mut self, node: u64) {
         let table = self.stores[&node].agent_config(S::SERVICE) + &self.plan.agent;
-        let config = self.agent_config(node).parse(&table);
-        self.launch_agent(node, config).await;
+        self.launch_agent(node, &table).await;
     }
 
     /// Gives a node's store back. Its agent must be stopped.
@@ -258,8 +281,12 @@ impl<S: Kind> Site<S> {
         self.agents.get_mut(&node).expect("the agent runs")
     }
 
-    /// Starts an agent with its own configuration. The node need not have a store.
-    pub async fn launch_agent(&mut self, node: u64, config: Config) {
+    /// Starts an agent with these tables, and with a login for their services. The node need not have a store.
+    pub async fn launch_agent(&mut self, node: u64, tables: &str) {
+        let config = self.agent_config(node);
+        let enrolled = self.servers.admin.enrol_agent(&config, tables).await;
+        enrolled.expect("a login");
+        let config = config.parse(tables);
         let launch = |config| match self.stores.get(&node) {
             Some(store) => store.launch(config),
             None => Launch::new(config),
@@ -323,6 +350,12 @@ impl<S: Kind> Site<S> {
         let load = self.load().await;
         load.acknowledged(300).await;
         load
+    }
+
+    /// Waits until writes have gone on for this many leases.
+    pub async fn outlast_leases(&self, load: &Load<S>, leases: u32) {
+        let lease = Duration::from_millis(self.plan.timing.automation().fast_lease.0);
+        load.goes_on_for(lease * leases).await;
     }
 
     /// Changes the service's policy.

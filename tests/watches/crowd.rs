@@ -13,15 +13,15 @@ use testkit::watches::writers::{Acknowledged, Writers};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// The number of watchers. The gate uses fewer than the promised number.
+/// The number of watchers. The full tier uses fewer than the promised number.
 const COUNT: &str = "TENURE_WATCHERS";
-const COUNT_IN_GATE: usize = 200;
+const COUNT_BY_DEFAULT: usize = 200;
 const WRITES: u64 = 200;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_crowd_of_watchers_is_served_while_writes_go_on() {
-    let count = std::env::var(COUNT).ok().map_or(COUNT_IN_GATE, |text| {
+    let count = std::env::var(COUNT).ok().map_or(COUNT_BY_DEFAULT, |text| {
         text.parse().expect("TENURE_WATCHERS is a number")
     });
     allow_connections(count);
@@ -29,7 +29,7 @@ async fn a_crowd_of_watchers_is_served_while_writes_go_on() {
         .await
         .expect("a cluster");
     let registers = cluster.make_registers("crowd", 4).await.expect("registers");
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     let watching = watchers_client(&cluster).await;
     let writers = Writers::start(&client, &registers);
     let (tell, last) = watch::channel(Revision(u64::MAX));
@@ -77,7 +77,8 @@ async fn watchers_client(cluster: &Cluster) -> Client {
     let options = Options::default()
         .with_connect(Duration::from_secs(10))
         .with_attempt(Duration::from_secs(10));
-    Client::connect(cluster.endpoints(), options)
+    cluster
+        .connect(options)
         .await
         .expect("a client for the watchers")
 }

@@ -48,14 +48,14 @@ struct Watcher {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn watchers_miss_nothing_and_never_go_back_while_servers_fail() {
-    let mut cluster = Cluster::start(cluster::Options::default())
+    let mut cluster = Cluster::start(cluster::Options::default().production_timing())
         .await
         .expect("a cluster");
     let registers = cluster
         .make_registers("watched", REGISTERS)
         .await
         .expect("registers");
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     let writers = Writers::start(&client, &registers);
     let watchers = watchers(&cluster, &registers, &writers.acknowledged).await;
     let mut met = BTreeSet::new();
@@ -114,7 +114,9 @@ async fn watchers(
         let mut endpoints = cluster.endpoints();
         let servers = endpoints.len();
         endpoints.rotate_left(at % servers);
-        let options = Options::default().with_watch_silence(SILENCE);
+        let options = Options::default()
+            .with_watch_silence(SILENCE)
+            .with_login(cluster.admin().login());
         let client = Client::connect(endpoints, options)
             .await
             .expect("a client for a watcher");

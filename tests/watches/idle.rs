@@ -2,6 +2,7 @@
 
 use tenure_client::Client;
 use tenure_core::Revision;
+use tenure_proto::net::Security;
 use testkit::watches::content::{add_nodes, execute, join, patient};
 use testkit::watches::raw::{RawWatch, Seen};
 use tokio::runtime::Runtime;
@@ -22,7 +23,7 @@ const GROWTH_MAX_KIB: u64 = 64 << 10;
 #[ignore = "slow"]
 async fn watchers_that_never_read_cost_bounded_memory_and_start_over_when_they_do() {
     let cluster = one_server(EVENTS_MAX).await;
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     let api = cluster.endpoints()[0].clone();
     let pid = cluster.servers()[0].pid().expect("a process");
     add_nodes(&client, NODES, LABEL_BYTES).await.expect("nodes");
@@ -33,15 +34,17 @@ async fn watchers_that_never_read_cost_bounded_memory_and_start_over_when_they_d
     let mut tired = vec![];
     for _ in 0..IDLE_EACH {
         deaf.push(
-            RawWatch::open(&api, None)
+            RawWatch::open(&api, &cluster.admin().security(), None)
                 .await
                 .expect("a watch that nobody reads"),
         );
-        let mut watch = RawWatch::open(&api, None).await.expect("a watch");
+        let mut watch = RawWatch::open(&api, &cluster.admin().security(), None)
+            .await
+            .expect("a watch");
         watch.until(&[Seen::Snapshot]).await.expect("its snapshot");
         tired.push(watch);
     }
-    let (frozen, threads) = frozen_programs(&api);
+    let (frozen, threads) = frozen_programs(&api, cluster.admin().security());
     let last = rounds(&client, ROUNDS..2 * ROUNDS).await;
     let with = resident_kib(pid);
     println!(
@@ -72,12 +75,12 @@ async fn watchers_that_never_read_cost_bounded_memory_and_start_over_when_they_d
 }
 
 /// Watches of a program that was stopped: nothing reads its sockets.
-fn frozen_programs(api: &str) -> (Vec<RawWatch>, Runtime) {
+fn frozen_programs(api: &str, security: Security) -> (Vec<RawWatch>, Runtime) {
     let open = |api: String| async move {
         let mut watches = vec![];
         for _ in 0..IDLE_EACH {
             watches.push(
-                RawWatch::open(&api, None)
+                RawWatch::open(&api, &security, None)
                     .await
                     .expect("a watch of a program that stops"),
             );

@@ -18,7 +18,7 @@ async fn a_watch_waits_for_a_server_that_is_behind() {
         .wait_for_equal_digests()
         .await
         .expect("equal servers");
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     let leader = cluster.wait_for_leader().await.expect("a leader");
     let behind = (leader + 1) % 3;
     cluster.kill(behind).expect("a follower is killed");
@@ -53,7 +53,9 @@ async fn a_watch_waits_for_a_server_that_is_behind() {
     );
     let api = cluster.endpoints()[behind].clone();
     let picture = Picture::of(records, revision);
-    let mut watch = RawWatch::open(&api, Some(picture)).await.expect("a watch");
+    let mut watch = RawWatch::open(&api, &cluster.admin().security(), Some(picture))
+        .await
+        .expect("a watch");
     for _quiet in 0..2 {
         assert_eq!(
             watch.next().await,
@@ -87,7 +89,7 @@ async fn a_watch_waits_for_a_server_that_is_behind() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_that_was_away_too_long_is_told_and_starts_over() {
     let cluster = one_server(1_000).await;
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     let api = cluster.endpoints()[0].clone();
     add_nodes(&client, 200, 10).await.expect("nodes");
     let (revision, records) = list(&client).await.expect("a list");
@@ -97,7 +99,7 @@ async fn a_watch_that_was_away_too_long_is_told_and_starts_over() {
             .await
             .expect("200 events");
     }
-    let mut watch = RawWatch::open(&api, Some(away.clone()))
+    let mut watch = RawWatch::open(&api, &cluster.admin().security(), Some(away.clone()))
         .await
         .expect("a watch");
     watch
@@ -110,7 +112,9 @@ async fn a_watch_that_was_away_too_long_is_told_and_starts_over() {
     execute(&client, join(0..200, 5))
         .await
         .expect("200 events more than are kept");
-    let mut watch = RawWatch::open(&api, Some(away)).await.expect("a watch");
+    let mut watch = RawWatch::open(&api, &cluster.admin().security(), Some(away))
+        .await
+        .expect("a watch");
     assert_eq!(watch.next().await, Ok(Seen::Compacted));
     assert_eq!(
         watch
@@ -121,7 +125,7 @@ async fn a_watch_that_was_away_too_long_is_told_and_starts_over() {
     settle(&mut watch, &client).await;
 
     let ahead = Picture::of(watch.picture.records.clone(), Revision(u64::MAX));
-    let mut future = RawWatch::open(&api, Some(ahead))
+    let mut future = RawWatch::open(&api, &cluster.admin().security(), Some(ahead))
         .await
         .expect("a watch of the far future");
     assert_eq!(

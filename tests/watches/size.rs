@@ -19,9 +19,9 @@ type Past = BTreeMap<Revision, Records>;
 #[ignore = "slow"]
 async fn a_snapshot_in_parts_matches_its_revision_while_records_are_changed_and_removed() {
     let cluster = one_server(100_000).await;
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     let service = fill(&client).await;
-    let mut watch = RawWatch::open(&cluster.endpoints()[0], None)
+    let mut watch = RawWatch::open(&cluster.endpoints()[0], &cluster.admin().security(), None)
         .await
         .expect("a watch");
     let mut past = Past::new();
@@ -125,12 +125,12 @@ async fn change(client: &tenure_client::Client, service: &ServiceName, round: u6
 async fn one_revision_of_many_megabytes_is_cut_into_messages() {
     const LARGE: usize = 4_096;
     let cluster = one_server(100_000).await;
-    let client = patient(&cluster.endpoints()).await.expect("a client");
+    let client = patient(&cluster).await.expect("a client");
     add_nodes(&client, LARGE, 8_000).await.expect("large nodes");
     let (before, records) = list(&client).await.expect("a list");
     let api = &cluster.endpoints()[0];
     let picture = Picture::of(records, before);
-    let mut following = RawWatch::open(api, Some(picture.clone()))
+    let mut following = RawWatch::open(api, &cluster.admin().security(), Some(picture.clone()))
         .await
         .expect("a watch that follows");
     assert_eq!(following.next().await, Ok(Seen::Progress));
@@ -138,7 +138,7 @@ async fn one_revision_of_many_megabytes_is_cut_into_messages() {
     let revision = execute(&client, join(0..LARGE, 0))
         .await
         .expect("one revision");
-    let mut resuming = RawWatch::open(api, Some(picture))
+    let mut resuming = RawWatch::open(api, &cluster.admin().security(), Some(picture))
         .await
         .expect("a watch that resumes");
     for watch in [&mut following, &mut resuming] {

@@ -90,7 +90,7 @@ test('a revocation ends an open stream', async () => {
 test('a stranger who may see the page may not act', async () => {
   await admin('pause', '--cluster', '--reason', 'there must be a pause to end');
   const config = `${dev.dir}/server-3.toml`;
-  fs.writeFileSync(config, `access.strangers_may_see = ["page"]\n${fs.readFileSync(config)}`);
+  fs.writeFileSync(config, fs.readFileSync(config, 'utf8').replace('strangers_may_see = []', 'strangers_may_see = ["page"]'));
   process.kill(dev.pidOf('server', 3), 'SIGKILL');
   const plain = `http://${dev.servers[2]}`;
   await kit.until('server 3 is back', async () => (await kit.request(`${plain}/ready`).catch(() => ({}))).code === 200);

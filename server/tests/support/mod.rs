@@ -101,18 +101,11 @@ impl Cluster {
         me
     }
 
+    /// Forms a cluster with the testkit's relaxed timing, so that a busy machine causes no election.
     pub async fn formed(count: u64) -> Cluster {
-        Cluster::new(count).started().await
-    }
-
-    /// Forms a cluster with slow heartbeats, for tests that keep the servers busy.
-    ///
-    /// A read fails if no follower answers within one heartbeat. The client library would retry, but these tests call
-    /// the servers directly. All servers share the test's two threads.
-    pub async fn patient(count: u64) -> Cluster {
         let mut cluster = Cluster::new(count);
         cluster.extra =
-            "[timing]\nheartbeat = '200ms'\nelection_min = '600ms'\nelection_max = '700ms'\n"
+            "[timing]\nheartbeat = '250ms'\nelection_min = '1000ms'\nelection_max = '1300ms'\n"
                 .into();
         cluster.started().await
     }

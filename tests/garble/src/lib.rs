@@ -1,7 +1,7 @@
 //! Garbles encodings, as a failing disk, a broken network, another version or a hostile sender
 //! might. All decoder tests use this crate, so that every decoder gets the same treatment.
 //!
-//! `PROPTEST_CASES` sets the number of cases; `cargo xtask fuzz` sets it high.
+//! `PROPTEST_CASES` sets the number of cases; `cargo xtask stress fuzz` sets it high.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

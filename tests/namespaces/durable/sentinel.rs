@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use testkit::redis::link;
-use testkit::site::launcher::Launcher;
+
 use testkit::store::Store as _;
 
 use crate::namespaces::trial::{NODES, SERVERS, Trial, WAIT};
@@ -30,7 +30,7 @@ pub async fn take_over(trial: &mut Trial) {
     // A Sentinel looks for replicas only every 10 s.
     let attached = async || trial.nodes[0].stores[0].replicates(first).await;
     WAIT.until("replicas", attached).await.expect("attached");
-    let launcher = Launcher::new(trial.folder(), None);
+    let launcher = trial.cluster.launcher().clone();
     let text = format!(
         "port {PORT}\nprotected-mode no\nsentinel monitor {NAME} {ip} {port} 2\n\
          sentinel down-after-milliseconds {NAME} 1000\nsentinel failover-timeout {NAME} 3000\n"

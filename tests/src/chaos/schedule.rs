@@ -206,7 +206,7 @@ async fn go_on(cluster: &mut Cluster, work: &Work) -> Result<(), ClusterError> {
 /// A process cannot be started or thawed.
 pub fn heal(cluster: &mut Cluster) -> Result<(), ClusterError> {
     for at in 0..cluster.servers().len() {
-        match cluster.servers()[at].doing {
+        match cluster.servers()[at].doing() {
             Doing::Running => {}
             Doing::Frozen => cluster.thaw(at)?,
             Doing::Down => cluster.launch(at)?,

@@ -114,17 +114,6 @@ const DEADLINES: [Duration; CLIENTS] = [
     Duration::from_millis(150),
 ];
 
-async fn client(endpoints: Vec<String>, deadline: Duration) -> Result<Client, ClusterError> {
-    let options = Options::default()
-        .with_deadline(deadline)
-        .with_attempt(Duration::from_millis(500));
-    until("a connection to the cluster", SETTLE_BOUND, async || {
-        let client = Client::connect(endpoints.clone(), options.clone()).await;
-        client.map_err(|error| error.to_string())
-    })
-    .await
-}
-
 impl Work {
     /// Starts all writers. Each client has two writers of chains, and one of each other kind.
     ///
@@ -146,7 +135,10 @@ impl Work {
             epochs: JoinSet::new(),
         };
         for (at, deadline) in DEADLINES.into_iter().enumerate() {
-            let client = client(cluster.endpoints(), deadline).await?;
+            let options = Options::default()
+                .with_deadline(deadline)
+                .with_attempt(Duration::from_millis(500));
+            let client = cluster.connect(options).await?;
             let own = &chains[2 * at..2 * at + 2];
             work.add_client(at, &client, own, &service, chance);
             let shared = work.shared.clone();

@@ -67,7 +67,8 @@ fn build(name: &str, target: &str) -> Result<PathBuf, String> {
     // In the root, cargo selects features for the default members, as `cargo test` does. In a package's folder it would
     // select others, and compile the dependencies again.
     command.current_dir(crate::tools::in_repository(""));
-    // Cargo's variables for this test's package are wrong for the packages built now.
+    // Cargo's variables for this test's package are wrong for the packages built now. The build script of ring
+    // even watches them, so cargo would compile ring again, and everything that depends on it.
     for (name, _value) in std::env::vars_os() {
         if name.to_str().is_some_and(is_about_a_package) {
             command.env_remove(&name);
@@ -100,6 +101,7 @@ fn is_about_a_package(name: &str) -> bool {
         "CARGO_MANIFEST_",
         "CARGO_BIN_",
         "CARGO_CRATE_",
+        "OUT_DIR",
     ]
     .iter()
     .any(|prefix| name.starts_with(prefix))

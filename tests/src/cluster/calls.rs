@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tenure_core::{Command, Note, Reject, ServerId};
 use tenure_proto::calls::CallStream;
+use tenure_proto::net::Security;
 use tenure_proto::v1::refusal::Reason;
 use tenure_proto::v1::{self, admin_client::AdminClient};
 use tonic::transport::{Channel, Endpoint};
@@ -149,13 +150,13 @@ impl Calls {
     /// # Panics
     /// When `api` is no `host:port`.
     #[must_use]
-    pub fn new(server: ServerId, api: &str) -> Self {
+    pub fn new(server: ServerId, api: &str, security: &Security) -> Self {
         let endpoint = Endpoint::from_shared(format!("http://{api}"));
         let endpoint = endpoint
             .expect("the address of a server under test is host:port")
             .connect_timeout(CONNECT_BOUND)
             .tcp_nodelay(true);
-        let channel = tenure_proto::net::connect_lazy(&endpoint);
+        let channel = security.connect_lazy(&endpoint);
         Self {
             server,
             bound: CALL_BOUND,

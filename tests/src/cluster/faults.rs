@@ -1,7 +1,7 @@
 //! Starts, kills and freezes servers.
 
 use super::{Cluster, ClusterError, Doing, SETTLE_BOUND, until};
-use crate::process::ProcessError;
+use crate::process::{Process, ProcessError};
 
 impl Cluster {
     /// Starts a server, or restarts it on its data.
@@ -12,7 +12,7 @@ impl Cluster {
         let server = &mut self.servers[at];
         server.process.check()?;
         server.process.start()?;
-        server.doing = Doing::Running;
+        server.is_frozen = false;
         Ok(())
     }
 
@@ -22,7 +22,6 @@ impl Cluster {
     /// The server had already exited by itself.
     pub fn kill(&mut self, at: usize) -> Result<(), ClusterError> {
         let server = &mut self.servers[at];
-        server.doing = Doing::Down;
         Ok(server.process.kill()?)
     }
 
@@ -34,7 +33,7 @@ impl Cluster {
         let server = &mut self.servers[at];
         server.process.check()?;
         server.process.freeze()?;
-        server.doing = Doing::Frozen;
+        server.is_frozen = true;
         Ok(())
     }
 
@@ -45,7 +44,7 @@ impl Cluster {
     pub fn thaw(&mut self, at: usize) -> Result<(), ClusterError> {
         let server = &mut self.servers[at];
         server.process.thaw()?;
-        server.doing = Doing::Running;
+        server.is_frozen = false;
         Ok(())
     }
 
@@ -70,7 +69,6 @@ impl Cluster {
             Ok(()) => Err("it runs".to_owned()),
         })
         .await?;
-        self.servers[at].doing = Doing::Down;
         Ok(code)
     }
 
@@ -80,7 +78,6 @@ impl Cluster {
     /// The system refused to kill the server.
     pub fn discard(&mut self, at: usize) -> Result<(), ClusterError> {
         let server = &mut self.servers[at];
-        server.doing = Doing::Down;
         match server.process.check() {
             Ok(()) => Ok(server.process.kill()?),
             Err(ProcessError::Ended { .. }) => Ok(()),
@@ -95,6 +92,16 @@ impl Cluster {
     pub fn wipe(&mut self, at: usize) -> Result<(), ClusterError> {
         let data = self.servers[at].data();
         std::fs::remove_dir_all(data).map_err(ClusterError::file("remove", data))
+    }
+
+    /// The process of a server, for a caller that treats it like any other process.
+    pub fn process(&mut self, at: usize) -> &mut Process {
+        &mut self.servers[at].process
+    }
+
+    /// The processes of all servers.
+    pub fn processes(&mut self) -> impl Iterator<Item = &mut Process> {
+        self.servers.iter_mut().map(|server| &mut server.process)
     }
 
     /// Checks that no server exited by itself.
@@ -113,7 +120,7 @@ impl Cluster {
     pub fn running(&self) -> Vec<usize> {
         let places = 0..self.servers.len();
         places
-            .filter(|at| self.servers[*at].doing == Doing::Running)
+            .filter(|at| self.servers[*at].doing() == Doing::Running)
             .collect()
     }
 }

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use tenure_core::ServerId;
+use tenure_proto::net::Security;
 
-use super::config::{Keeping, Listed, ServerConfig, Timing};
-use super::{Calls, ClusterError};
+use super::Calls;
+use super::config::Listed;
 use crate::process::Process;
 
 /// The state into which the test has put a server process.
@@ -34,60 +35,43 @@ const WHILE_STOPPING: [&str; 6] = [
 pub struct Server {
     /// The server's id and addresses.
     pub listed: Listed,
-    /// Whether the server's process runs, is frozen or is down.
-    pub doing: Doing,
     pub(super) process: Process,
+    pub(super) is_frozen: bool,
     pub(super) calls: Calls,
     data: PathBuf,
-    log: PathBuf,
-}
-
-/// What the servers of a cluster have in common.
-pub(super) struct Common<'a> {
-    pub(super) program: &'a Path,
-    pub(super) dir: &'a Path,
-    pub(super) cluster: &'a str,
-    pub(super) servers: &'a [Listed],
-    pub(super) timing: Option<Timing>,
-    pub(super) keeping: Option<Keeping>,
 }
 
 impl Server {
-    /// Writes the configuration; starts nothing.
-    pub(super) fn prepare(common: &Common<'_>, listed: Listed) -> Result<Self, ClusterError> {
-        let mut name = format!("server-{}", listed.id);
-        // A test may reuse an id for another server.
-        while common.dir.join(format!("{name}.toml")).exists() {
-            name.push_str("-again");
-        }
-        let data = common.dir.join(&name);
-        let config = common.dir.join(format!("{name}.toml"));
-        let log = common.dir.join(format!("{name}.log"));
-        let text = ServerConfig {
-            cluster: common.cluster,
-            own: &listed,
-            data_dir: &data,
-            servers: common.servers,
-            timing: common.timing,
-            keeping: common.keeping,
-        }
-        .text();
-        std::fs::write(&config, text).map_err(ClusterError::file("write", &config))?;
-        let args = vec![
-            "server".into(),
-            "--config".into(),
-            config.display().to_string(),
-        ];
-        let process = Process::new(name, common.program, args, log.clone()).without_env("TENURE_");
-        let calls = Calls::new(ServerId(listed.id), &listed.api);
-        Ok(Self {
+    /// A server whose process has not started yet.
+    pub(super) fn new(
+        listed: Listed,
+        process: Process,
+        data: PathBuf,
+        security: &Security,
+    ) -> Self {
+        Self {
+            calls: Calls::new(ServerId(listed.id), &listed.api, security),
             listed,
-            doing: Doing::Down,
             process,
-            calls,
+            is_frozen: false,
             data,
-            log,
-        })
+        }
+    }
+
+    /// Whether the server's process runs, is frozen or is down.
+    #[must_use]
+    pub fn doing(&self) -> Doing {
+        match self.process.pid() {
+            None => Doing::Down,
+            Some(_) if self.is_frozen => Doing::Frozen,
+            Some(_) => Doing::Running,
+        }
+    }
+
+    /// The server's process.
+    #[must_use]
+    pub fn process(&self) -> &Process {
+        &self.process
     }
 
     /// The server's data folder.
@@ -97,12 +81,9 @@ impl Server {
     }
 
     /// The server's whole log, across restarts.
-    ///
-    /// # Errors
-    /// The file cannot be read.
-    pub fn log(&self) -> Result<String, ClusterError> {
-        let bytes = std::fs::read(&self.log).map_err(ClusterError::file("read", &self.log))?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    #[must_use]
+    pub fn log(&self) -> String {
+        self.process.log()
     }
 
     /// The last lines of the server's log.
@@ -118,11 +99,8 @@ impl Server {
     }
 
     /// The error lines of the server's log, except those that contain one of `expected`.
-    pub(super) fn trouble(&self, expected: &[String]) -> Result<Vec<String>, ClusterError> {
-        if !self.log.exists() {
-            return Ok(vec![]);
-        }
-        let log = self.log()?;
+    pub(super) fn trouble(&self, expected: &[String]) -> Vec<String> {
+        let log = self.log();
         let is_trouble = |line: &&str| line.contains("ERROR") || line.contains("panicked at");
         let is_expected = |line: &&str| {
             WHILE_STOPPING.iter().any(|text| line.contains(text))
@@ -132,8 +110,8 @@ impl Server {
             .lines()
             .filter(is_trouble)
             .filter(|line| !is_expected(line));
-        Ok(lines
+        lines
             .map(|line| format!("server {}: {line}", self.listed.id))
-            .collect())
+            .collect()
     }
 }

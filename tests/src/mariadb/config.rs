@@ -98,7 +98,7 @@ pub fn mariadbd(files: &Files, address: SocketAddr, number: u64, more: &str) -> 
 #[must_use]
 pub fn mysqld(files: &Files, address: SocketAddr, number: u64, more: &str) -> String {
     let common = common(files, address, number);
-    let places = Dialect::MySql.places();
+    let places = Dialect::MySql.own_settings();
     let from_page = page::block("```ini\n[mysqld]\n");
     let from_page: Vec<&str> = from_page
         .lines()

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// MariaDB from the distribution's packages, or MySQL as `cargo xtask` unpacks it.
+/// MariaDB from the distribution's packages, or MySQL as `cargo xtask install mysql` installs it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
     /// `mariadbd`, found in the path.
@@ -19,7 +19,7 @@ pub const FOLDER_KEY: &str = "TENURE_MYSQL";
 #[must_use]
 pub fn mysql_folder() -> Option<PathBuf> {
     let named = std::env::var_os(FOLDER_KEY).map(PathBuf::from);
-    let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/stores/mysql");
+    let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/stores/mysql-9.6.0");
     let folder = named.unwrap_or(usual).canonicalize().ok()?;
     folder.join("bin/mysqld").is_file().then_some(folder)
 }
@@ -44,21 +44,13 @@ impl Dialect {
         }
     }
 
-    /// Where an unpacked server finds its own files, as lines of its configuration.
+    /// The lines of a configuration that only this store needs.
     #[must_use]
-    pub fn places(self) -> String {
-        let Some(folder) = mysql_folder().filter(|_| self == Self::MySql) else {
-            return String::new();
-        };
-        // A build of conda-forge finds its own files.
-        if !folder.join("root").exists() {
-            return "secure-file-priv =\nmysqlx = 0\n".to_owned();
+    pub fn own_settings(self) -> &'static str {
+        match self {
+            Self::MariaDb => "",
+            Self::MySql => "secure-file-priv =\nmysqlx = 0\n",
         }
-        let usr = folder.join("root/usr").display().to_string();
-        format!(
-            "basedir = {usr}\nplugin-dir = {usr}/lib/mysql/plugin\nlc-messages-dir = {usr}/share/mysql\n\
-             character-sets-dir = {usr}/share/mysql/charsets\nsecure-file-priv =\nmysqlx = 0\n"
-        )
     }
 
     /// The name of a state or variable of a primary's semi-synchronous replication.

@@ -195,7 +195,7 @@ fn make_mysql(data: &Path, accounts: &str) -> Result<(), TemplateError> {
     fs::write(&init, accounts).map_err(failed(&init))?;
     let text = format!(
         "[mysqld]\n{}datadir = {}\ntmpdir = {}\ninit-file = {}\n",
-        Dialect::MySql.places(),
+        Dialect::MySql.own_settings(),
         data.display(),
         folder.display(),
         init.display()

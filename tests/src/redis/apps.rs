@@ -14,8 +14,8 @@ use redis::sentinel::{SentinelClient, SentinelServerType};
 use tokio::task::JoinSet;
 
 use super::link;
+use crate::launcher::Launcher;
 use crate::process::Process;
-use crate::site::launcher::Launcher;
 use crate::wait::Wait;
 use crate::{Error, tools};
 
@@ -27,7 +27,7 @@ pub type Library = (&'static str, &'static str, &'static str);
 
 const REDIS_RS: Library = ("redis-rs", "", "");
 
-/// The libraries of the gate.
+/// The libraries of the full tier.
 pub const USUAL: [Library; 4] = [
     ("redis-py", "python3", "tests/apps/redis_py.py"),
     ("ioredis", "node", "tests/apps/node.js"),
@@ -35,7 +35,7 @@ pub const USUAL: [Library; 4] = [
     REDIS_RS,
 ];
 
-/// The libraries that `cargo xtask clients` adds.
+/// The libraries that `cargo xtask verify clients` adds.
 pub const MORE: [Library; 3] = [
     ("go-redis", "env", "target/tools/go-redis"),
     ("redis-client", "ruby", "tests/apps/redis_client.rb"),

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use crate::Error;
 use crate::failover::network::Host;
+use crate::launcher::Launcher;
 use crate::process::{Process, ProcessError};
-use crate::site::launcher::Launcher;
 use crate::site::{NODES, config};
 use crate::store::Store;
 use crate::wait::Wait;

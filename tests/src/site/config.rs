@@ -1,14 +1,10 @@
-//! The configuration files of a site's servers and agents.
+//! The configuration files of agents.
 
 use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use tenure_core::NodeName;
-
-use crate::Error;
-use crate::cluster::config::{Listed, ServerConfig};
-use crate::failover::network::Host;
 
 /// The stores that the agents of tests can manage.
 pub const STORES: [tenure_agent::driver::Kind; 2] = [tenure_mysql::KIND, tenure_redis::KIND];
@@ -18,30 +14,6 @@ pub const CLUSTER: &str = "test";
 
 /// A line for a [`service`] table: a stopping agent does not hand the primary role over.
 pub const LEAVE_ON_STOP: &str = "on_stop = \"leave\"\n";
-
-/// Configures one server on each host, with its data below `dir`. Returns the files' texts and the API addresses.
-pub fn servers(hosts: &[Host], dir: &Path) -> Result<(Vec<String>, Vec<SocketAddr>), Error> {
-    let (mut listed, mut apis) = (Vec::new(), Vec::new());
-    for (id, host) in (1..).zip(hosts) {
-        let (raft, api) = (host.free_address()?, host.free_address()?);
-        apis.push(api);
-        let (raft, api) = (raft.to_string(), api.to_string());
-        listed.push(Listed { id, raft, api });
-    }
-    let text = |own: &Listed| {
-        let data_dir = &dir.join(format!("server-{}", own.id));
-        let config = ServerConfig {
-            cluster: CLUSTER,
-            own,
-            data_dir,
-            servers: &listed,
-            timing: None,
-            keeping: None,
-        };
-        config.text()
-    };
-    Ok((listed.iter().map(text).collect(), apis))
-}
 
 /// The name of a node. Numbers start at 1.
 pub fn node_name(number: impl Display) -> NodeName {
@@ -57,6 +29,8 @@ pub struct AgentConfig {
     pub servers: Vec<String>,
     /// The agent's node.
     pub node: NodeName,
+    /// The node's failure domain.
+    pub zone: Option<String>,
     /// The folder for the agent's state.
     pub state_dir: PathBuf,
     /// The address for health checks of load balancers.
@@ -74,6 +48,7 @@ impl AgentConfig {
             servers: servers.iter().map(ToString::to_string).collect(),
             state_dir: dir.join(format!("agent-{number}")),
             node: node_name(number),
+            zone: None,
             checks: Some(any),
             pledges: any,
         }
@@ -83,12 +58,14 @@ impl AgentConfig {
     #[must_use]
     pub fn text(&self, services: &str) -> String {
         let checks = self.checks.map(|at| format!("listen = \"{at}\"\n"));
+        let zone = self.zone.as_ref().map(|zone| format!("zone = {zone:?}\n"));
         format!(
-            "cluster = {:?}\nservers = {:?}\nnode = \"{}\"\nstate_dir = {:?}\n{}\n[pledge]\nlisten = \"{}\"\n{services}",
+            "cluster = {:?}\nservers = {:?}\nnode = \"{}\"\nstate_dir = {:?}\n{}{}\n[pledge]\nlisten = \"{}\"\n{services}",
             self.cluster,
             self.servers,
             self.node,
             self.state_dir,
+            zone.unwrap_or_default(),
             checks.unwrap_or_default(),
             self.pledges
         )
@@ -117,15 +94,6 @@ pub fn proxy(listen: impl Display, service: &str, role: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_server_accepts_its_configuration() {
-        let (texts, _) = servers(&[Host::LOOPBACK; 3], Path::new("/data")).expect("free ports");
-        assert_eq!(texts[1].matches("[[servers]]").count(), 3);
-        let config = tenure_server::Config::parse(Path::new("s.toml"), &texts[1]);
-        let config = config.unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!((config.server().0, config.cluster()), (2, CLUSTER));
-    }
 
     #[test]
     fn an_agent_accepts_its_configuration() {

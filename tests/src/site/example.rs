@@ -2,23 +2,20 @@
 //!
 //! Only `redis-server` can be real. The other instances and the items are records: nothing runs, and no node has data.
 
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use tenure_client::{Client, Consistency, copies::PlaceItem};
+use tenure_client::{Client, Consistency, Login, copies::PlaceItem};
 use tenure_core::copies::{ItemName, Reported};
 use tenure_core::{
     Command, Filter, Health, Incarnation, NodeName, NodeRef, Report, ServiceName, State,
 };
 
-use super::{NODES, launcher::Launcher, operator, processes::Site};
-use crate::failover::network::Host;
-use crate::process::Process;
-use crate::redis::{self, Redis};
+use super::processes::Site;
+use crate::cluster::{Cluster, Options};
+use crate::redis::Redis;
 use crate::store::Store;
 use crate::wait::Wait;
-use crate::{Error, cluster::binary, tools};
+use crate::{Error, tools};
 
 /// The service, the start of its items' names, and their number.
 const ITEMS: [(&str, &str, u64); 3] = [
@@ -27,70 +24,49 @@ const ITEMS: [(&str, &str, u64); 3] = [
     ("storage-server", "upload", 120),
 ];
 
-/// What of the example is real.
-#[derive(Clone, Copy, Debug)]
-pub struct Options {
-    /// The number of servers.
-    pub servers: usize,
-    /// Whether db-1 to db-3 run an agent and a Redis.
-    pub redis: bool,
-    /// Whether the cluster uses TLS and identities.
-    pub secure: bool,
+/// What stands behind the instances of `redis-server`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stores {
+    /// Nothing: they are records, like all other instances.
+    Records,
+    /// db-1 to db-3 run an agent and a Redis.
+    Redis,
 }
 
-/// The running example. Dropping it kills its processes and removes its folder.
+/// The running example. Its cluster's directory has the applied `topology.toml`.
 #[derive(Debug)]
 pub struct Example {
-    /// The servers, from server 1 on.
-    pub servers: Vec<Process>,
-    /// Their API addresses.
-    pub apis: Vec<SocketAddr>,
-    /// The nodes with a Redis, if they are real.
-    pub site: Option<Site<Redis>>,
-    /// The login of an admin. None in an open cluster.
-    pub login: Option<PathBuf>,
-    /// Holds `server-N.toml` of each server, and the applied `topology.toml`.
-    pub dir: tempfile::TempDir,
-    tenure: PathBuf,
+    /// The cluster, and the nodes that are real.
+    pub site: Site<Redis>,
+    /// The login with which [`ask`](Self::ask) runs commands. At first it is the administrator's.
+    pub login: Option<Login>,
 }
 
 impl Example {
     /// Starts the processes, and makes every instance healthy.
-    pub async fn start(options: Options) -> Result<Self, Error> {
-        let (tenure, wait) = (binary::tenure()?, Wait::seconds(90));
-        let dir = tempfile::tempdir().map_err(Error::failed("making a folder"))?;
-        let launcher = Launcher {
-            secure: options.secure,
-            ..Launcher::new(dir.path(), None)
-        };
-        let (servers, apis) = launcher.servers(&tenure, &vec![Host::LOOPBACK; options.servers])?;
-        let client = operator::connect_as(&apis, launcher.admin().await?, wait).await?;
+    pub async fn start(options: Options, stores: Stores) -> Result<Self, Error> {
+        let wait = Wait::seconds(90);
+        let cluster = Cluster::start(options).await?;
+        let (client, login) = (cluster.client().clone(), cluster.admin().login());
         let file = tools::in_repository("examples/topology.toml");
         let mut text = std::fs::read_to_string(&file).map_err(Error::file("read", &file))?;
-        let mut site = None;
-        if options.redis {
-            let (hosts, program) = ([Host::LOOPBACK; NODES], Path::new(redis::PROGRAM));
-            let stores = Redis::start_on(&launcher, program, &hosts, Redis::SERVICE, "").await?;
-            for (number, store) in (1..).zip(&stores) {
-                let address = store.address().to_string();
-                text = text.replace(&format!("10.0.2.{number}:6379"), &address);
+        let site = match stores {
+            Stores::Records => Site::start(cluster, &[], Vec::new(), wait).await?,
+            Stores::Redis => {
+                let mut site = Site::with_redis(cluster, wait).await?;
+                site.replicating().await?;
+                site
             }
-            let started = Site::start(&launcher, &tenure, &apis, &hosts, vec![stores], wait);
-            site.insert(started.await?).replicating().await?;
-        }
-        let login = tenure_server::Config::login_file_in(&dir.path().join("server-1"));
-        let example = Self {
-            servers,
-            apis,
-            site,
-            login: options.secure.then_some(login),
-            dir,
-            tenure,
         };
+        for (number, node) in (1..).zip(&site.nodes) {
+            let address = node.stores[0].address().to_string();
+            text = text.replace(&format!("10.0.2.{number}:6379"), &address);
+        }
+        let example = Self { site, login };
         wait.until("the example's nodes", async || join(&client, &text).await)
             .await?;
         example.apply(&text)?;
-        let real = options.redis.then_some(Redis::SERVICE);
+        let real = (stores == Stores::Redis).then_some(Redis::SERVICE);
         wait.until("the example's reports", async || {
             report(&client, real).await
         })
@@ -100,22 +76,19 @@ impl Example {
         Ok(example)
     }
 
-    /// Runs a command of `tenure` as an admin of this cluster.
+    /// Runs a command of `tenure`.
     #[must_use]
     pub fn ask(&self, words: &[&str]) -> Output {
-        let servers: Vec<String> = self.apis.iter().map(ToString::to_string).collect();
-        std::process::Command::new(&self.tenure)
-            .args(["--server", &servers.join(",")])
+        self.site
+            .cluster
+            .command(self.login.as_ref())
             .args(words)
-            .env_clear()
-            .env("TENURE_DIR", "/nonexistent")
-            .envs(self.login.iter().map(|login| ("TENURE_LOGIN", login)))
             .output()
             .expect("the program that runs the servers can be started")
     }
 
     fn apply(&self, text: &str) -> Result<(), Error> {
-        let file = self.dir.path().join("topology.toml");
+        let file = self.site.cluster.dir().join("topology.toml");
         std::fs::write(&file, text).map_err(Error::file("write", &file))?;
         let applied = self.ask(&["cluster", "apply", &file.to_string_lossy(), "--yes"]);
         match applied.status.success() {

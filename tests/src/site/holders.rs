@@ -1,21 +1,24 @@
-//! Three servers, and agents with the drivers `files` and `git`. Every function panics if it fails.
+//! A cluster, and agents with the drivers `files` and `git`. Every function panics if it fails.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tempfile::TempDir;
-use tenure_client::access::Terms;
 use tenure_client::copies::CopiesStatus;
 use tenure_client::{Client, Consistency, Copies, Login};
-use tenure_core::{Automation, CopiesPolicy, Health, Millis, Policy, ServiceName, access::Role};
+use tenure_core::access::{Principal, Role};
+use tenure_core::{CopiesPolicy, Health, Millis, Policy, ServiceName};
+use tenure_proto::identity::Presented;
+use tenure_proto::net::{Security, Wire};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::task::JoinHandle;
 
-use super::config::{self, CLUSTER};
-use super::{launcher::Launcher, operator, secure};
+use super::config::{self, AgentConfig};
+use super::operator;
+use crate::cluster::{Cluster, Options, Timing};
 use crate::failover::network::{Host, Network};
 use crate::process::{self, Process};
 use crate::{tools, wait::Wait};
@@ -26,7 +29,8 @@ pub const FILES: &str = "files";
 pub const GIT: &str = "git";
 /// The time limit for all repairs, on a busy machine.
 pub const WAIT: Wait = Wait::seconds(240).every_ms(50);
-const SERVERS: usize = 3;
+/// The name of the applications' login. It has the role `service`, with rights for the site's services.
+const APPLICATION: &str = "application";
 
 /// What a site is like.
 #[derive(Debug, Clone, Copy)]
@@ -35,19 +39,13 @@ pub struct Wanted {
     pub zones: &'static [&'static str],
     /// [`FILES`], [`GIT`], or both.
     pub services: &'static [&'static str],
-    /// Whether the site has TLS and identities.
-    pub secure: bool,
-    /// Whether each node has its own network namespace. The caller must be in one of its own then.
-    pub namespaces: bool,
 }
 
 impl Wanted {
-    /// Three nodes with files, in an open cluster on loopback.
+    /// Three nodes with files.
     pub const THREE: Self = Self {
         zones: &["a", "b", "c"],
         services: &[FILES],
-        secure: false,
-        namespaces: false,
     };
     /// The same with five nodes.
     pub const FIVE: Self = Self {
@@ -130,75 +128,51 @@ impl Store {
     }
 }
 
-/// The running site. Dropping it kills its processes and removes its folder.
+/// The running site. Dropping it kills its processes and removes its directory.
 #[derive(Debug)]
 pub struct Site {
-    /// The servers, from server 1 on.
-    pub servers: Vec<Process>,
-    /// Their API addresses.
-    pub apis: Vec<SocketAddr>,
     /// The nodes.
     pub stores: Vec<Store>,
-    /// An admin's client.
+    /// The administrator's client.
     pub client: Client,
-    /// The hosts of the nodes. The servers are at the hub.
+    /// What an application uses to reach the holders.
+    pub application: Application,
+    /// The servers. The nodes have their files in its directory, so it is dropped after them.
+    pub cluster: Cluster,
+    /// The hosts of the nodes.
     pub network: Network,
     wanted: Wanted,
-    launcher: Launcher,
-    tenure: PathBuf,
-    /// Holds all files of the site.
-    pub dir: TempDir,
 }
 
 impl Site {
-    /// Starts the processes, adds the services, and waits until all holders serve.
-    pub async fn start(tenure: &Path, wanted: Wanted) -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
-        let network = match wanted.namespaces {
-            true => Network::namespaces(wanted.zones.len(), None, dir.path()).expect("a network"),
-            false => Network::loopback(wanted.zones.len() + 1),
-        };
-        let launcher = Launcher {
-            secure: wanted.secure,
-            ..Launcher::new(dir.path(), None)
-        };
-        let (servers, apis) = launcher
-            .servers(tenure, &vec![network.hub.clone(); SERVERS])
-            .expect("the servers start");
-        let login = launcher.admin().await.expect("a login");
-        let client = operator::connect_as(&apis, login, WAIT)
-            .await
-            .expect("they answer");
-        let (stores, tenure) = (Vec::new(), tenure.to_owned());
+    /// Starts the processes on loopback, adds the services, and waits until all holders serve.
+    pub async fn start(options: Options, wanted: Wanted) -> Self {
+        // One more host, for a node that joins later.
+        Self::start_in(Network::loopback(wanted.zones.len() + 1), options, wanted).await
+    }
+
+    /// As [`start`](Self::start), with each node on its own host of `network`.
+    pub async fn start_in(network: Network, options: Options, wanted: Wanted) -> Self {
+        let timing = options.timing;
+        let cluster = Cluster::start(options).await.expect("the servers start");
+        let admin = cluster.admin();
+        // The leader hands out repairs with its answers to heartbeats, so frequent ones save the test from waiting.
+        let quick = admin.change_automation(|settings| {
+            settings.slow_heartbeat = Millis(200);
+            if timing == Timing::Production {
+                settings.slow_lease = Millis(1_500);
+            }
+        });
+        quick.await.expect("the settings are taken");
+        let login = admin.login_for(Role::Service, APPLICATION, wanted.services);
         let mut site = Self {
-            servers,
-            apis,
-            stores,
-            client,
+            stores: Vec::new(),
+            client: cluster.client().clone(),
+            application: Application(login.await.expect("a login")),
+            cluster,
             network,
             wanted,
-            launcher,
-            tenure,
-            dir,
         };
-        // Short times, so that the test need not wait.
-        site.wait("the settings are taken", async || {
-            let admin = site.client.admin();
-            let now = admin
-                .automation(Consistency::Linearizable)
-                .await
-                .map_err(|why| why.to_string())?;
-            let quick = Automation {
-                slow_heartbeat: Millis(200),
-                slow_lease: Millis(1_500),
-                ..now
-            };
-            admin
-                .set_automation(now.modified, quick)
-                .await
-                .map_err(|why| why.to_string())
-        })
-        .await;
         for service in wanted.services {
             let policy = Policy::Copies(CopiesPolicy {
                 repair_grace_ms: Millis(500),
@@ -221,47 +195,30 @@ impl Site {
         self.client.copies(name(service))
     }
 
-    /// Makes an identity in a secure site, with rights for these services.
-    pub async fn enrol(&self, role: Role, own: &str, services: &[&str]) -> Login {
-        let terms =
-            Terms::new(role, own).with_services(services.iter().map(|it| name(it)).collect());
-        let file = self.dir.path().join(format!("{own}.pem"));
-        secure::enrol(&self.client, &terms, &file)
-            .await
-            .expect("it joins")
+    /// The directory that holds all files of the site.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        self.cluster.dir()
     }
 
     /// Starts one more node.
     pub async fn add_store(&mut self, zone: &str) {
-        let (host, name) = (
-            self.network.hosts[self.stores.len()].clone(),
-            format!("store-{}", self.stores.len() + 1),
-        );
+        let number = self.stores.len() + 1;
+        let host = &self.network.hosts[number - 1];
+        let name = format!("store-{number}");
+        let disk = self.dir().join(&name);
         let ports = [(); 2].map(|()| host.free_address().expect("a port"));
-        let (disk, state) = (
-            self.dir.path().join(&name),
-            self.dir.path().join(format!("{name}-state")),
-        );
-        let servers = Vec::from_iter(self.apis.iter().map(ToString::to_string));
-        let mut text = format!(
-            "cluster = {CLUSTER:?}\nservers = {servers:?}\nnode = {name:?}\nzone = {zone:?}\nstate_dir = {state:?}\n"
-        );
-        if self.wanted.secure {
-            text += &format!(
-                "login = {:?}\n",
-                self.enrol(Role::Node, &name, self.wanted.services)
-                    .await
-                    .path()
-            );
-        }
+        let config = AgentConfig {
+            node: name.parse().expect("a name"),
+            zone: Some(zone.to_owned()),
+            ..self.cluster.agent_config(host, number).expect("ports")
+        };
+        let mut tables = String::new();
         for service in self.wanted.services {
-            text += &config::service(service, service, ports[usize::from(*service == GIT)]);
-            text += &format!("settings.folder = {:?}\n", disk.join(service));
+            tables += &config::service(service, service, ports[usize::from(*service == GIT)]);
+            tables += &format!("settings.folder = {:?}\n", disk.join(service));
         }
-        let args = ["agent", "--log", "warn", "--config"];
-        let process =
-            self.launcher
-                .start(&host, &format!("{name}.toml"), &self.tenure, &args, &text);
+        let process = self.cluster.start_agent(host, &config, &tables).await;
         self.stores.push(Store {
             name,
             process: process.expect("the agent starts"),
@@ -351,14 +308,15 @@ impl Site {
         });
         let at = usize::try_from(leader.await.0 - 1).expect("a small id");
         // The server of a restore has a new id.
-        let server = &mut self.servers[if at < SERVERS { at } else { 0 }];
+        let is_listed = at < self.cluster.servers().len();
+        let server = self.cluster.process(if is_listed { at } else { 0 });
         server.kill().expect("it ran until now");
         server.start().expect("it starts again");
     }
 
     /// Kills all servers, and restores the first from a backup.
     pub async fn restore(&mut self, backup: &str) {
-        for server in self.servers.iter_mut().filter(|it| it.pid().is_some()) {
+        for server in self.cluster.processes() {
             server.kill().expect("it ran until now");
         }
         self.says(
@@ -366,7 +324,7 @@ impl Site {
             0,
         )
         .await;
-        self.servers[0].start().expect("it starts again");
+        self.cluster.launch(0).expect("it starts again");
         self.wait("the restored server leads", async || {
             let status = self.client.admin().status(Consistency::Linearizable).await;
             status.map_err(|why| why.to_string())
@@ -377,7 +335,7 @@ impl Site {
     /// A command of `tenure` that runs in the site's folder, as an admin.
     #[must_use]
     pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = self.program(self.tenure.as_os_str());
+        let mut command = self.program(self.cluster.program());
         command.args(["--deadline", "240s"]).args(args);
         command
     }
@@ -385,17 +343,10 @@ impl Site {
     /// A program that runs in the site's folder, without the settings of this machine. `tenure` finds the site from there.
     #[must_use]
     pub fn program(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
-        let mut command = program_in(self.dir.path(), program);
+        let mut command = self.application.program_in(self.dir(), program);
+        command.envs(self.cluster.environment(self.client.login()));
+        command.env("TENURE", self.cluster.program());
         command
-            .env("TENURE_SERVERS", self.addresses())
-            .env("TENURE_DIR", "/nonexistent")
-            .env("TENURE", &self.tenure);
-        command.envs(self.client.login().map(|it| ("TENURE_LOGIN", it.path())));
-        command
-    }
-
-    fn addresses(&self) -> String {
-        Vec::from_iter(self.apis.iter().map(ToString::to_string)).join(",")
     }
 
     /// Starts `tenure` with these arguments in the background.
@@ -435,7 +386,7 @@ impl Site {
     pub async fn sshd(&self, own: &str, is_forced: bool) -> (Process, String) {
         let (at, dir) = (
             Host::LOOPBACK.free_address().expect("a port"),
-            self.dir.path().display(),
+            self.dir().display(),
         );
         self.shell(
             &format!("mkdir -p /run/sshd; ssh-keygen -q -t ed25519 -N '' -f {own}.key"),
@@ -443,21 +394,22 @@ impl Site {
         )
         .await;
         let login = self
-            .client
-            .login()
+            .application
+            .0
+            .as_ref()
             .map(|it| format!("--login {}", it.path().display()))
             .unwrap_or_default();
         let forced = format!(
             "ForceCommand {} --server {} {login} copies git-shell --service git\n",
-            self.tenure.display(),
-            self.addresses()
+            self.cluster.program().display(),
+            self.cluster.endpoints().join(",")
         );
         let text = format!(
             "ListenAddress {at}\nHostKey {dir}/{own}.key\nAuthorizedKeysFile {dir}/{own}.key.pub\nPidFile none\nStrictModes no\nAcceptEnv GIT_PROTOCOL\n{}",
             if is_forced { &forced } else { "" }
         );
         let program = tools::find("sshd").expect("sshd is installed");
-        let sshd = self.launcher.start(
+        let sshd = self.cluster.launcher().start(
             &Host::LOOPBACK,
             &format!("{own}.conf"),
             &program,
@@ -483,7 +435,7 @@ impl Site {
             .stores
             .iter_mut()
             .map(|it| &mut it.process)
-            .chain(&mut self.servers);
+            .chain(self.cluster.processes());
         let mut running = Vec::from_iter(all.filter(|it| it.pid().is_some()));
         running
             .iter_mut()
@@ -496,56 +448,101 @@ fn name(service: &str) -> ServiceName {
     ServiceName::new(service).expect("a name")
 }
 
-/// A program that runs in this folder, without the settings of this machine.
-#[must_use]
-pub fn program_in(dir: &Path, program: impl AsRef<std::ffi::OsStr>) -> Command {
-    let mut command = Command::new(program);
-    command
-        .current_dir(dir)
-        .env_clear()
-        .envs(std::env::var_os("PATH").map(|it| ("PATH", it)));
-    command.envs(["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|it| (it, "test")));
-    command
-        .env("GIT_CONFIG_NOSYSTEM", "1")
-        .stdin(Stdio::null())
-        .kill_on_drop(true);
-    command
+/// An application that stores files and repositories. In a secure cluster it has a login with the role `service`.
+#[derive(Clone, Debug, Default)]
+pub struct Application(Option<Login>);
+
+impl Application {
+    /// The address of a holder for `git` and `curl`.
+    #[must_use]
+    pub fn url(&self, at: SocketAddr) -> String {
+        let scheme = if self.0.is_some() { "https" } else { "http" };
+        format!("{scheme}://{at}")
+    }
+
+    /// The options that let `curl` into a holder, as docs/copies.md gives them.
+    #[must_use]
+    pub fn curl_options(&self) -> String {
+        let options = |login: &Login| format!("--insecure --cert {}", login.path().display());
+        self.0.as_ref().map(options).unwrap_or_default()
+    }
+
+    /// A program that runs in `dir`, without the settings of this machine. A `git` below it uses the application's login.
+    #[must_use]
+    pub fn program_in(&self, dir: &Path, program: impl AsRef<std::ffi::OsStr>) -> Command {
+        let mut command = Command::new(program);
+        command
+            .current_dir(dir)
+            .env_clear()
+            .envs(std::env::var_os("PATH").map(|it| ("PATH", it)));
+        command.envs(["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|it| (it, "test")));
+        if let Some(login) = &self.0 {
+            command.envs(["GIT_SSL_CERT", "GIT_SSL_KEY"].map(|key| (key, login.path())));
+            // A node's certificate has no host name.
+            command.env("GIT_SSL_NO_VERIFY", "1");
+        }
+        command
+            .env("GIT_CONFIG_NOSYSTEM", "1")
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+        command
+    }
+
+    /// Opens a connection to a holder.
+    ///
+    /// # Errors
+    /// Nothing listens there, or it is no node of this cluster.
+    pub async fn connect(&self, at: SocketAddr) -> std::io::Result<Box<dyn Wire>> {
+        let security = self.0.as_ref().map_or(Security::Plain, |login| {
+            Security::Mutual(login.credentials().clone(), Arc::new(is_node))
+        });
+        security.open(&at.to_string()).await
+    }
+
+    /// One request to a holder of files. Returns the status and the body.
+    ///
+    /// # Errors
+    /// The connection fails, or the answer is cut short.
+    pub async fn http(
+        &self,
+        at: SocketAddr,
+        method: &str,
+        item: &str,
+        data: &[u8],
+    ) -> Result<(u16, Vec<u8>), String> {
+        let exchange = async {
+            let (mut wire, mut answer) = (self.connect(at).await?, Vec::new());
+            let head = format!(
+                "{method} /{item} HTTP/1.0\r\ncontent-length: {}\r\n\r\n",
+                data.len()
+            );
+            wire.write_all(&[head.as_bytes(), data].concat()).await?;
+            wire.flush().await?;
+            wire.read_to_end(&mut answer).await.map(|_| answer)
+        };
+        let answer = tokio::time::timeout(Duration::from_secs(30), exchange).await;
+        let mut answer = answer
+            .map_err(|why| why.to_string())?
+            .map_err(|why| why.to_string())?;
+        let end = answer
+            .windows(4)
+            .position(|it| it == b"\r\n\r\n")
+            .ok_or("the head is cut short")?;
+        let (body, head) = (answer.split_off(end + 4), String::from_utf8_lossy(&answer));
+        let length = head
+            .lines()
+            .find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+        let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
+        status
+            .filter(|_| length.is_none_or(|it: usize| it == body.len()))
+            .map(|it| (it, body))
+            .ok_or_else(|| "the body is cut short".to_owned())
+    }
 }
 
-/// One request to a holder of files. Returns the status and the body.
-///
-/// # Errors
-/// The connection fails, or the answer is cut short.
-pub async fn http(
-    at: SocketAddr,
-    method: &str,
-    item: &str,
-    data: &[u8],
-) -> Result<(u16, Vec<u8>), String> {
-    let exchange = async {
-        let (mut wire, mut answer) = (tokio::net::TcpStream::connect(at).await?, Vec::new());
-        let head = format!(
-            "{method} /{item} HTTP/1.0\r\ncontent-length: {}\r\n\r\n",
-            data.len()
-        );
-        wire.write_all(&[head.as_bytes(), data].concat()).await?;
-        wire.read_to_end(&mut answer).await.map(|_| answer)
-    };
-    let answer = tokio::time::timeout(Duration::from_secs(30), exchange).await;
-    let mut answer = answer
-        .map_err(|why| why.to_string())?
-        .map_err(|why| why.to_string())?;
-    let end = answer
-        .windows(4)
-        .position(|it| it == b"\r\n\r\n")
-        .ok_or("the head is cut short")?;
-    let (body, head) = (answer.split_off(end + 4), String::from_utf8_lossy(&answer));
-    let length = head
-        .lines()
-        .find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
-    let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
-    status
-        .filter(|_| length.is_none_or(|it: usize| it == body.len()))
-        .map(|it| (it, body))
-        .ok_or_else(|| "the body is cut short".to_owned())
+fn is_node(peer: &Presented) -> Result<(), String> {
+    if peer.vouched && matches!(peer.principal, Principal::Node(_)) {
+        return Ok(());
+    }
+    Err(format!("{} is no node of this cluster", peer.principal))
 }

@@ -1,8 +1,6 @@
 //! The operator's steps that every site needs. Each step retries, because a busy machine may have no leader for a while.
 
-use std::net::SocketAddr;
-
-use tenure_client::{Client, Consistency, FailoverOptions, Login, Options, Resolved};
+use tenure_client::{Client, Consistency, FailoverOptions, Resolved};
 use tenure_core::{
     Epoch, LossPolicy, Millis, NodeRef, Policy, PrimaryPolicy, Receipt, ServiceName,
 };
@@ -22,25 +20,6 @@ pub fn lossless_policy() -> Policy {
         outage_ms: Millis(0),
         ..PrimaryPolicy::default()
     })
-}
-
-/// Connects a client as soon as a server answers.
-pub async fn connect(servers: &[SocketAddr], wait: Wait) -> Result<Client, Error> {
-    connect_as(servers, None, wait).await
-}
-
-/// Like [`connect`], with a login for a secure site.
-pub async fn connect_as(
-    servers: &[SocketAddr],
-    login: Option<Login>,
-    wait: Wait,
-) -> Result<Client, Error> {
-    let connect = async || {
-        let endpoints = servers.iter().map(ToString::to_string);
-        let client = Client::connect(endpoints, Options::default().with_login(login.clone())).await;
-        client.map_err(|error| error.to_string())
-    };
-    wait.until("an answer from a server", connect).await
 }
 
 /// Reads a service from the leader, once.

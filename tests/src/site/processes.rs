@@ -1,20 +1,18 @@
-//! A site whose agents are child processes. The hosts decide whether they run on loopback or in network namespaces.
-//!
-//! Start the servers with [`Launcher::servers`], then the stores, then the [`Site`]. Nodes are indexed from 0.
+//! A cluster with agents and stores as child processes. The hosts decide whether they run on loopback or in network
+//! namespaces. Nodes are indexed from 0.
 
 use std::net::SocketAddr;
-use std::path::Path;
 
-use tenure_client::{Client, Consistency, access::Terms};
+use tenure_client::{Client, Consistency};
 use tenure_core::{Epoch, Receipt, Role, ServiceName};
 
-use super::config::AgentConfig;
-use super::launcher::Launcher;
 use super::{NODES, operator};
 use crate::Error;
+use crate::cluster::Cluster;
 use crate::failover::follower::Follower;
 use crate::failover::network::Host;
 use crate::process::{self, Process};
+use crate::redis::{self, Redis};
 use crate::store::Store;
 use crate::wait::Wait;
 
@@ -27,16 +25,29 @@ pub struct Node<S> {
     pub agent: Process,
 }
 
-/// The nodes of a site, and a client of its servers. Dropping the site kills agents and stores.
+/// A cluster and its nodes. Dropping the site kills all their processes.
 #[derive(Debug)]
 pub struct Site<S> {
-    /// A client of all servers.
+    /// The administrator's client of all servers.
     pub client: Client,
     /// One node on each host.
     pub nodes: Vec<Node<S>>,
     /// The services, in the order of each node's stores.
     pub services: Vec<ServiceName>,
+    /// The servers. The nodes have their files in its directory, so it is dropped after them.
+    pub cluster: Cluster,
     wait: Wait,
+}
+
+impl Site<Redis> {
+    /// Starts three nodes on loopback with one Redis each, and makes the first one primary.
+    pub async fn with_redis(cluster: Cluster, wait: Wait) -> Result<Self, Error> {
+        let hosts = [Host::LOOPBACK; NODES];
+        let program = redis::PROGRAM.as_ref();
+        let stores =
+            Redis::start_on(cluster.launcher(), program, &hosts, Redis::SERVICE, "").await?;
+        Self::start(cluster, &hosts, vec![stores], wait).await
+    }
 }
 
 impl<S: Store> Site<S> {
@@ -44,14 +55,12 @@ impl<S: Store> Site<S> {
     ///
     /// Each entry of `stores` is one service: its running instances, in the order of `hosts`.
     pub async fn start(
-        launcher: &Launcher,
-        tenure: &Path,
-        servers: &[SocketAddr],
+        cluster: Cluster,
         hosts: &[Host],
         mut stores: Vec<Vec<S>>,
         wait: Wait,
     ) -> Result<Self, Error> {
-        let client = operator::connect_as(servers, launcher.admin().await?, wait).await?;
+        let client = cluster.client().clone();
         let services: Vec<_> = (0..stores.len()).map(Self::service_name).collect();
         for service in &services {
             operator::add_service(&client, service, operator::lossless_policy(), wait).await?;
@@ -61,15 +70,8 @@ impl<S: Store> Site<S> {
             let stores: Vec<S> = stores.iter_mut().map(|all| all.remove(0)).collect();
             let table = |(store, name): (&S, &ServiceName)| store.agent_config(name.as_str());
             let tables: String = stores.iter().zip(&services).map(table).collect();
-            if launcher.secure {
-                let AgentConfig {
-                    node, state_dir, ..
-                } = AgentConfig::new(number, servers, &launcher.agents_dir);
-                let terms = Terms::new(tenure_core::access::Role::Node, node.as_str())
-                    .with_services(services.clone());
-                super::secure::enrol(&client, &terms, &state_dir.join("login.pem")).await?;
-            }
-            let agent = launcher.agent(tenure, host, number, servers, &tables)?;
+            let config = cluster.agent_config(host, number)?;
+            let agent = cluster.start_agent(host, &config, &tables).await?;
             nodes.push(Node { stores, agent });
         }
         for service in &services {
@@ -79,6 +81,7 @@ impl<S: Store> Site<S> {
             client,
             nodes,
             services,
+            cluster,
             wait,
         })
     }
@@ -168,7 +171,7 @@ impl<S: Store> Site<S> {
         latest.ok_or_else(|| Error::Refused("the servers have no receipt".to_owned()))
     }
 
-    /// Fails if an agent or a store exited unexpectedly.
+    /// Fails if an agent or a store exited unexpectedly. [`Cluster::check`] does that for the servers.
     pub fn check(&mut self) -> Result<(), Error> {
         for node in &mut self.nodes {
             node.agent.check()?;
@@ -179,7 +182,7 @@ impl<S: Store> Site<S> {
         Ok(())
     }
 
-    /// Stops the agents, then kills the stores.
+    /// Stops the agents, then kills the stores and the servers.
     pub async fn stop(mut self) -> Result<(), Error> {
         self.check()?;
         Ok(process::stop_all(self.nodes.iter_mut().map(|node| &mut node.agent)).await?)

@@ -1,34 +1,24 @@
 //! Creates many or large records, and commands that change many at once.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use tenure_client::{Client, Consistency, Options};
+use tenure_client::{Client, Consistency};
 use tenure_core::limits::BATCH_COMMANDS_MAX;
 use tenure_core::{Attributes, Command, Filter, Incarnation, NodeName, NodeRef, Revision};
 
 use super::picture::{Records, by_key};
-use crate::cluster::{ClusterError, SETTLE_BOUND, until};
+use crate::cluster::{Cluster, ClusterError, Timing};
 
 /// This many bytes of commands fit into one log entry, with room to spare.
 const BATCH_BYTES: usize = 800 << 10;
 const VALUE_BYTES: usize = 1_000;
 
-/// A client with long deadlines, because the machine may be busy and the servers may still be
-/// starting.
+/// A client with long timeouts, whatever the cluster's timing is.
 ///
 /// # Errors
 /// No server answers.
-pub async fn patient(endpoints: &[String]) -> Result<Client, ClusterError> {
-    let options = Options::default()
-        .with_deadline(Duration::from_secs(60))
-        .with_attempt(Duration::from_secs(10))
-        .with_connect(Duration::from_secs(2));
-    until("a connected client", SETTLE_BOUND, async || {
-        let client = Client::connect(endpoints.iter().cloned(), options.clone()).await;
-        client.map_err(|error| error.to_string())
-    })
-    .await
+pub async fn patient(cluster: &Cluster) -> Result<Client, ClusterError> {
+    cluster.connect(Timing::Relaxed.client_options()).await
 }
 
 /// Labels of about `bytes` bytes in all.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use tenure_core::{Event, Key, Record, Revision};
+use tenure_proto::net::Security;
 use tenure_proto::v1::{self, discovery_client::DiscoveryClient, watch_response::Kind};
 use tonic::Streaming;
 use tonic::transport::Endpoint;
@@ -49,18 +50,22 @@ pub struct RawWatch {
 }
 
 impl RawWatch {
-    /// Opens a watch of everything over a connection of its own. Without a picture it begins with a snapshot.
+    /// Watches everything at one server, over a connection of its own. Without a picture it begins with a snapshot.
     ///
     /// # Errors
     /// Why it was not opened.
-    pub async fn open(api: &str, picture: Option<Picture>) -> Result<Self, String> {
+    pub async fn open(
+        api: &str,
+        security: &Security,
+        picture: Option<Picture>,
+    ) -> Result<Self, String> {
         let endpoint = Endpoint::from_shared(format!("http://{api}")).map_err(|e| e.to_string())?;
         let endpoint = endpoint
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(WINDOW)
             .connect_timeout(MESSAGE_BOUND);
-        let channel = endpoint
-            .connect()
+        let channel = security
+            .connect(&endpoint)
             .await
             .map_err(|error| format!("{api}: {error}"))?;
         let after_revision = picture.as_ref().map(|picture| picture.revision.0);

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tenure_core::{Command, Endpoint, NodeId, NodeRef, PeersPolicy, Policy, ServerId, ServiceName};
+use tenure_proto::net::Security;
 use tenure_proto::v1::{ExecuteResponse, execute_response::Created};
 use testkit::cluster::Calls;
 use testkit::cluster::registers::{Register, Written, add_node};
@@ -32,7 +33,9 @@ pub struct Shared {
 
 /// The servers as a client calls them.
 pub fn calls() -> Vec<Calls> {
-    let of = |at: usize| Calls::new(ServerId(at as u64 + 1), &api(at)).within(PATIENCE);
+    let of = |at: usize| {
+        Calls::new(ServerId(at as u64 + 1), &api(at), &Security::Plain).within(PATIENCE)
+    };
     (0..SERVERS).map(of).collect()
 }
 

@@ -76,7 +76,7 @@ fn told(arguments: &Arguments, seed: u64, why: &str) {
         ""
     };
     println!(
-        "to repeat: cargo xtask simulate-system --seed {seed} --seconds {}{lying} --trace",
+        "to repeat: cargo xtask stress system --seed {seed} --seconds {}{lying} --trace",
         arguments.seconds
     );
 }

@@ -1,4 +1,4 @@
-//! A few seeds of the whole system in simulated time, the same ones each time. `cargo xtask simulate-system` tries
+//! A few seeds of the whole system in simulated time, the same ones each time. `cargo xtask stress system` tries
 //! new ones, for longer.
 
 use std::process::Command;
@@ -56,7 +56,7 @@ fn disks_that_lose_synced_data_are_caught() {
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(!output.status.success(), "lost data went unnoticed: {said}");
     assert!(
-        said.contains("to repeat: cargo xtask simulate-system --seed"),
+        said.contains("to repeat: cargo xtask stress system --seed"),
         "{said}"
     );
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use tenure_server::{Backup, Config, KeySource, Recovery, Running, Server};
 
-use super::config;
-use crate::failover::network::Host;
+use super::config::Layout;
+use super::{Admin, Options};
 
 /// The servers of a cluster, indexed from 0.
 pub struct Servers {
@@ -15,34 +15,45 @@ pub struct Servers {
     pub running: BTreeMap<usize, Running>,
     /// The API addresses of all servers.
     pub apis: Vec<SocketAddr>,
-    configs: Vec<String>,
+    /// The cluster's administrator.
+    pub admin: Admin,
+    configs: Vec<Config>,
 }
 
 impl Servers {
-    /// Starts `count` servers with their data below `dir`.
-    pub async fn new(count: usize, dir: &Path) -> Self {
-        let (configs, apis) = config::servers(&vec![Host::LOOPBACK; count], dir).expect("ports");
-        let running = BTreeMap::new();
-        let mut servers = Self {
+    /// Starts the servers with their data below `dir`, and waits until they have formed a cluster.
+    pub async fn new(options: Options, dir: &Path) -> Self {
+        let layout = Layout::create(&options, dir).expect("ports and an authority");
+        let mut configs = Vec::new();
+        let mut running = BTreeMap::new();
+        for (at, own) in layout.forming.iter().enumerate() {
+            let data = dir.join(format!("server-{}", own.id));
+            let text = layout.text(own, &data, &layout.forming);
+            let config = Config::parse(Path::new("server.toml"), &text);
+            let config = config.expect("a valid configuration");
+            let server = Server::start(config.clone()).await;
+            running.insert(at, server.expect("the server starts"));
+            configs.push(config);
+        }
+        let apis = layout.apis();
+        let admin = Admin::set_up(&apis, dir, &options).await;
+        Self {
             running,
             apis,
+            admin: admin.expect("a cluster"),
             configs,
-        };
-        servers.start_all().await;
-        servers
+        }
     }
 
     /// Starts a stopped server.
     pub async fn start(&mut self, at: usize) {
-        let config = Config::parse(Path::new("server.toml"), &self.configs[at]);
-        let server = Server::start(config.expect("a valid configuration")).await;
+        let server = Server::start(self.configs[at].clone()).await;
         self.running.insert(at, server.expect("the server starts"));
     }
 
     /// Restores a stopped server from a backup, and starts it.
     pub async fn restore(&mut self, at: usize, file: &Path) {
-        let config = Config::parse(Path::new("server.toml"), &self.configs[at])
-            .expect("a valid configuration");
+        let config = self.configs[at].clone();
         let (backup, keys) = (Backup::read(file).expect("a backup"), KeySource::default());
         let recovery = Recovery::plan(config, backup, &keys, tenure_core::Note::default()).await;
         recovery

@@ -1,44 +1,40 @@
-//! The site for monitoring tests: servers with extra settings, Redis under three agents, and three holders of one item.
+//! Scrapes the metrics of a site, and gives it something to report.
 
 use std::fmt::Display;
 use std::io::Write as _;
-use std::net::SocketAddr;
+
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use tenure_client::copies::PlaceItem;
-use tenure_client::{Holder, HolderOptions};
+use tenure_client::{Client, Holder, HolderOptions};
+use tenure_core::access::Role;
 use tenure_core::copies::{ItemName, Reported};
 use tenure_core::{CopiesPolicy, Endpoint, Policy, ServiceName};
-use testkit::cluster::{Cluster, Options, Timing, binary};
-use testkit::failover::network::Host;
-use testkit::redis::{PROGRAM, Redis};
-use testkit::site::{launcher::Launcher, operator, processes};
+use testkit::cluster::{Cluster, Options, Timing};
+use testkit::redis::Redis;
+use testkit::site::{operator, processes};
 use testkit::wait::Wait;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 pub const WAIT: Wait = Wait::seconds(90).every_ms(100);
-/// With this timing, a busy machine causes no election.
-pub const CALM: Option<Timing> = Some(Timing {
-    heartbeat: tenure_core::Period::from_millis(100),
-    election_min: tenure_core::Period::from_millis(500),
-    election_max: tenure_core::Period::from_millis(800),
-});
 
-/// Starts servers whose files end with `more`.
-pub async fn servers(servers: usize, timing: Option<Timing>, more: &str) -> Cluster {
+pub type Site = processes::Site<Redis>;
+
+/// Starts servers whose files end with `more`. Anybody may scrape them.
+pub async fn servers(options: Options, more: &str) -> Cluster {
     let options = Options {
-        servers,
-        timing,
-        ..Options::default()
+        public: &["metrics"],
+        tables: vec![more.to_owned(); options.hosts.len()],
+        ..options
     };
-    let mut cluster = Cluster::prepare(options).expect("a cluster");
-    for at in 0..servers {
-        append(&cluster.dir().join(format!("server-{}.toml", at + 1)), more);
-        cluster.launch(at).expect("a server");
-    }
-    cluster.wait_for_leader().await.expect("a leader");
-    cluster
+    Cluster::start(options).await.expect("a cluster")
+}
+
+/// Adds three nodes with Redis to [`servers`].
+pub async fn site(options: Options, more: &str) -> Site {
+    let site = Site::with_redis(servers(options, more).await, WAIT).await;
+    site.expect("a site")
 }
 
 pub fn append(file: &Path, more: &str) {
@@ -46,12 +42,15 @@ pub fn append(file: &Path, more: &str) {
     std::fs::write(file, format!("{text}\n{more}")).expect("written");
 }
 
-/// Runs a command of `tenure` as soon as the cluster takes it.
+/// Runs a command of `tenure` as an operator, as soon as the cluster takes it.
 pub async fn tenure(cluster: &Cluster, line: &str) {
-    let mut command = tokio::process::Command::new(binary::tenure().expect("the program"));
-    command
-        .env("TENURE_SERVERS", cluster.endpoints().join(","))
-        .args(line.split(' '));
+    let login = cluster
+        .admin()
+        .login_for(Role::Operator, "operator", &[])
+        .await;
+    let command = cluster.command(login.expect("a login").as_ref());
+    let mut command = tokio::process::Command::from(command);
+    command.args(line.split(' '));
     let taken = WAIT.until(line, async || {
         let output = command.output().await.expect("it starts");
         output
@@ -126,52 +125,51 @@ pub async fn shows(address: &str, lines: &[&str]) -> String {
     found.await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-pub struct Site {
-    pub redis: processes::Site<Redis>,
-    pub cluster: Cluster,
+/// What the monitoring tests do to a site.
+pub trait Monitored {
+    /// Waits until all instances are in sync. Returns the primary's node, then those of the replicas.
+    async fn whole(&mut self) -> [usize; 3];
+    /// Where an agent answers scrapes.
+    fn agent(&self, node: usize) -> String;
+    /// Adds the service `blobs`, with one item on three holders. A dropped holder is a lost node.
+    async fn holders(&self) -> Vec<Holder>;
+    /// Stops the site, and checks that no server has logged an error.
+    async fn stop_with_clean_logs(self);
 }
 
-impl Site {
-    pub async fn on(cluster: Cluster) -> Site {
-        let (launcher, hosts) = (Launcher::new(cluster.dir(), None), [Host::LOOPBACK; 3]);
-        let stores = Redis::start_on(&launcher, Path::new(PROGRAM), &hosts, "redis", "");
-        let stores = vec![stores.await.expect("stores")];
-        let apis = cluster.endpoints().into_iter();
-        let apis: Vec<SocketAddr> = apis.map(|it| it.parse().expect("an address")).collect();
-        let program = binary::tenure().expect("the program");
-        let redis = processes::Site::start(&launcher, &program, &apis, &hosts, stores, WAIT);
-        let redis = redis.await.expect("a site");
-        Site { redis, cluster }
-    }
-
-    /// Waits until all instances are in sync. Returns the primary's node, then those of the replicas.
-    pub async fn whole(&mut self) -> [usize; 3] {
-        let primary = self.redis.replicating().await.expect("all in sync");
+impl Monitored for Site {
+    async fn whole(&mut self) -> [usize; 3] {
+        let primary = self.replicating().await.expect("all in sync");
         [primary, (primary + 1) % 3, (primary + 2) % 3]
     }
 
-    /// Where an agent answers scrapes.
-    pub fn agent(&self, node: usize) -> String {
+    fn agent(&self, node: usize) -> String {
         let file = self.cluster.dir().join(format!("agent-{}.toml", node + 1));
         let text = std::fs::read_to_string(file).expect("a file");
         let table: toml::Table = text.parse().expect("TOML");
         table["listen"].as_str().expect("an address").to_owned()
     }
 
-    /// Adds the service `blobs`, with one item on three holders. A dropped holder is a lost node.
-    pub async fn holders(&self) -> Vec<Holder> {
-        let (client, service) = (
-            &self.redis.client,
-            ServiceName::new("blobs").expect("a name"),
-        );
+    async fn holders(&self) -> Vec<Holder> {
+        let (client, service) = (&self.client, ServiceName::new("blobs").expect("a name"));
         let policy = Policy::Copies(CopiesPolicy::default());
         operator::add_service(client, &service, policy, WAIT)
             .await
             .expect("added");
         let mut holders = Vec::new();
         for number in 1..=3 {
+            let node = format!("store-{number}");
+            let login = self
+                .cluster
+                .admin()
+                .login_for(Role::Node, &node, &["blobs"])
+                .await;
+            let own = Timing::Relaxed
+                .client_options()
+                .with_login(login.expect("a login"));
+            let own = Client::new(self.cluster.endpoints(), own).expect("a client");
             let options = HolderOptions::new(
-                format!("store-{number}").parse().expect("a name"),
+                node.parse().expect("a name"),
                 service.clone(),
                 Endpoint::new(&format!("127.0.0.1:{number}")).expect("an endpoint"),
             )
@@ -179,7 +177,7 @@ impl Site {
             .with_zone(None)
             .with_weight(None)
             .with_folder(number);
-            let holder = Holder::join(client, options).await.expect("a holder");
+            let holder = Holder::join(&own, options).await.expect("a holder");
             holder.set_space(700_000, 1_000_000);
             holders.push(holder);
             let joined = format!(
@@ -209,8 +207,8 @@ impl Site {
         holders
     }
 
-    pub async fn stop(self) {
-        drop(self.redis);
+    async fn stop_with_clean_logs(self) {
+        drop(self.nodes);
         self.cluster.stop().await.expect("clean logs");
     }
 }

@@ -1,0 +1,175 @@
+//! A cluster with the stateless service `cron`, and the programs that a test starts beside it.
+
+use std::path::Path;
+
+use tenure_client::{Client, Login};
+use tenure_core::access::Role;
+use tenure_core::{Policy, PrimaryPolicy, ServiceName, Severity};
+use testkit::cluster::{Cluster, Options, Timing};
+use testkit::failover::network::Host;
+use testkit::process::Process;
+use testkit::site::operator;
+use testkit::wait::Wait;
+
+pub const WAIT: Wait = Wait::seconds(60).every_ms(10);
+
+pub fn name(service: &str) -> ServiceName {
+    service.parse().expect("a name")
+}
+
+/// Waits for a future that must end.
+pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
+    let ended = tokio::time::timeout(WAIT.bound, future).await;
+    ended.unwrap_or_else(|_| panic!("waited in vain for {what}"))
+}
+
+#[track_caller]
+pub fn says(text: impl ToString, words: &str) {
+    let text = text.to_string();
+    assert!(text.contains(words), "{words:?} is not in: {text}");
+}
+
+/// Starts a cluster, and adds the stateless service `cron`.
+pub async fn start(options: Options) -> Cluster {
+    let cluster = Cluster::start(options).await.expect("a cluster");
+    cluster
+        .add_service("cron", Policy::Primary(PrimaryPolicy::stateless()))
+        .await;
+    cluster
+}
+
+/// What the tests of nodes do to a cluster. Every failure panics.
+pub trait Programs {
+    async fn add_service(&self, service: &str, policy: Policy);
+    /// The login of a node that may run one service, as `tenure invite node NODE --services SERVICE` gives it.
+    async fn node_login(&self, node: &str, service: &str) -> Option<Login>;
+    /// A client with [that login](Self::node_login).
+    async fn node_client(&self, node: &str, service: &str) -> Client;
+    /// Starts a program that finds the servers and its login in its environment. It runs in the cluster's directory.
+    fn spawn(
+        &self,
+        host: &Host,
+        log: &str,
+        login: Option<Login>,
+        program: &Path,
+        args: &[&str],
+    ) -> Process;
+    /// Starts `tenure run cron` for a shell script, as docs/run.md says.
+    async fn run(&self, host: &Host, node: &str, script: &str) -> Process;
+    /// A file of the cluster's directory. Empty if it does not exist.
+    fn read(&self, file: &str) -> String;
+    /// Waits until a service serves, and this many of its instances are in sync and healthy. Returns node and epoch.
+    async fn settled(&self, service: &str, instances: usize) -> (String, u64);
+    /// The sentences of all findings.
+    async fn findings(&self) -> String;
+}
+
+impl Programs for Cluster {
+    async fn add_service(&self, service: &str, policy: Policy) {
+        operator::add_service(self.client(), &name(service), policy, WAIT)
+            .await
+            .expect("a service");
+    }
+
+    async fn node_login(&self, node: &str, service: &str) -> Option<Login> {
+        let login = self.admin().login_for(Role::Node, node, &[service]).await;
+        login.expect("a login")
+    }
+
+    async fn node_client(&self, node: &str, service: &str) -> Client {
+        let login = self.node_login(node, service).await;
+        let options = Timing::Relaxed.client_options().with_login(login);
+        Client::new(self.endpoints(), options).expect("a client")
+    }
+
+    fn spawn(
+        &self,
+        host: &Host,
+        log: &str,
+        login: Option<Login>,
+        program: &Path,
+        args: &[&str],
+    ) -> Process {
+        // Under `nohup` the tests would pass an ignored SIGHUP on, and `tenure run` respects that.
+        let mut words = vec![
+            "--default-signal=HUP".to_owned(),
+            format!("--chdir={}", self.dir().display()),
+        ];
+        for (key, value) in self.environment(login.as_ref()) {
+            words.push(format!("{key}={}", value.display()));
+        }
+        words.push(program.display().to_string());
+        words.extend(args.iter().map(ToString::to_string));
+        let mut process = self.launcher().process(host, log, Path::new("env"), words);
+        process.start().expect("it starts");
+        process
+    }
+
+    async fn run(&self, host: &Host, node: &str, script: &str) -> Process {
+        let login = self.node_login(node, "cron").await;
+        let mut args = vec!["run", "cron"];
+        // In a secure cluster the login names the node.
+        if login.is_none() {
+            args.extend(["--node", node]);
+        }
+        args.extend(["--", "bash", "-c", script]);
+        self.spawn(host, node, login, self.program(), &args)
+    }
+
+    fn read(&self, file: &str) -> String {
+        std::fs::read_to_string(self.dir().join(file)).unwrap_or_default()
+    }
+
+    async fn settled(&self, service: &str, instances: usize) -> (String, u64) {
+        let service = name(service);
+        let check = async || {
+            let seen = operator::resolve(self.client(), &service).await?;
+            let verdict = self
+                .client()
+                .ops()
+                .primary(&service)
+                .await
+                .map_err(|it| it.to_string())?;
+            let assignment = seen.assignment.as_ref().ok_or("no assignment")?;
+            let is_ready = |it: &&tenure_core::Instance| {
+                let is_current = seen
+                    .nodes
+                    .iter()
+                    .any(|node| node.id == it.node && node.incarnation == it.reported_in);
+                is_current
+                    && assignment.in_sync.contains(&it.node)
+                    && it.report.health.serves()
+                    && it
+                        .report
+                        .role
+                        .is_some_and(|(_, epoch)| epoch == assignment.epoch)
+            };
+            let primary = seen
+                .nodes
+                .iter()
+                .find(|it| Some(it.member()) == assignment.primary);
+            let is_settled = verdict.status <= Severity::Warning
+                && seen.instances.iter().filter(is_ready).count() == instances;
+            let found = primary
+                .filter(|_| is_settled)
+                .map(|it| (it.name.to_string(), assignment.epoch.0));
+            found.ok_or_else(|| format!("{:?}", verdict.findings))
+        };
+        match WAIT.until("a settled service", check).await {
+            Ok(found) => found,
+            Err(why) => panic!(
+                "{why}\n{}",
+                operator::diagnosis(self.client(), &service).await
+            ),
+        }
+    }
+
+    async fn findings(&self) -> String {
+        let status = self.client().ops().status().await.expect("a status");
+        status
+            .findings
+            .iter()
+            .map(|it| format!("{}\n", it.what))
+            .collect()
+    }
+}

@@ -1,0 +1,240 @@
+//! The administrator of a cluster under test, who gives every other process the identity that it needs.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use tenure_client::access::{Invitation, Place, Terms};
+use tenure_client::{Client, Consistency, Login};
+use tenure_core::access::Role;
+use tenure_core::{Automation, ServiceName};
+use tenure_proto::identity::LoginFile;
+use tenure_proto::net::{Credentials, Security};
+
+use super::{Access, Options, Timing};
+use crate::Error;
+use crate::site::config::AgentConfig;
+use crate::wait::Wait;
+
+const WAIT: Wait = Wait::seconds(60).every_ms(5);
+
+/// A client with the role `admin`, and the directory in which it keeps the logins that it hands out.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    client: Client,
+    dir: PathBuf,
+}
+
+impl Admin {
+    /// An admin without a login, which is enough for an open cluster. It connects at its first call.
+    pub(super) fn anonymous(
+        apis: &[SocketAddr],
+        dir: &Path,
+        timing: Timing,
+    ) -> Result<Self, Error> {
+        Self::with_login(apis, dir, timing, None)
+    }
+
+    fn with_login(
+        apis: &[SocketAddr],
+        dir: &Path,
+        timing: Timing,
+        login: Option<Login>,
+    ) -> Result<Self, Error> {
+        let options = timing.client_options().with_login(login);
+        let client = Client::new(apis.iter().map(ToString::to_string), options);
+        Ok(Self {
+            client: client.map_err(Error::failed("making a client"))?,
+            dir: dir.to_path_buf(),
+        })
+    }
+
+    /// Waits until a new cluster has formed, gets a login from its first server, and applies the timing of `options`.
+    pub(super) async fn set_up(
+        apis: &[SocketAddr],
+        dir: &Path,
+        options: &Options,
+    ) -> Result<Self, Error> {
+        let login = match options.access {
+            Access::Open => None,
+            // A server's own login is an admin too, but tests remove and wipe servers.
+            Access::Secure => {
+                let server =
+                    Self::with_login(apis, dir, options.timing, Some(server_login(dir).await?))?;
+                server.wait_for_keys(apis.len()).await?;
+                Some(server.enrol(Role::Admin, "admin", &[]).await?)
+            }
+        };
+        let admin = Self::with_login(apis, dir, options.timing, login)?;
+        if options.timing != Timing::Production {
+            let wanted = options.timing.automation();
+            admin
+                .change_automation(|settings| *settings = wanted)
+                .await?;
+        }
+        Ok(admin)
+    }
+
+    /// Until the state has the keys of all servers, a call that changes something may be refused.
+    async fn wait_for_keys(&self, servers: usize) -> Result<(), Error> {
+        let check = async || match self.client.access().who().await {
+            Ok(all) if all.len() >= servers => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        WAIT.until("the keys of all servers", check).await
+    }
+
+    /// The admin's client.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// The admin's login. None in an open cluster.
+    #[must_use]
+    pub fn login(&self) -> Option<Login> {
+        self.client.login().cloned()
+    }
+
+    /// The TLS settings for raw calls as the admin.
+    #[must_use]
+    pub fn security(&self) -> Security {
+        let login = self.client.login();
+        login.map_or(Security::Plain, |login| login.credentials().to_servers())
+    }
+
+    /// The file in which [`enrol`](Self::enrol) keeps the login of this name.
+    #[must_use]
+    pub fn login_file(&self, name: &str) -> PathBuf {
+        self.dir.join(format!("{name}.pem"))
+    }
+
+    /// Invites a node or a login with rights for these services, and joins as it.
+    ///
+    /// # Errors
+    /// The cluster is open, has no leader, or refuses the name.
+    pub async fn enrol(&self, role: Role, name: &str, services: &[&str]) -> Result<Login, Error> {
+        self.enrol_into(&self.login_file(name), role, name, services)
+            .await
+    }
+
+    /// The login for a process of this name, which is enrolled at the first call. None in an open cluster.
+    ///
+    /// # Errors
+    /// The cluster has no leader, or refuses the name.
+    pub async fn login_for(
+        &self,
+        role: Role,
+        name: &str,
+        services: &[&str],
+    ) -> Result<Option<Login>, Error> {
+        self.enrol_once(&self.login_file(name), role, name, services)
+            .await
+    }
+
+    /// Puts a node's login into its agent's state directory, unless it is there or the cluster is open. The login allows
+    /// only the services that `tables` configures.
+    ///
+    /// # Errors
+    /// The cluster has no leader, or refuses the name.
+    pub async fn enrol_agent(&self, config: &AgentConfig, tables: &str) -> Result<(), Error> {
+        let tables: toml::Table = tables
+            .parse()
+            .map_err(Error::failed("reading an agent's tables"))?;
+        let services = tables.get("services").and_then(toml::Value::as_array);
+        let services: Vec<&str> = services
+            .into_iter()
+            .flatten()
+            .filter_map(|service| service.get("name")?.as_str())
+            .collect();
+        let file = config.state_dir.join("login.pem");
+        self.enrol_once(&file, Role::Node, config.node.as_str(), &services)
+            .await?;
+        Ok(())
+    }
+
+    async fn enrol_once(
+        &self,
+        file: &Path,
+        role: Role,
+        name: &str,
+        services: &[&str],
+    ) -> Result<Option<Login>, Error> {
+        if self.client.login().is_none() {
+            return Ok(None);
+        }
+        if file.exists() {
+            return Login::load(file)
+                .map(Some)
+                .map_err(Error::failed("reading a login"));
+        }
+        self.enrol_into(file, role, name, services).await.map(Some)
+    }
+
+    async fn enrol_into(
+        &self,
+        file: &Path,
+        role: Role,
+        name: &str,
+        services: &[&str],
+    ) -> Result<Login, Error> {
+        let services: Result<_, _> = services.iter().map(|name| ServiceName::new(name)).collect();
+        let services = services.map_err(Error::failed("naming a service"))?;
+        let terms = Terms::new(role, name).with_services(services);
+        let invite = async || {
+            let line = self.client.access().invite(&terms).await;
+            line.map_err(|error| error.to_string())
+        };
+        let line = WAIT.until(format!("an invite for {name}"), invite).await?;
+        let invitation = Invitation::parse(&line).map_err(Error::failed("reading the invite"))?;
+        let joined = invitation.join(Place::Invited, file, Timing::Relaxed.client_options());
+        Ok(joined.await.map_err(Error::failed("joining"))?.login)
+    }
+
+    /// Changes the cluster's automation settings. `change` runs again if the leader changes meanwhile.
+    ///
+    /// # Errors
+    /// The cluster has no leader, or refuses the settings.
+    pub async fn change_automation(&self, change: impl Fn(&mut Automation)) -> Result<(), Error> {
+        let admin = self.client.admin();
+        let attempt = async || {
+            let mut settings = admin.automation(Consistency::Linearizable).await?;
+            let expected = settings.modified;
+            change(&mut settings);
+            admin.set_automation(expected, settings).await
+        };
+        let settled = WAIT.until(
+            "a change of the automation settings",
+            async || match attempt().await {
+                Err(error) if error.is_retryable() || error.may_have_happened() => {
+                    Err(error.to_string())
+                }
+                answer => Ok(answer),
+            },
+        );
+        let answer = settled.await?;
+        answer
+            .map(drop)
+            .map_err(Error::failed("changing the automation settings"))
+    }
+}
+
+/// Waits for the login that server 1 writes at its first start.
+///
+/// # Errors
+/// The server has written none in time.
+pub async fn server_login(dir: &Path) -> Result<Login, Error> {
+    let file = tenure_server::Config::login_file_in(&dir.join("server-1"));
+    let load = async || Login::load(&file).map_err(|error| error.to_string());
+    WAIT.until("the login of server 1", load).await
+}
+
+/// The TLS settings for raw calls to servers, with the key that the login's file has now. Later renewals do not change it.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn security_of(login: &Login) -> Result<Security, Error> {
+    let credentials = LoginFile::read(login.path()).and_then(Credentials::new);
+    Ok(credentials
+        .map_err(Error::file("read", login.path()))?
+        .to_servers())
+}
