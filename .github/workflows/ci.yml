@@ -25,10 +25,18 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: cargo test --locked
 
-  # Lints, docs, real stores, namespaces, the browser and foreign clients.
-  rest:
+  # Each feature set of the published crates, as a user's project compiles it.
+  features:
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo xtask verify features
+
+  # Format, lints, `cargo test` and the smoke tier. The nightly workflow runs all other tests.
+  smoke:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
     container:
       image: rust:1.95-bookworm
       # Namespaces and mounts need the privilege. `--init` reaps the processes whose parents a test has killed.
@@ -40,6 +48,6 @@ jobs:
           node-version: 20
       - uses: taiki-e/install-action@v2
         with:
-          tool: cargo-nextest
+          tool: cargo-nextest@0.9.143
       - uses: Swatinem/rust-cache@v2
-      - run: cargo xtask test --install --rest
+      - run: bash .ci/run

@@ -1,6 +1,6 @@
 name: Nightly
 
-# New seeds and long runs. A failure prints its seed and the command that repeats it.
+# The full tier, new seeds and long runs. A failure prints its seed and the command that repeats it.
 on:
   schedule:
     - cron: "17 2 * * *"
@@ -27,20 +27,19 @@ jobs:
         check:
           - simulate --minutes 30
           - simulate --exhaustive 3
-          - simulate-system --seeds 200 --seed "$(date +%s)"
-          - chaos
-          - power-loss
-          - copies
-          - fuzz --minutes 30
-          - planted --first
+          - stress system --seeds 200 --seed "$(date +%s)"
+          - stress chaos
+          - stress power-loss
+          - stress fuzz --minutes 30
+          - verify planted --first
         include:
-          - { check: deps, tool: cargo-deny }
-          - { check: mutants, tool: cargo-mutants }
-          - { check: test --nightly, tool: cargo-nextest, install: tests }
-          - { check: "test released::", tool: cargo-nextest, install: tests, released: true }
-          - { check: operators, install: tests }
-          - { check: trials, install: tests }
-          - { check: alerts, install: tests alerts }
+          - { check: test --full, tool: cargo-nextest@0.9.143, install: tests mysql }
+          - { check: "test --full released::", tool: cargo-nextest@0.9.143, install: tests, released: true }
+          - { check: stress copies, install: tests }
+          - { check: stress operators, install: tests mysql }
+          - { check: stress trials, install: tests mysql }
+          - { check: verify alerts, install: tests alerts }
+          - { check: verify mutants, tool: cargo-mutants }
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
@@ -50,6 +49,9 @@ jobs:
         uses: taiki-e/install-action@v2
         with:
           tool: ${{ matrix.tool }}
+      # MySQL comes from conda-forge.
+      - if: contains(matrix.install, 'mysql')
+        uses: mamba-org/setup-micromamba@v2
       - if: matrix.install
         env:
           NEEDS: ${{ matrix.install }}
@@ -66,3 +68,13 @@ jobs:
           cargo build --locked -p tenure --target-dir target
           echo "TENURE_RELEASED=$PWD/target/debug/tenure" >> "$GITHUB_ENV"
       - run: cargo xtask ${{ matrix.check }}
+
+  dependencies:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-deny
+      - run: cargo deny --locked check

@@ -1,6 +1,6 @@
-//! The benches, with what they need installed and built.
+//! Builds a release and runs one benchmark on it.
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use crate::packages::Package;
 use crate::stage::{Cargo, Failure};
@@ -9,258 +9,146 @@ use crate::tools::{self, Need};
 /// Valkey comes from conda-forge, because Debian has no Valkey 9.
 const VALKEY: Package = Package::Conda("valkey-server=9.1.0");
 
-/// Measure Tenure and etcd in turns on this machine.
+/// The benchmarks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Name {
+    /// Failover of Redis beside Sentinel and Valkey, or of MariaDB.
+    Failover,
+    /// The servers beside etcd.
+    Etcd,
+    /// The local proxy beside a direct connection and HAProxy.
+    Proxy,
+    /// `tenure run` beside `etcdctl lock`. It needs root.
+    Singleton,
+    /// Files and repositories beside plain git and plain copies. It needs root.
+    Copies,
+    /// 10,000 agents, 10,000 watchers, 2,000 services and a million items.
+    Size,
+}
+
+/// Runs one benchmark.
 #[derive(Debug, Args)]
-#[command(disable_help_flag = true)]
+#[command(disable_help_flag = true, arg_required_else_help = true)]
 pub struct Bench {
-    /// Passed on to the bench, for instance `--etcd PATH` or `--help`.
+    /// The benchmark.
+    name: Name,
+    /// Passed on to the benchmark, for instance `--rounds 5` or `--help`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
 
 impl Bench {
-    /// Builds `tenure` and the bench for release, and runs the bench. Installs a missing etcd if
-    /// permitted, unless `--etcd` names one.
+    /// Builds `tenure` and the benchmark for release, and runs the benchmark.
     ///
     /// # Errors
-    /// When etcd is missing, something does not build, or the bench fails.
+    /// A program is missing, something does not build, or the benchmark fails.
     pub fn run(&self) -> Result<(), Failure> {
-        if self.needs_etcd() {
-            tools::ensure(Need::Bench)?;
+        self.need().map_or(Ok(()), tools::ensure)?;
+        if self.needs_valkey() {
+            VALKEY.ensure()?;
         }
-        run(&self.commands())
+        let commands = self.commands();
+        commands
+            .iter()
+            .try_for_each(|command| command.stage("bench"))
     }
 
-    fn needs_etcd(&self) -> bool {
-        !self.arguments.iter().any(|argument| {
-            argument == "--etcd" || argument.starts_with("--etcd=") || argument == "--help"
-        })
+    /// Whether an option is given, as `OPTION VALUE` or as `OPTION=VALUE`.
+    fn has(&self, option: &str) -> bool {
+        let is_it = |argument: &String| argument.split('=').next() == Some(option);
+        self.arguments.iter().any(is_it)
     }
 
+    fn need(&self) -> Option<Need> {
+        if self.has("--help") {
+            return None;
+        }
+        match self.name {
+            Name::Etcd if self.has("--etcd") => None,
+            Name::Etcd | Name::Singleton => Some(Need::Etcd),
+            Name::Failover if self.has("--clients") || self.is_of_mariadb() => Some(Need::Tests),
+            Name::Failover => Some(Need::Bench),
+            Name::Proxy => Some(Need::Tests),
+            Name::Copies | Name::Size => None,
+        }
+    }
+
+    fn is_of_mariadb(&self) -> bool {
+        self.arguments.join("=").contains("--store=mariadb")
+    }
+
+    fn needs_valkey(&self) -> bool {
+        // An argument that mentions Valkey skips it or names its program.
+        let is_settled =
+            |argument: &String| argument.contains("valkey") && !argument.contains("timeout");
+
+        self.name == Name::Failover
+            && !["--help", "--clients", "--soak-minutes"]
+                .iter()
+                .any(|option| self.has(option))
+            && !self.is_of_mariadb()
+            && !self.arguments.iter().any(is_settled)
+    }
+
+    /// Without the first command, the benchmark could measure an old `tenure`.
     fn commands(&self) -> Vec<Cargo> {
-        commands("versus-etcd", &self.arguments)
-    }
-}
-
-/// Measure the local proxy beside HAProxy.
-#[derive(Debug, Args)]
-#[command(disable_help_flag = true)]
-pub struct BenchProxy {
-    /// Passed on to the bench, for instance `--rounds 5` or `--help`.
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    arguments: Vec<String>,
-}
-
-impl BenchProxy {
-    /// Builds `tenure` and the bench for release and runs the bench. Installs the programs of the tests, if permitted.
-    ///
-    /// # Errors
-    /// When a program is missing, something does not build, or the bench fails.
-    pub fn run(&self) -> Result<(), Failure> {
-        if !asks_for_help(&self.arguments) {
-            tools::ensure(Need::Tests)?;
+        let binary = match self.name {
+            Name::Failover => "failover",
+            Name::Etcd => "versus-etcd",
+            Name::Proxy => "proxy",
+            Name::Singleton => "singleton",
+            Name::Copies => "copies",
+            Name::Size => "size",
+        };
+        let run = Cargo::new(&[
+            "run",
+            "--release",
+            "--locked",
+            "--package",
+            "tenure-benches",
+            "--bin",
+            binary,
+            "--",
+        ]);
+        let run = self.arguments.iter().fold(run, Cargo::arg);
+        if self.has("--help") {
+            return vec![run];
         }
-        run(&commands("proxy", &self.arguments))
+        vec![
+            Cargo::new(&["build", "--release", "--locked", "--package", "tenure"]),
+            run,
+        ]
     }
-}
-
-/// Measure failover of a store under Tenure, and of Redis under Sentinel.
-#[derive(Debug, Args)]
-#[command(disable_help_flag = true)]
-pub struct BenchFailover {
-    /// Passed on to the bench, for instance `--store mariadb`, `--rounds 5`, `--skip sentinel` or `--help`.
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    arguments: Vec<String>,
-}
-
-impl BenchFailover {
-    /// Builds `tenure` and the bench for release and runs the bench. Installs the store's missing programs, if permitted.
-    ///
-    /// # Errors
-    /// When a program is missing, something does not build, or the bench fails.
-    pub fn run(&self) -> Result<(), Failure> {
-        if !asks_for_help(&self.arguments) {
-            tools::ensure(self.need())?;
-            // An argument that mentions Valkey may skip Valkey or name its program. No install is needed then.
-            let is_settled = |it: &String| {
-                it == "--clients" || (it.contains("valkey") && !it.contains("timeout"))
-            };
-            if self.need() == Need::BenchFailover && !self.arguments.iter().any(is_settled) {
-                VALKEY.ensure()?;
-            }
-        }
-        run(&self.commands())
-    }
-
-    fn need(&self) -> Need {
-        if self.arguments.join("=").contains("--store=mariadb") {
-            Need::BenchMysql
-        } else if self.arguments.iter().any(|it| it == "--clients") {
-            Need::Tests
-        } else {
-            Need::BenchFailover
-        }
-    }
-
-    fn commands(&self) -> Vec<Cargo> {
-        commands("failover", &self.arguments)
-    }
-}
-
-/// Measure a large site: memory, CPU and failovers.
-#[derive(Debug, Args)]
-#[command(disable_help_flag = true)]
-pub struct BenchSize {
-    /// Passed on to the bench, for instance `--agents 5000` or `--help`.
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    arguments: Vec<String>,
-}
-
-impl BenchSize {
-    /// Builds `tenure` and the bench for release, and runs the bench.
-    ///
-    /// # Errors
-    /// When something does not build, or the bench fails.
-    pub fn run(&self) -> Result<(), Failure> {
-        run(&commands("size", &self.arguments))
-    }
-}
-
-/// Measure the holders of files and repositories.
-#[derive(Debug, Args)]
-#[command(disable_help_flag = true)]
-pub struct BenchCopies {
-    /// Passed on to the bench, for instance `--rounds 5` or `--help`.
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    arguments: Vec<String>,
-}
-
-impl BenchCopies {
-    /// Builds `tenure` and the bench for release, and runs the bench. It needs the tools of the tests.
-    ///
-    /// # Errors
-    /// When something does not build, or the bench fails.
-    pub fn run(&self) -> Result<(), Failure> {
-        run(&commands("copies", &self.arguments))
-    }
-}
-
-/// Measure how soon a standby's program starts, beside `etcdctl lock`.
-#[derive(Debug, Args)]
-#[command(disable_help_flag = true)]
-pub struct BenchSingleton {
-    /// Passed on to the bench, for instance `--rounds 5` or `--help`.
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    arguments: Vec<String>,
-}
-
-impl BenchSingleton {
-    /// Builds `tenure` and the bench for release, and runs the bench. Installs etcd, if permitted.
-    ///
-    /// # Errors
-    /// When a program is missing, something does not build, or the bench fails.
-    pub fn run(&self) -> Result<(), Failure> {
-        if !asks_for_help(&self.arguments) {
-            tools::ensure(Need::Bench)?;
-        }
-        run(&commands("singleton", &self.arguments))
-    }
-}
-
-/// Run Redis under short leases while all cores are busy.
-#[derive(Debug, Args)]
-pub struct Soak {
-    /// Keep the cores busy for this long.
-    #[arg(long, default_value_t = 60)]
-    minutes: u32,
-    /// The outage objective of the service.
-    #[arg(long, default_value_t = 350)]
-    outage_ms: u64,
-}
-
-impl Soak {
-    /// Builds `tenure` and the failover bench for release, and runs the soak.
-    ///
-    /// # Errors
-    /// When Redis is missing, something does not build, or the primary moves.
-    pub fn run(&self) -> Result<(), Failure> {
-        tools::ensure(Need::BenchFailover)?;
-        let arguments = [
-            format!("--soak-minutes={}", self.minutes),
-            format!("--outage-ms={}", self.outage_ms),
-        ];
-        run(&commands("failover", &arguments))
-    }
-}
-
-fn asks_for_help(arguments: &[String]) -> bool {
-    arguments.iter().any(|argument| argument == "--help")
-}
-
-/// The commands that build `tenure` and run a bench. Without the build, the bench could measure an old `tenure`.
-fn commands(binary: &str, arguments: &[String]) -> Vec<Cargo> {
-    let bench = bench(binary, arguments);
-    if asks_for_help(arguments) {
-        return vec![bench];
-    }
-    vec![tenure(), bench]
-}
-
-fn run(commands: &[Cargo]) -> Result<(), Failure> {
-    commands
-        .iter()
-        .try_for_each(|command| command.stage("bench"))
-}
-
-/// The command that builds `tenure` for release. The bench looks for that binary in its own folder.
-fn tenure() -> Cargo {
-    Cargo::new(&["build", "--release", "--locked", "--package", "tenure"])
-}
-
-fn bench(binary: &str, arguments: &[String]) -> Cargo {
-    let run = Cargo::new(&["run", "--release", "--locked"])
-        .arg("--package")
-        .arg("tenure-benches")
-        .arg("--bin")
-        .arg(binary)
-        .arg("--");
-    arguments.iter().cloned().fold(run, Cargo::arg)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn arguments_reach_the_bench() {
-        let arguments = vec!["--rounds".to_owned(), "5".to_owned()];
-        let commands = BenchFailover { arguments }.commands();
-        let line = commands[1].to_string();
-        assert!(line.ends_with("--bin failover -- --rounds 5"), "{line}");
+    fn bench(name: Name, arguments: &[&str]) -> Bench {
+        let arguments = arguments.iter().map(ToString::to_string).collect();
+        Bench { name, arguments }
     }
 
     #[test]
-    fn a_bench_builds_the_program_that_it_measures() {
-        let lines = |arguments: &[&str]| {
-            let arguments = arguments.iter().map(|a| (*a).to_owned()).collect();
-            let commands = Bench { arguments }.commands();
-            commands.iter().map(Cargo::to_string).collect::<Vec<_>>()
-        };
-        let all = lines(&[]);
-        assert_eq!(all.len(), 2);
-        assert!(all[0].ends_with("--package tenure"), "{}", all[0]);
-        assert!(all[1].contains("--bin versus-etcd"), "{}", all[1]);
-        assert_eq!(lines(&["--help"]).len(), 1);
+    fn a_bench_builds_the_program_that_it_measures_and_gets_its_arguments() {
+        let commands = bench(Name::Failover, &["--rounds", "5"]).commands();
+        let lines: Vec<String> = commands.iter().map(Cargo::to_string).collect();
+        assert!(lines[0].ends_with("--package tenure"), "{lines:?}");
+        assert!(
+            lines[1].ends_with("--bin failover -- --rounds 5"),
+            "{lines:?}"
+        );
+        assert_eq!(bench(Name::Etcd, &["--help"]).commands().len(), 1);
     }
 
     #[test]
-    fn an_etcd_that_was_named_is_not_installed() {
-        let bench = |arguments: &[&str]| Bench {
-            arguments: arguments.iter().map(|a| (*a).to_owned()).collect(),
-        };
-        assert!(bench(&[]).needs_etcd());
-        assert!(bench(&["--seconds", "5"]).needs_etcd());
-        assert!(!bench(&["--etcd", "x"]).needs_etcd());
-        assert!(!bench(&["--etcd=x"]).needs_etcd());
+    fn an_etcd_that_was_named_need_not_be_installed() {
+        assert_eq!(
+            bench(Name::Etcd, &["--seconds", "5"]).need(),
+            Some(Need::Etcd)
+        );
+        assert_eq!(bench(Name::Etcd, &["--etcd", "x"]).need(), None);
+        assert_eq!(bench(Name::Etcd, &["--etcd=x"]).need(), None);
     }
 }

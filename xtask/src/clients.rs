@@ -1,12 +1,12 @@
-//! Tests the clients that the gate leaves out: Go, Ruby, PHP, Envoy, systemd-resolved and the Redis exporter.
+//! Tests the clients that the full tier leaves out: Go, Ruby, PHP, Envoy, systemd-resolved and the Redis exporter.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use crate::debian::{run, unstable};
 use crate::long::tests_of;
 use crate::stage::{Failure, root};
-use crate::stores::{run, unstable};
 use crate::tools::{self, Need};
 
 /// Debian packages that are only unpacked. Installing systemd-resolved would change the machine's name servers.
@@ -34,7 +34,7 @@ pub fn check() -> Result<(), Failure> {
     tools::ensure(Need::Clients)?;
     prepare(&root().join("target/tools")).map_err(|what| Failure {
         what,
-        repeat: "cargo xtask clients".to_owned(),
+        repeat: "cargo xtask verify clients".to_owned(),
     })?;
     tests_of("ports::clients")
         .env("TENURE_ALL_CLIENTS", "1")

@@ -1,4 +1,4 @@
-//! Fuzzes every decoder for a given time. The gate tries only a few hundred cases of each.
+//! Fuzzes every decoder for a given time. The full tier tries only a few hundred cases of each.
 
 use std::time::{Duration, Instant};
 

@@ -6,17 +6,18 @@
 
 pub mod benches;
 pub mod clients;
-pub mod coverage;
+pub mod debian;
+pub mod features;
 pub mod fuzz;
 pub mod gate;
 pub mod long;
 pub mod mutants;
 pub mod packages;
 pub mod planted;
-pub mod policy;
+
 pub mod simulate;
 pub mod source;
 pub mod stage;
-pub mod stores;
+
 pub mod system;
 pub mod tools;

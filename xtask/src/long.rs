@@ -1,4 +1,4 @@
-//! The checks that take too long for the gate. They run the gate's tests with more work, set
+//! The checks that take too long for the full tier. They run its tests with more work, set
 //! through environment variables.
 
 use clap::Args;
@@ -10,7 +10,7 @@ use crate::tools::{self, Need};
 /// Kill, freeze and restart servers under load.
 #[derive(Debug, Args)]
 pub struct Chaos {
-    /// Rounds of faults; the gate runs a few.
+    /// Rounds of faults; the full tier runs a few.
     #[arg(long, default_value_t = 200)]
     steps: u32,
     /// Repeat the run that printed this seed.
@@ -42,7 +42,7 @@ impl Chaos {
 /// Run routine operator actions against real stores, chosen by a seed.
 #[derive(Debug, Args)]
 pub struct Operators {
-    /// Actions on each store; the gate runs a few.
+    /// Actions on each store; the full tier runs a few.
     #[arg(long, default_value_t = 50)]
     steps: u32,
     /// Repeat the run that printed this seed.
@@ -71,7 +71,7 @@ impl Operators {
         for store in [Store::Redis, Store::Mariadb, Store::Mysql] {
             if self.only.is_none_or(|only| only == store) {
                 if store == Store::Mysql {
-                    tools::ensure_extra("mysqld")?;
+                    tools::ensure(Need::Mysql)?;
                 }
                 timed("operators", || self.command(store).stage("operators"))?;
             }
@@ -145,7 +145,7 @@ pub struct Trials {
     /// Repeat the stalls of the run that printed this seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Repeat each fault of MariaDB and MySQL this often; the gate runs it once or twice. 0 skips them.
+    /// Repeat each fault of MariaDB and MySQL this often; the full tier runs it once or twice. 0 skips them.
     #[arg(long, value_name = "ROUNDS", default_value_t = 20)]
     mysql_rounds: u32,
     /// Run only the tests of MariaDB and MySQL.
@@ -167,12 +167,13 @@ impl Trials {
         if self.mysql_rounds == 0 {
             return Ok(());
         }
-        tools::ensure_extra("mysqld")?;
+
+        tools::ensure(Need::Mysql)?;
         timed("mysql", || self.mysql().stage("mysql"))
     }
 
     fn in_namespaces(&self) -> Result<(), Failure> {
-        tools::ensure_extra("namespaces")?;
+        tools::ensure_right("namespaces")?;
         timed("trials", || self.command().stage("trials"))
     }
 
@@ -199,7 +200,7 @@ pub struct Stores {
     versions: Vec<String>,
 }
 
-/// Each version with the package of conda-forge that has it, unless the gate has it, and with its store's name in tests.
+/// Each version with the package of conda-forge that has it, unless the full tier has it, and with its store's name in tests.
 const VERSIONS: [(&str, Option<&str>, &str); 7] = [
     ("redis", None, "redis"),
     ("redis-8", Some("redis-server=8.8.0"), "redis"),
@@ -220,6 +221,9 @@ impl Stores {
         let is_wanted =
             |name: &str| self.versions.is_empty() || self.versions.iter().any(|it| it == name);
         for (name, package, store) in VERSIONS.into_iter().filter(|it| is_wanted(it.0)) {
+            if name == "mysql" {
+                tools::ensure(Need::Mysql)?;
+            }
             let mut commands =
                 vec![tests_named(&format!("on_{store}::")).env("TENURE_CONFORMANCE", "all")];
             if store == "redis" {
@@ -252,10 +256,10 @@ impl Stores {
 /// Lose, drain, remove and join holders under load. The test `faults` also cuts, rots and restores them.
 #[derive(Debug, Args)]
 pub struct Copies {
-    /// Items in the store; the gate has 50.
+    /// Items in the store; the full tier has 50.
     #[arg(long, default_value_t = 3_000)]
     items: u32,
-    /// Faults in the test `faults`; the gate has one of each kind.
+    /// Faults in the test `faults`; the full tier has one of each kind.
     #[arg(long, default_value_t = 300)]
     steps: u32,
     /// Repeat the faults that printed this seed.
@@ -295,7 +299,7 @@ pub(crate) fn tests_of(module: &str) -> Cargo {
 }
 
 fn tests_named(start: &str) -> Cargo {
-    // `--package` would select other features than the gate, and cargo would compile everything again.
+    // `--package` would select other features than the full tier, and cargo would compile everything again.
     Cargo::new(&["test", "--locked", "--test", "e2e"])
         .only(start)
         .arg("--include-ignored")

@@ -1,4 +1,4 @@
-//! `cargo xtask`: the gate, and the checks that take too long for it.
+//! `cargo xtask`: the checks before a commit, and those that take too long for that.
 #![allow(
     clippy::print_stderr,
     reason = "a command-line tool: its output is what it is for"
@@ -9,76 +9,68 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use xtask::stage::Failure;
 use xtask::tools::{self, Need};
-use xtask::{benches, coverage, fuzz, gate, long, mutants, planted, policy, simulate, system};
+use xtask::{benches, clients, features, fuzz, gate, long, mutants, planted, simulate, system};
 
-/// The gate of Tenure, and the checks that take too long for it.
+/// Builds, tests and measures Tenure. CONTRIBUTING.md says when to run what.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
-struct Arguments {
-    #[command(subcommand)]
-    chore: Chore,
-}
-
-#[derive(Subcommand)]
-enum Chore {
-    /// Run the gate: format, lints, docs, `cargo test`, then the tests that need more. It must pass before a commit.
+enum Task {
+    /// Run what must pass before a commit: format, lints, `cargo test` and the smoke tier. Add --full for every test.
     Test(gate::Gate),
-    /// Install the outside programs that a check needs.
+    /// Install the programs that a check needs.
     Install {
         /// The check.
         #[arg(default_value = "tests")]
         need: Need,
     },
-    /// Format every crate.
-    Fix,
-    /// Kill, freeze and restart servers under load, for a number of rounds.
+    /// Simulate controllers and agents under random faults, or replay one seed.
+    Simulate(simulate::Simulate),
+    /// Run one kind of test for much longer, with new seeds.
+    #[command(subcommand)]
+    Stress(Stress),
+    /// Check the tests themselves, and what Tenure works with.
+    #[command(subcommand)]
+    Verify(Verify),
+    /// Measure a release build beside its peers.
+    Bench(benches::Bench),
+}
+
+#[derive(Subcommand)]
+enum Stress {
+    /// Run real servers, clients and agents in simulated time, or replay one seed.
+    System(system::SimulateSystem),
+    /// Kill, freeze and restart servers under load.
     Chaos(long::Chaos),
     /// Run routine operator actions against real stores. No write may be lost, and no primary may move needlessly.
     Operators(long::Operators),
-    /// Test the alert rules in a real Prometheus. Each must fire on its fault, and none in normal operation.
-    Alerts(long::Alerts),
+    /// Partition, kill and stall real processes in network namespaces.
+    Trials(long::Trials),
+    /// Lose, drain, remove and join storage nodes under load.
+    Copies(long::Copies),
     /// Simulate a power cut at every write of the storage.
     PowerLoss(long::PowerLoss),
-    /// Partition, kill and stall real processes in network namespaces, for longer than the gate does.
-    Trials(long::Trials),
-    /// Run each version of each store through its tests, with every request spoilt in turn.
-    Stores(long::Stores),
-    /// Lose, drain, remove and join holders under load, with more items and faults than the gate.
-    Copies(long::Copies),
-    /// Test clients in Go, Ruby and PHP, Envoy and systemd-resolved through a failover.
-    Clients,
-    /// Compare Tenure with etcd. All arguments go to the bench.
-    Bench(benches::Bench),
-    /// Compare the local proxy with a direct connection and HAProxy. All arguments go to the bench.
-    BenchProxy(benches::BenchProxy),
-    /// Measure failover of Redis (also under Sentinel and Valkey) or of MariaDB. All arguments go to the bench.
-    BenchFailover(benches::BenchFailover),
-    /// Measure 10,000 agents, 10,000 watchers, 2,000 services and a million items. All arguments go to the bench.
-    BenchSize(benches::BenchSize),
-    /// Compare `tenure run` with `etcdctl lock`. It needs root. All arguments go to the bench.
-    BenchSingleton(benches::BenchSingleton),
-    /// Compare the holders of files and repositories with plain git and plain copies. It needs root. All arguments go to the bench.
-    BenchCopies(benches::BenchCopies),
-    /// Run short leases while all cores are busy. No primary may move.
-    Soak(benches::Soak),
-    /// Simulate the core under random faults: try more seeds than the gate, or replay one.
-    Simulate(simulate::Simulate),
-    /// Measure the line coverage of the core, by file.
-    Coverage(coverage::Coverage),
     /// Fuzz every decoder that reads from a disk, a network or a person.
     Fuzz(fuzz::Fuzz),
-    /// Run servers, clients and agents in simulated time: try more seeds than the gate, or replay one.
-    SimulateSystem(system::SimulateSystem),
-    /// Plant safety bugs in a copy of the core. Show which check finds each, and after how many seeds.
+}
+
+#[derive(Subcommand)]
+enum Verify {
+    /// Plant safety bugs in a copy of the core, and show which test finds each.
     Planted(planted::Planted),
-    /// Mutate the core's safety rules with cargo-mutants. List the mutants that no test detects.
+    /// Mutate the core's safety rules with cargo-mutants, and list the mutants that no test detects.
     Mutants(mutants::Mutants),
-    /// Check the dependency policy with cargo-deny.
-    Deps,
+    /// Compile each feature set of the published crates from a project outside the workspace.
+    Features,
+    /// Run each supported version of each store through its tests.
+    Stores(long::Stores),
+    /// Run clients in Go, Ruby and PHP, Envoy and systemd-resolved through a failover.
+    Clients,
+    /// Test the alert rules in a real Prometheus. Each must fire on its fault, and none in normal operation.
+    Alerts(long::Alerts),
 }
 
 fn main() -> ExitCode {
-    match run(Arguments::parse().chore) {
+    match run(Task::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("\n{failure}");
@@ -87,32 +79,24 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(chore: Chore) -> Result<(), Failure> {
-    match chore {
-        Chore::Test(gate) => gate.run(),
-        Chore::Install { need } => tools::install(need),
-        Chore::Fix => gate::fix(),
-        Chore::Chaos(chaos) => chaos.run(),
-        Chore::Operators(operators) => operators.run(),
-        Chore::Alerts(alerts) => alerts.run(),
-        Chore::PowerLoss(power_loss) => power_loss.run(),
-        Chore::Trials(trials) => trials.run(),
-        Chore::Stores(stores) => stores.run(),
-        Chore::Copies(copies) => copies.run(),
-        Chore::Clients => xtask::clients::check(),
-        Chore::Bench(bench) => bench.run(),
-        Chore::BenchProxy(bench) => bench.run(),
-        Chore::BenchFailover(bench) => bench.run(),
-        Chore::BenchSize(bench) => bench.run(),
-        Chore::BenchSingleton(bench) => bench.run(),
-        Chore::BenchCopies(bench) => bench.run(),
-        Chore::Soak(soak) => soak.run(),
-        Chore::Simulate(simulate) => simulate.run(),
-        Chore::Coverage(coverage) => coverage.run(),
-        Chore::Fuzz(fuzz) => fuzz.run(),
-        Chore::SimulateSystem(simulate) => simulate.run(),
-        Chore::Planted(planted) => planted.run(),
-        Chore::Mutants(mutants) => mutants.run(),
-        Chore::Deps => policy::check(),
+fn run(task: Task) -> Result<(), Failure> {
+    match task {
+        Task::Test(gate) => gate.run(),
+        Task::Install { need } => tools::install(need),
+        Task::Simulate(simulate) => simulate.run(),
+        Task::Stress(Stress::System(system)) => system.run(),
+        Task::Stress(Stress::Chaos(chaos)) => chaos.run(),
+        Task::Stress(Stress::Operators(operators)) => operators.run(),
+        Task::Stress(Stress::Trials(trials)) => trials.run(),
+        Task::Stress(Stress::Copies(copies)) => copies.run(),
+        Task::Stress(Stress::PowerLoss(power_loss)) => power_loss.run(),
+        Task::Stress(Stress::Fuzz(fuzz)) => fuzz.run(),
+        Task::Verify(Verify::Planted(planted)) => planted.run(),
+        Task::Verify(Verify::Mutants(mutants)) => mutants.run(),
+        Task::Verify(Verify::Features) => features::check(),
+        Task::Verify(Verify::Stores(stores)) => stores.run(),
+        Task::Verify(Verify::Clients) => clients::check(),
+        Task::Verify(Verify::Alerts(alerts)) => alerts.run(),
+        Task::Bench(bench) => bench.run(),
     }
 }

@@ -87,7 +87,7 @@ impl Mutants {
         timed("mutants", || {
             self.check().map_err(|what| Failure {
                 what,
-                repeat: "cargo xtask mutants".to_owned(),
+                repeat: "cargo xtask verify mutants".to_owned(),
             })
         })
     }

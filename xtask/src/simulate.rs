@@ -1,4 +1,4 @@
-//! Simulates the core under random faults: more seeds than the gate tries, or one seed step by step.
+//! Simulates the core under random faults: more seeds than the full tier tries, or one seed step by step.
 
 use clap::Args;
 

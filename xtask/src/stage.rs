@@ -51,8 +51,12 @@ impl Cargo {
     }
 
     /// `cargo` with clippy as the compiler of our crates. A warning fails the build.
+    ///
+    /// Unlike a build, this is incremental unless the caller says otherwise, because lints must answer within seconds.
     pub fn linted(arguments: &[&str]) -> Self {
+        let incremental = std::env::var("CARGO_INCREMENTAL").unwrap_or_else(|_| "1".to_owned());
         Self::new(arguments)
+            .env("CARGO_INCREMENTAL", incremental)
             .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
             .env("CLIPPY_ARGS", "-Dwarnings")
     }

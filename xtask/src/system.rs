@@ -1,4 +1,4 @@
-//! Servers, clients and agents in simulated time, with more seeds than the gate tries, or one seed again.
+//! Servers, clients and agents in simulated time, with more seeds than the full tier tries, or one seed again.
 
 use clap::Args;
 

@@ -194,7 +194,7 @@ fn a_name_that_points_nowhere_is_found() {
         "`text/plain`",
         "`target/release/tenure`",
         "`topology.toml`",
-        "[x](CONTRIBUTING.md#the-tiers)",
+        "[x](CONTRIBUTING.md#three-commands)",
         "# A `b`, c\n[x](#a-b-c)",
         "```sh\ncat `no/such.rs`\n```",
     ] {

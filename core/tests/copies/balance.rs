@@ -55,7 +55,7 @@ fn moved(before: &[Vec<NodeId>], after: &[Vec<NodeId>]) -> u64 {
 }
 
 /// The statistical noise of a share of `copies` copies: four standard deviations, in thousandths.
-/// The gate's short run needs this tolerance; in a long run it is small.
+/// The full tier's short run needs this tolerance; in a long run it is small.
 fn noise(copies: u64) -> u64 {
     4_000 / copies.isqrt()
 }

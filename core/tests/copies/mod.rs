@@ -4,7 +4,7 @@
 //! | variable | what it sets |
 //! |---|---|
 //! | `TENURE_COPIES_SEEDS`, `TENURE_COPIES_SEED` | how many random sequences, and the first one's seed |
-//! | `TENURE_COPIES_PLACED` | items placed to measure balance and movement (20,000 in the gate's short form; 1,000,000 in release for the long one) |
+//! | `TENURE_COPIES_PLACED` | items placed to measure balance and movement (20,000 in the full tier's short form; 1,000,000 in release for the long one) |
 //! | `TENURE_COPIES_ITEMS`, `TENURE_COPIES_NODES` | items (100) and nodes (100) in the figures of memory and speed: run them in release |
 #![allow(
     clippy::disallowed_methods,

@@ -2,7 +2,7 @@
 //! Each sequence extends a shorter one. The promises are checked after every event, and the service
 //! must recover at the end.
 //!
-//! The gate tries every pair of faults. `cargo xtask simulate --exhaustive 3` sets the length
+//! The full tier tries every pair of faults. `cargo xtask simulate --exhaustive 3` sets the length
 //! through `TENURE_EXHAUSTIVE`. That command also tries more worlds and pauses, and prints the
 //! number of states reached.
 
@@ -109,7 +109,7 @@ const IN_THE_GATE: Scope = Scope {
     worlds: 2,
 };
 
-/// Outside the gate, the scope also has a pause of about one lease.
+/// Outside the full tier, the scope also has a pause of about one lease.
 fn scope() -> Scope {
     match number("TENURE_EXHAUSTIVE") {
         None => IN_THE_GATE,

@@ -41,7 +41,7 @@ impl Planted {
     pub fn run(&self) -> Result<(), Failure> {
         self.all().map_err(|what| Failure {
             what,
-            repeat: "cargo xtask planted".to_owned(),
+            repeat: "cargo xtask verify planted".to_owned(),
         })
     }
 

@@ -124,7 +124,11 @@ fn alone(manifest: &str) -> String {
             line
         });
     }
-    format!("{}\n\n[profile.test]\ndebug = false\n", lines.join("\n"))
+    // The tests run once for each bug, so here the optimiser saves more time than it takes.
+    format!(
+        "{}\n\n[profile.test]\nopt-level = 1\ncodegen-units = 4\n",
+        lines.join("\n")
+    )
 }
 
 /// Reads a file.
