@@ -1,9 +1,10 @@
 //! Files, as a person stores them with `tenure` and `curl`.
 
 use tenure_core::access::Role;
+use tenure_proto::net::Wire;
 use testkit::site::holders::{FILES, Site, Wanted};
 use testkit::small_disk::SmallDisk;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{start, start_with_production_timing, verdict};
 
@@ -374,6 +375,39 @@ async fn reads_go_on_without_servers_and_writes_do_not() {
             .0,
         503
     );
+}
+
+/// Sends the body of a request only after its refusal, and then a second request. Returns all that the holder answered.
+async fn refused_before_its_body(mut wire: Box<dyn Wire>, item: &str) -> String {
+    let head = format!("PUT /{item} HTTP/1.1\r\nhost: x\r\ncontent-length: 1\r\n\r\n");
+    wire.write_all(head.as_bytes()).await.expect("it reads");
+    wire.flush().await.expect("it reads");
+    let mut answers = vec![wire.read_u8().await.expect("a refusal")];
+    let rest = b"xGET /none HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
+    wire.write_all(rest).await.expect("it still reads");
+    wire.flush().await.expect("it still reads");
+    wire.read_to_end(&mut answers).await.expect("no reset");
+    String::from_utf8_lossy(&answers).into_owned()
+}
+
+/// A holder that stops reading at its refusal resets a caller that is still sending, and `curl` then loses the refusal.
+#[tokio::test]
+async fn a_holder_reads_the_rest_of_a_request_that_it_has_refused() {
+    let site = start(Wanted::THREE).await;
+    let at = site.stores[0].port(FILES);
+    let without_login = tokio::net::TcpStream::connect(at)
+        .await
+        .expect("it listens");
+    let said = refused_before_its_body(Box::new(without_login), "a").await;
+    assert_eq!(said.matches("HTTP/1.1 403").count(), 2, "{said}");
+
+    let with_login = site.application.connect(at).await.expect("it listens");
+    let said = refused_before_its_body(with_login, "a//b").await;
+    assert!(
+        said.starts_with("HTTP/1.1 400") && said.contains("HTTP/1.1 404"),
+        "{said}"
+    );
+    site.stop().await;
 }
 
 #[tokio::test]

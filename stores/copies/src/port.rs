@@ -32,7 +32,6 @@ use tenure_core::{
 };
 use tenure_proto::net::{Acceptor, Admission, Connections, Incoming, Listener, Remote};
 use tokio::{
-    runtime::Handle,
     sync::Semaphore,
     time::{Instant, sleep, timeout},
 };
@@ -108,8 +107,9 @@ pub(crate) async fn serve(holder: Arc<Holder>, mut incoming: Incoming) {
         let mute = timeout(SILENCE_MAX, asked.clone().cancelled_owned());
         let service = service_fn(move |request: Request<hyper::body::Incoming>| {
             asked.cancel();
+            let request = request.map(|body| stream::lingering(Body::new(body)));
             // A write must clean up after itself, also if its caller goes away.
-            let answer = tokio::spawn(port.clone().answer(remote.clone(), request.map(Body::new)));
+            let answer = tokio::spawn(port.clone().answer(remote.clone(), request));
             async {
                 Ok::<_, Infallible>(
                     answer
@@ -256,9 +256,8 @@ impl Port {
             Method::PUT => {
                 let written = front
                     .write(&name, &mut body, None, condition(&head.headers)?)
-                    .await;
-                stream::linger(&Handle::current(), body);
-                written.and_then(|it| Ok((it.version, json(&it)?)))?
+                    .await?;
+                (written.version, json(&written)?)
             }
             Method::DELETE => {
                 front.remove(&name, condition(&head.headers)?).await?;

@@ -2,11 +2,12 @@
 //! nobody takes a part for the whole.
 
 use crate::{Cause, Error, blocking};
-use axum::body::{Body, BodyDataStream};
+use axum::body::{Body, BodyDataStream, HttpBody as _};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use std::{
     io::{self, BufRead, Read, Write},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 use tokio::{runtime::Handle, sync::mpsc, time::timeout};
@@ -144,8 +145,51 @@ impl Drop for Reader {
     }
 }
 
-/// Discards the rest of a request for a moment.
-pub(crate) fn linger(runtime: &Handle, mut body: BodyDataStream) {
+/// The same body, but if it is dropped before its end, the rest is read and discarded for a moment. Otherwise an early
+/// refusal would reset the stream or close the connection, and a caller that is still sending would never see it.
+pub(crate) fn lingering(body: Body) -> Body {
+    if body.is_end_stream() {
+        return body;
+    }
+    let mut guard = Lingering {
+        unread: Some(body.into_data_stream()),
+        runtime: Handle::current(),
+    };
+    Body::from_stream(stream::poll_fn(move |context| guard.poll_chunk(context)))
+}
+
+struct Lingering {
+    /// None once the body has ended.
+    unread: Option<BodyDataStream>,
+    runtime: Handle,
+}
+
+impl Lingering {
+    fn poll_chunk(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, axum::Error>>> {
+        let Some(body) = &mut self.unread else {
+            return Poll::Ready(None);
+        };
+        let chunk = ready!(body.poll_next_unpin(context));
+        if chunk.is_none() {
+            self.unread = None;
+        }
+        Poll::Ready(chunk)
+    }
+}
+
+impl Drop for Lingering {
+    fn drop(&mut self) {
+        if let Some(body) = self.unread.take() {
+            linger(&self.runtime, body);
+        }
+    }
+}
+
+/// Discards the rest of a body for a moment.
+fn linger(runtime: &Handle, mut body: BodyDataStream) {
     let discard = async move { while let Some(Ok(_)) = body.next().await {} };
     runtime.spawn(async move { timeout(LINGER, discard).await });
 }
