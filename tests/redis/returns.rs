@@ -15,6 +15,12 @@ const ALONE: [(&str, &str); 3] = [("cut:1", "one"), ("cut:2", "two"), ("cut:3", 
 impl Site {
     /// Freezes the replicas, and makes the primary acknowledge writes that no replica gets.
     async fn write_alone(&self, primary: u64, replicas: &[u64]) {
+        // A new primary pauses its writers for a moment. During that pause, its agent could restore the setting between the
+        // commands below. This write changes nothing, and is answered once the pause has ended.
+        eventually("the end of the pause", async || {
+            ask(self.port(primary), &["DEL", "nothing"]).await.ok()
+        })
+        .await;
         for replica in replicas {
             self.freeze(*replica);
         }
