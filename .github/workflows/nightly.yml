@@ -37,6 +37,7 @@ jobs:
           - { check: "test --full released::", tool: cargo-nextest@0.9.143, install: tests, released: true }
           - { check: stress copies, install: tests }
           - { check: stress operators, install: tests mysql }
+          - { check: stress aimed, install: tests mysql }
           - { check: stress trials, install: tests mysql }
           - { check: verify alerts, install: tests alerts }
           - { check: verify mutants, tool: cargo-mutants }
@@ -62,8 +63,10 @@ jobs:
           # The checkout belongs to another user than the container's, and has no tags.
           git config --global --add safe.directory "$PWD"
           git fetch --depth 1 origin 'refs/tags/v*:refs/tags/v*'
-          tag=$(git -c versionsort.suffix=- tag --list 'v*' --sort=-version:refname | head -n 1)
-          git worktree add --detach "$RUNNER_TEMP/released" "${tag:?there is no tag of a release}"
+          tag=$(git -c versionsort.suffix=- tag --list 'v*' --sort=-version:refname | grep -vx v0.1.0 | head -n 1)
+          # Before the first release, the current program runs beside itself.
+          [ -n "$tag" ] || exit 0
+          git worktree add --detach "$RUNNER_TEMP/released" "$tag"
           cd "$RUNNER_TEMP/released"
           cargo build --locked -p tenure --target-dir target
           echo "TENURE_RELEASED=$PWD/target/debug/tenure" >> "$GITHUB_ENV"
