@@ -5,15 +5,18 @@
 
 use crate::{
     Assignment, Epoch, Incarnation, Loss, Member, NodeId, Revision, Scope, ServerId, ServiceName,
-    State, Timestamp, access::Principal,
+    State, Timestamp, access::Principal, limits::NODES_MAX,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 const REVISIONS_PER_ERA: u64 = 1_000_000_000_000;
-/// Epochs, terms, incarnations, and ids of nodes.
-const NUMBERS_PER_ERA: u64 = 1_000_000;
+/// Epochs, terms and incarnations. Each takes a log entry, so they last as long as the revisions do.
+const NUMBERS_PER_ERA: u64 = REVISIONS_PER_ERA;
+const NODES_PER_ERA: u64 = 1_000_000;
+// Removed nodes count toward the limit, so the ids of one era cannot reach those of the next.
+const _: () = assert!((NODES_MAX as u64) < NODES_PER_ERA);
 const SERVERS_PER_ERA: u64 = 100;
 
 /// How often a cluster has recovered from a lost log. The first era is 0.
@@ -33,10 +36,22 @@ impl Era {
         Revision(self.0.saturating_mul(REVISIONS_PER_ERA))
     }
 
-    /// A number above every epoch, term, incarnation and node id of the earlier eras.
+    /// A number above every epoch, term and incarnation of the earlier eras.
     #[must_use]
     pub fn floor(self) -> u64 {
         self.0.saturating_mul(NUMBERS_PER_ERA)
+    }
+
+    /// The floor of the next era. No epoch or incarnation of this era reaches it.
+    #[must_use]
+    pub fn ceiling(self) -> u64 {
+        self.floor().saturating_add(NUMBERS_PER_ERA)
+    }
+
+    /// An id above those of all nodes that earlier eras have added.
+    #[must_use]
+    pub fn node_floor(self) -> NodeId {
+        NodeId(self.0.saturating_mul(NODES_PER_ERA))
     }
 
     /// The first id that this era gives to a server.

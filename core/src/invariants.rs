@@ -26,7 +26,7 @@
 //! | I20 | the longest lease never gets shorter | 1 |
 //! | I21 | every ledger of copies keeps C1 to C5 and the policy of its service | 9 |
 //! | I22 | every step of a ledger keeps C6 and C7 | 9 |
-//! | I23 | a service that recovers has no primary; a promotion in a later era passes that era's floor | 1 |
+//! | I23 | a service that recovers has no primary; a promotion in a later era passes that era's floor; no epoch reaches the next era's floor | 1 |
 
 mod copies;
 
@@ -333,7 +333,8 @@ fn assignment_steps(before: &State, after: &State, found: &mut Found) {
         let is_promoted = moved && !is_adopted && was.epoch.0 > 0;
         found.check(
             23,
-            !is_promoted || now.epoch.0 >= after.era().floor(),
+            (!is_promoted || now.epoch.0 >= after.era().floor())
+                && now.epoch.0 < after.era().ceiling(),
             || describe(was, now),
         );
         let epochs = grown.is_some_and(|grown| grown > 0 || !moved || is_adopted);
@@ -371,7 +372,7 @@ fn node_steps(before: &State, after: &State, found: &mut Found) {
         .keys()
         .filter(|id| !before.nodes.contains_key(id))
     {
-        let has_returned = id.0 < after.era().floor();
+        let has_returned = *id < after.era().node_floor();
         found.check(8, Some(*id) > last || has_returned, || {
             format!("node {id} was used before")
         });

@@ -54,7 +54,7 @@ fn a_node_of_the_lost_log_returns_under_its_id_and_no_new_node_gets_that_id() {
     restore(&mut world);
     let added = world.must(add_node("new"));
     assert!(
-        matches!(added, Some(Created::Node(id)) if id.0 >= Era(1).floor()),
+        matches!(added, Some(Created::Node(id)) if id > Era(1).node_floor()),
         "{added:?}"
     );
     world.must(back("late"));
@@ -63,4 +63,20 @@ fn a_node_of_the_lost_log_returns_under_its_id_and_no_new_node_gets_that_id() {
         Some(member(40, 3))
     );
     assert_eq!(world.must_reject(back("other")).code, RejectCode::NotFound);
+}
+
+/// Promise 1: the next restore continues at the ceiling of this era. A counter that had passed it would then fall.
+#[test]
+fn no_counter_reaches_the_numbers_of_the_next_era() {
+    let mut world = World::small();
+    restore(&mut world);
+    let last = Era(1).ceiling() - 1;
+    world.must(Command::ReturnNode {
+        member: member(2, last),
+        name: node_name("b"),
+    });
+    assert_eq!(
+        world.must_reject(join(2, last)).code,
+        RejectCode::LimitReached
+    );
 }

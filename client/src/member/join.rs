@@ -144,7 +144,7 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
         return Err(Failure::Final(JoinError::OtherCluster(status.cluster)));
     }
     let (nodes, automation, era) = read(client).await?;
-    let is_lost = |id: &NodeId| id.0 < era.floor() && nodes.iter().all(|it| it.id != *id);
+    let is_lost = |id: &NodeId| *id < era.node_floor() && nodes.iter().all(|it| it.id != *id);
     if let Some(node) = spec.id.filter(is_lost) {
         let (incarnation, name) = (Incarnation(0), spec.name.clone());
         let member = Member { node, incarnation };

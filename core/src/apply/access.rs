@@ -332,7 +332,7 @@ fn invited_node(
         return Err(Reject::denied(name, Denied::NotInvited));
     }
     // The node's agent runs on under its earlier id.
-    let is_lost = |id: &NodeId| id.0 < state.era().floor() && !state.nodes.contains_key(id);
+    let is_lost = |id: &NodeId| *id < state.era().node_floor() && !state.nodes.contains_key(id);
     if let Some(node) = was.filter(is_lost) {
         let incarnation = Incarnation(0);
         super::era::return_node(change, Member { node, incarnation }, name)?;

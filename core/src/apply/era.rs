@@ -3,9 +3,9 @@
 use super::{Verdict, assignment::assignment, failover, unchanged, within_limit};
 use crate::access::{AccessKey, Principal};
 use crate::{
-    Assignment, Attributes, Command, Endpoint, Envelope, Epoch, Era, Health, Incarnation, Instance,
-    Key, Lifecycle, LogIndex, Member, Node, NodeId, NodeName, NodeRef, Note, Outcome, Pause,
-    Policy, Record, Reject, RejectCode, Revision, Roster, Scope, ServerId, ServerRecord,
+    Assignment, Attributes, Command, Detail, Endpoint, Envelope, Epoch, Era, Health, Incarnation,
+    Instance, Key, Lifecycle, LogIndex, Member, Node, NodeId, NodeName, NodeRef, Note, Outcome,
+    Pause, Policy, Record, Reject, RejectCode, Revision, Roster, Scope, ServerId, ServerRecord,
     ServerStatus, ServiceName, Settings, State, Subject, Timestamp, Topology, change::Change,
     limits::NODES_MAX, topology,
 };
@@ -43,6 +43,30 @@ pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> Verdi
     };
     change.put(Record::Settings(Arc::new(settings)));
     Ok(None)
+}
+
+/// The epoch of a service's next primary.
+pub(super) fn next_epoch(change: &Change<'_>, now: &Assignment) -> Result<Epoch, Reject> {
+    let epoch = change.state.epoch_after(now);
+    within_era(change, Subject::Assignment(now.service.clone()), epoch.0).map(|()| epoch)
+}
+
+/// The incarnation of a node that joins again.
+pub(super) fn next_incarnation(change: &Change<'_>, node: &Node) -> Result<Incarnation, Reject> {
+    let incarnation = change.state.era().incarnation_after(node.incarnation);
+    within_era(change, Subject::from(&node.name), incarnation.0).map(|()| incarnation)
+}
+
+/// Promise 1: a restore continues at the floor of the next era. A counter that had passed that floor would then fall.
+fn within_era(change: &Change<'_>, subject: Subject, number: u64) -> Result<(), Reject> {
+    let ceiling = change.state.era().ceiling();
+    if number < ceiling {
+        return Ok(());
+    }
+    let reject = Reject::new(RejectCode::LimitReached, subject);
+    Err(reject
+        .values(ceiling.saturating_sub(1), number)
+        .detail(Detail::EraFull))
 }
 
 /// The records that keep the leader from acting on what the log knows of each service.
@@ -116,14 +140,17 @@ pub(super) fn adopt(
 }
 
 pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeName) -> Verdict {
-    let floor = change.state.era().floor();
+    let era = change.state.era();
     let known = change.state.nodes.get(&member.node).cloned();
-    let is_of_earlier_era =
-        member.incarnation.0 < floor && (known.is_some() || member.node.0 < floor);
+    // An earlier restore of the same backup has used this era too, and a known node may have joined again in it.
+    let may_be_lost = match known {
+        Some(_) => era > Era(0) && member.incarnation.0 < era.ceiling(),
+        None => member.incarnation.0 < era.floor() && member.node < era.node_floor(),
+    };
     let is_another = known
         .as_ref()
         .is_some_and(|it| it.name != *name || !it.is_present());
-    if !is_of_earlier_era || is_another || member.node == NodeId(0) {
+    if !may_be_lost || is_another || member.node == NodeId(0) {
         return Err(Reject::new(
             RejectCode::NotFound,
             Subject::Node(member.node.into()),

@@ -117,7 +117,7 @@ fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> Verdict
         | Lifecycle::Removed) => kept,
     };
     let next = Node {
-        incarnation: change.state.era().incarnation_after(last),
+        incarnation: super::era::next_incarnation(change, &now)?,
         lifecycle,
         ..(*now).clone()
     };

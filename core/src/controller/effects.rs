@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 /// An upper bound on the grant, proposal and survey numbers that a leader uses in one term.
 const NUMBERS_PER_TERM: u64 = 1 << 32;
+/// How many terms have numbers of their own. The terms of a later era are far greater, so they wrap around.
+const TERMS: u64 = u64::MAX / NUMBERS_PER_TERM;
 
 /// The purpose of a proposal. It decides which state machine gets the outcome.
 #[derive(Debug, Clone)]
@@ -60,7 +62,7 @@ impl Effects {
         Self {
             outputs: Vec::new(),
             proposals: BTreeMap::new(),
-            counter: term.saturating_mul(NUMBERS_PER_TERM),
+            counter: (term % TERMS).saturating_mul(NUMBERS_PER_TERM),
         }
     }
 
