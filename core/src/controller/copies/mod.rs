@@ -187,6 +187,12 @@ impl CopiesState {
             &mut self.cursor,
         );
         let mut decided = self.take_plan(ctx, service, ledger, &plan);
+        if ledger
+            .holders()
+            .any(|it| may_have_other_data(cluster, service, it))
+        {
+            decided.retain(|it| !matches!(it, CopiesCommand::Drop(_)));
+        }
         let is_idle = decided.is_empty() && plan.transfer.is_empty();
         if let Some(rebalance) = ctx.state.rebalance(service)
             && !rebalance.paused
@@ -482,6 +488,17 @@ fn limits(ledger: &Ledger, state: &CopiesState) -> Limits {
 }
 
 const _: () = assert!(PER_ENTRY <= ITEMS_PER_REQUEST_MAX);
+
+/// Whether a holder's agent is heard, but does not name the data that the ledger knows. The holder's disk may have been
+/// replaced, so no other copy may be dropped in favour of its copies.
+fn may_have_other_data(cluster: &Cluster, service: &ServiceName, holder: &Holder) -> bool {
+    let known = cluster.members.get(holder.node());
+    let status = known.and_then(|it| it.status(service));
+    let folder = status.map(|it| it.holder.as_ref().map(|told| told.folder));
+    !holder.is_lost()
+        && holder.folder() != 0
+        && folder.is_some_and(|it| it != Some(holder.folder()))
+}
 
 /// The command for a holder that is lost, is back, or has other data. None if nothing changed.
 fn change_of(
