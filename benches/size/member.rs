@@ -10,7 +10,7 @@ use tenure_core::agent::{
     Start,
 };
 use tenure_core::{
-    Health, Incarnation, Member, Millis, Moment, NodeId, Note, Position, Presence, ServiceName,
+    Health, Incarnation, Member, Millis, Moment, NodeId, Position, Presence, ServiceName,
 };
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -22,11 +22,11 @@ pub struct LightMember {
     exited: BTreeSet<ServiceName>,
 }
 
-fn position() -> Option<Position> {
-    Some(Position {
-        history: Note::truncated("bench"),
-        offset: 1,
-    })
+fn position() -> Position {
+    Position::at(
+        tenure_core::HistoryId::new("bench").expect("a short name"),
+        1,
+    )
 }
 
 fn running(service: ServiceName, role: Observed) -> Input {
@@ -35,7 +35,11 @@ fn running(service: ServiceName, role: Observed) -> Input {
         run: 1,
         health: Health::Healthy,
         role,
-        position: position().filter(|_| role != Observed::Peer),
+        position: if role == Observed::Peer {
+            Position::Unknown
+        } else {
+            position()
+        },
         ..Observation::nothing()
     };
     Input::Observed { service, seen }

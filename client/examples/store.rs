@@ -88,7 +88,7 @@ impl Store for Words {
             _ => Mode::Idle,
         };
         Ok(match state.history {
-            0 => Facts::new(mode),
+            0 => Facts::new(mode).empty(),
             epoch => Facts::new(mode).at(Epoch(epoch), state.words.len() as u64),
         })
     }

@@ -68,16 +68,13 @@ impl Assignment {
         }
     }
 
-    /// Whether the most advanced instance in `heard` holds every acknowledged write. `heard` are the
-    /// instances that reported their positions after the primary was fenced.
+    /// Whether each acknowledged write is on an instance in `heard`. These instances must have reported their
+    /// positions after the primary was fenced, and must have lost nothing.
     ///
     /// A write since the last change of the in-sync set is on `write_acks` of the acknowledgers. So
     /// `heard` must lack fewer than `write_acks` of them. If `write_acks` is 0, that is impossible, and
     /// nothing is proven. An older write is on every instance of the in-sync set. So one of these must be
     /// in `heard`.
-    ///
-    /// Positions of one history are prefixes of one another. So the most advanced instance has every
-    /// write that any of them has.
     #[must_use]
     pub fn proves_complete(&self, heard: &BTreeSet<NodeId>, write_acks: u32) -> bool {
         let acks = usize::try_from(write_acks).unwrap_or(usize::MAX);

@@ -83,7 +83,6 @@ pub struct Automation {
     /// How long a node may be away before it gets no role until an operator lets it in; 0 means for ever. Otherwise
     /// at least `agent_grace`, and at most a year.
     #[serde(rename = "away_max_ms")]
-    #[cbor(default)]
     #[n(15)] pub away_max: Millis,
 }
 

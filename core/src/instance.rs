@@ -1,8 +1,11 @@
 //! Instances: one service on one node, with its latest report.
 
-use crate::{Attributes, Endpoint, Epoch, Incarnation, NodeId, Note, Revision, ServiceName};
+use crate::{
+    Attributes, Endpoint, Epoch, Incarnation, InstanceFacts, NodeId, Note, Position, Revision,
+    ServiceName,
+};
 use minicbor::{Decode, Encode};
-use schemars::JsonSchema;
+
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -71,24 +74,6 @@ impl fmt::Display for Health {
     }
 }
 
-/// The position of an instance in its history of writes. Offsets compare only within one history.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema, Deserialize, Encode, Decode)]
-#[rustfmt::skip]
-pub struct Position {
-    /// The history that the offset belongs to, such as a replication id.
-    #[n(0)] pub history: Note,
-    /// The offset in that history.
-    #[n(1)] pub offset: u64,
-}
-
-impl Position {
-    /// Whether an instance at this position has every write up to `other`.
-    #[must_use]
-    pub fn covers(&self, other: &Self) -> bool {
-        self.history == other.history && self.offset >= other.offset
-    }
-}
-
 /// What an instance reports about itself. It may differ from what the cluster has decided for it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
@@ -98,34 +83,13 @@ pub struct Report {
     /// The role of the instance, and the epoch of that role.
     #[n(1)] pub role: Option<(Role, Epoch)>,
     /// The position of the instance in its history of writes.
-    #[n(2)] pub position: Option<Position>,
+    #[n(2)] pub position: Position,
     /// A remark, such as the error that makes the instance fail.
     #[n(3)] pub note: Note,
-    /// Small facts for clients that resolve the service, such as a version.
+    /// Free-form values for clients that resolve the service. No decision of the leader depends on them.
     #[n(4)] pub attributes: Attributes,
-}
-
-impl Report {
-    /// The attribute that names the agent's latest destructive act. Each new value enters the history.
-    pub const DESTROYED: &str = "destroyed";
-    /// The attribute with the `HOST:PORT` that clients get in place of the instance's endpoint, while it is primary.
-    pub const PUBLISHED: &str = "published";
-    /// The attribute by which an instance says that it has stopped, and never serves again in this incarnation.
-    pub const ENDED: &str = "ended";
-    /// The attribute of a stateless instance whose program has ended its role on purpose. No operator has to check that.
-    pub const RESIGNED: &str = "resigned";
-    /// The attribute of an instance that only its own agent can stop. It may serve on after its lease has ended.
-    pub const NEEDS_AGENT: &str = "needs_agent";
-    /// The attribute of an instance that has had no role yet: how many replicas are attached to it.
-    pub const ATTACHED: &str = "attached";
-    /// The attribute of an instance that has had no role yet, and receives writes from a primary.
-    pub const FOLLOWS: &str = "follows";
-    /// The attribute with the version of the node's agent. See [`State::of_agent`](crate::State::of_agent).
-    pub const AGENT_VERSION: &str = "agent_version";
-    /// The attribute with the highest feature level that the node's agent supports.
-    pub const AGENT_LEVEL: &str = "agent_level";
-    /// The attribute with the `HOST:PORT` at which the node's agent is asked for pledges.
-    pub const AGENT_PLEDGES: &str = "agent_pledges";
+    /// The other facts on which Tenure decides.
+    #[n(5)] pub facts: InstanceFacts,
 }
 
 /// One service on one node.

@@ -36,6 +36,7 @@ mod event;
 mod history;
 mod id;
 mod instance;
+mod instance_facts;
 pub mod invariants;
 pub mod lease;
 pub mod limits;
@@ -47,6 +48,7 @@ mod pause;
 mod pin;
 mod planner;
 mod policy;
+mod position;
 mod receipt;
 mod record;
 mod reject;
@@ -77,7 +79,10 @@ pub use era::{Era, Horizon, Roster};
 pub use event::Event;
 pub use history::{HistoryEntry, HistoryEvent};
 pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId};
-pub use instance::{Health, Instance, Position, Report, Role};
+pub use instance::{Health, Instance, Report, Role};
+pub use instance_facts::{
+    AgentFacts, BarrierKind, InstanceFacts, MemoryLimit, TestWrite, Unfit, Unmanaged,
+};
 pub use name::{HookName, LoginName, NameError, NodeName, ServiceName, Zone};
 pub use node::{Lifecycle, Node, NodeRef};
 pub use orders::{
@@ -91,6 +96,7 @@ pub use planner::topology::{
     self, Plan, Step, Topology, TopologyInstance, TopologyNode, TopologyService,
 };
 pub use policy::{CopiesPolicy, Kind, LossPolicy, PeersPolicy, Policy, PolicyError, PrimaryPolicy};
+pub use position::{Ancestor, Comparison, HistoryId, Position};
 pub use receipt::{Account, Cause, Completeness, Considered, FenceProof, Phase, Receipt, Timeline};
 pub use record::{Key, Record};
 pub use reject::{Detail, Reject, RejectCode, RejectValues};

@@ -7,6 +7,10 @@
 pub const NAME_BYTES_MAX: usize = 63;
 /// Longest note (reason, comment), in bytes.
 pub const NOTE_BYTES_MAX: usize = 512;
+/// Longest name of a history of writes, in bytes.
+pub const HISTORY_ID_BYTES_MAX: usize = 64;
+/// Most ancestors in one position.
+pub const ANCESTRY_MAX: usize = 4;
 /// Most attributes on one node or instance.
 pub const ATTRIBUTES_MAX: usize = 32;
 /// Longest attribute value, in bytes.
@@ -46,6 +50,8 @@ pub const RECEIPTS_PER_SERVICE_MAX: usize = 32;
 pub const EVIDENCE_MAX: usize = 16;
 /// Most candidates named in one receipt. With [`EVIDENCE_MAX`] it keeps a receipt within one stored row.
 pub const CONSIDERED_MAX: usize = 32;
+/// Most answers that one proof of completeness counts. The receipt must list them all, and the chosen candidate.
+pub const PROOF_ANSWERS_MAX: usize = CONSIDERED_MAX - 1;
 /// Most orders for one holder of copies in one grant.
 pub const ORDERS_PER_GRANT_MAX: usize = 256;
 /// Most orders on which one heartbeat reports.
@@ -56,5 +62,7 @@ pub const ORDER_WHY_BYTES_MAX: usize = 512;
 pub const WEIGHT_MAX: u32 = 100_000;
 
 const _: () = assert!(ATTRIBUTE_VALUE_BYTES_MAX < ATTRIBUTES_BYTES_MAX);
-const _: () = assert!((EVIDENCE_MAX + 2 * CONSIDERED_MAX + 2) * NOTE_BYTES_MAX < 48 * 1024);
+// A position is no larger than a note. Each of its offsets takes up to 16 bytes with its framing.
+const _: () = assert!((ANCESTRY_MAX + 1) * (HISTORY_ID_BYTES_MAX + 16) <= NOTE_BYTES_MAX);
+const _: () = assert!((EVIDENCE_MAX + 2 * CONSIDERED_MAX + 3) * NOTE_BYTES_MAX < 48 * 1024);
 const _: () = assert!(2 * NOTE_BYTES_MAX < CLIENT_TEXT_BYTES_MAX);

@@ -86,11 +86,9 @@ pub struct PrimaryPolicy {
     #[n(4)] pub outage_ms: Millis,
     /// Whether the instances have no data. Then any of them may take over, and the leader picks the first primary.
     /// It cannot change.
-    #[cbor(skip_if = "crate::receipt::is_false")]
     #[n(5)] pub stateless: bool,
     /// Whether the primary stops when no leader renews its lease. It asks for no pledges. So an expired lease is always
     /// a proof that it has stopped. It cannot change.
-    #[cbor(skip_if = "crate::receipt::is_false")]
     #[n(6)] pub needs_quorum: bool,
 }
 
@@ -153,7 +151,6 @@ pub struct CopiesPolicy {
     /// How many transfers one node may send at once, and as many that it may receive; 1 to 128.
     #[n(4)] pub transfers_per_node: u32,
     /// How often the holders read each copy and compare its checksum; up to a year. 0 means never.
-    #[cbor(default)]
     #[n(5)] pub verify_every_ms: Millis,
 }
 

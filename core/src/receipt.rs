@@ -106,10 +106,9 @@ pub enum Completeness {
     #[n(0)] First,
     /// The new primary reached the position of the old primary, whose writes were paused.
     #[n(1)] Equal,
-    /// The new primary is the most advanced of the surveyed instances. Each acknowledged write is on at least one of
-    /// them.
+    /// The new primary has all writes of some surveyed instances. Each acknowledged write is on at least one of them.
     #[n(2)] Proven {
-        /// The nodes that reported their positions after the old primary was fenced.
+        /// The nodes of those instances. They reported their positions after the old primary was fenced.
         #[n(0)] heard: BTreeSet<NodeId>,
     },
     /// The new primary lacks a bounded part of what the old primary last reported.
@@ -140,10 +139,12 @@ impl Completeness {
 pub struct Considered {
     /// The candidate's node.
     #[n(0)] pub node: NodeId,
-    /// The candidate's position, if it reported one.
-    #[n(1)] pub position: Option<Position>,
+    /// The position that the candidate reported.
+    #[n(1)] pub position: Position,
     /// Why the candidate was not chosen. None for the chosen one.
     #[n(2)] pub passed_over: Option<PassedOver>,
+    /// Whether the candidate had been restarted, and might have lacked writes that it had acknowledged.
+    #[n(3)] pub restarted: bool,
 }
 
 /// The steps of a change of primary that a receipt times.
@@ -218,6 +219,8 @@ pub struct Account {
     #[n(4)] pub considered: Vec<Considered>,
     /// When each step was done.
     #[n(5)] pub timeline: Timeline,
+    /// The old primary's latest position. In a switchover, this is its position after the fence.
+    #[n(6)] pub old_primary: Position,
 }
 
 /// The record of one change of primary.
@@ -241,17 +244,7 @@ pub struct Receipt {
     /// What became of the old primary when it returned. None until then.
     #[n(7)] pub returned: Option<Returned>,
     /// Whether the old primary returned with extra writes, and no operator has acknowledged the receipt since.
-    #[cbor(skip_if = "is_false")]
     #[n(8)] pub amended: bool,
-}
-
-/// A record whose flag is not set keeps the bytes that it had before that field existed.
-#[expect(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "the derive passes a reference"
-)]
-pub(crate) fn is_false(flag: &bool) -> bool {
-    !flag
 }
 
 impl Account {
@@ -264,6 +257,13 @@ impl Account {
 }
 
 impl Receipt {
+    /// The position that the new primary had when it was chosen.
+    pub(crate) fn chosen_at(&self) -> &Position {
+        let mut rows = self.account.considered.iter();
+        let chosen = rows.find(|it| it.node == self.to.node);
+        chosen.map_or(&Position::Unknown, |it| &it.position)
+    }
+
     /// Whether an operator has yet to acknowledge something: a failover, a possible loss, or writes that came back.
     #[must_use]
     pub fn is_open(&self) -> bool {

@@ -77,6 +77,14 @@ pub struct InstanceStatus {
     pub roster: Option<Roster>,
 }
 
+impl InstanceStatus {
+    /// Whether a process of the instance runs. A restarted primary does, although its presence says that it has exited.
+    pub(crate) fn has_process(&self) -> bool {
+        let health = self.report.health;
+        self.presence == Presence::Running || health.serves() || health == crate::Health::Starting
+    }
+}
+
 /// Whether an instance's process exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -139,8 +147,8 @@ impl PrimaryState {
 pub struct Surveyed {
     /// The number of the survey.
     pub survey_id: u64,
-    /// The position of the instance. None if it has no data.
-    pub position: Option<Position>,
+    /// The position of the instance.
+    pub position: Position,
     /// How long its pledge to refuse promotion still lasts. 0 without a pledge.
     pub pledged: Millis,
 }

@@ -1,6 +1,6 @@
 //! Settings of the whole cluster, replicated so that all servers agree.
 
-use crate::{NodeId, PolicyError, Report, Revision, State, Timestamp, policy::within};
+use crate::{AgentFacts, NodeId, PolicyError, Revision, State, Timestamp, policy::within};
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -50,19 +50,19 @@ impl Default for Settings {
 }
 
 impl State {
-    /// What a node's agent last said about itself, such as [`Report::AGENT_VERSION`]. One of its instances carries that.
+    /// What a node's agent last said about itself. One of its instances carries that.
     #[must_use]
-    pub fn of_agent(&self, node: NodeId, attribute: &str) -> Option<&str> {
+    pub fn of_agent(&self, node: NodeId) -> Option<&AgentFacts> {
         let mut own = self
             .services_on(node)
             .filter_map(|it| self.instance(it, node));
-        own.find_map(|it| it.report.attributes.get(attribute))
+        own.find_map(|it| it.report.facts.agent.as_ref())
     }
 
     /// The highest feature level that all these servers and all agents support. None if a server's level is unknown.
     /// A program that has joined through the library names no level, and does not count.
     pub fn common_level(&self, of_servers: impl IntoIterator<Item = Option<u32>>) -> Option<u32> {
-        let level = |node: &NodeId| self.of_agent(*node, Report::AGENT_LEVEL)?.parse().ok();
+        let level = |node: &NodeId| Some(self.of_agent(*node)?.feature_level);
         let of_agents = self.nodes().keys().filter_map(level).map(Some);
         of_servers.into_iter().chain(of_agents).min()?
     }

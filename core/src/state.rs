@@ -349,7 +349,7 @@ impl State {
     /// The id that the next node gets. Removed nodes stay known, so it was never used.
     pub(crate) fn next_node(&self) -> NodeId {
         let last = self.nodes.last_key_value().map_or(0, |(id, _)| id.0);
-        NodeId(last.max(self.era().floor())).next()
+        NodeId(last.max(self.era().node_floor().0)).next()
     }
 
     fn put_node(&mut self, node: Arc<Node>) {

@@ -52,7 +52,7 @@ impl fmt::Display for TextError {
 
 impl std::error::Error for TextError {}
 
-fn check(text: &str, max: usize) -> Result<(), TextError> {
+pub(crate) fn check(text: &str, max: usize) -> Result<(), TextError> {
     if text.len() > max {
         return Err(TextError::TooLong {
             bytes: text.len(),

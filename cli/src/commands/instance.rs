@@ -174,29 +174,35 @@ pub(super) fn table(out: Out, instances: &[InstanceView]) -> String {
             dash(it.assigned),
             it.health.clone(),
             dash(role),
-            dash(it.position.as_ref().map(position)),
+            dash(position(&it.position)),
             it.preference.to_string(),
             it.note.to_string(),
         ]
     })
 }
 
-/// A position for people. Long history names are cut: their first characters tell them apart.
-pub(super) fn position(position: &Position) -> String {
+/// A position for people; None if it is unknown. Long history names are cut: their first characters tell them apart.
+pub(super) fn position(position: &Position) -> Option<String> {
     const SHOWN: usize = 8;
-    let history = position.history.as_str();
-    match history.char_indices().nth(SHOWN) {
-        Some((end, _)) if history.chars().count() > SHOWN + 2 => {
-            format!("{}..:{}", &history[..end], position.offset)
-        }
-        Some(_) | None => format!("{history}:{}", position.offset),
-    }
+    let (history, offset) = match position {
+        Position::Unknown => return None,
+        Position::Empty => return Some("empty".to_owned()),
+        Position::Known {
+            history, offset, ..
+        } => (history.as_str(), offset),
+    };
+    // The names of epochs differ only at their ends.
+    let is_long = history.chars().count() > SHOWN + 2 && !history.starts_with("epoch ");
+    Some(match history.char_indices().nth(SHOWN) {
+        Some((end, _)) if is_long => format!("{}..:{offset}", &history[..end]),
+        Some(_) | None => format!("{history}:{offset}"),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::Note;
+    use tenure_core::HistoryId;
 
     #[test]
     fn a_long_history_name_is_truncated() {
@@ -207,8 +213,8 @@ mod tests {
             ("größengrößen", "größengr..:7"),
         ];
         for (history, text) in table {
-            let history = Note::new(history).unwrap();
-            assert_eq!(position(&Position { history, offset: 7 }), text);
+            let history = HistoryId::new(history).unwrap();
+            assert_eq!(position(&Position::at(history, 7)).as_deref(), Some(text));
         }
     }
 }

@@ -8,7 +8,8 @@ use crate::{
 use clap::{Subcommand, builder::PossibleValuesParser};
 use tenure_client::ops::find_node;
 use tenure_core::{
-    Attributes, Command, Epoch, Health, NodeRef, Note, Position, Report, ServiceName,
+    BarrierKind, Command, Epoch, Health, HistoryId, InstanceFacts, NodeRef, Note, Position, Report,
+    ServiceName,
 };
 
 /// The commands of `service manual`.
@@ -75,8 +76,8 @@ Example:
 
 fn position(text: &str) -> Result<Position, &'static str> {
     let parsed = text.rsplit_once(':').and_then(|(history, offset)| {
-        let (history, offset) = (Note::new(history).ok()?, offset.parse().ok()?);
-        Some(Position { history, offset })
+        let (history, offset) = (HistoryId::new(history).ok()?, offset.parse().ok()?);
+        Some(Position::at(history, offset))
     });
     parsed.ok_or("HISTORY:OFFSET is needed, as in a1b2:42")
 }
@@ -124,10 +125,13 @@ pub(super) async fn run(command: ManualCommand, context: &Context) -> Result<Exi
             let report = Report {
                 health: serde_json::from_value::<Health>(health.into())
                     .map_err(Failure::invalid)?,
-                role: None,
-                position,
+                position: position.unwrap_or_default(),
                 note: note.unwrap_or_default(),
-                attributes: Attributes::default(),
+                facts: InstanceFacts {
+                    barrier: BarrierKind::None,
+                    ..InstanceFacts::default()
+                },
+                ..Report::default()
             };
             let (mut member, expected, mut commands) =
                 (find_node(&state, &node)?.member(), None, vec![]);

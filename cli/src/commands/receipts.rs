@@ -89,10 +89,8 @@ pub(super) fn body(view: &ReceiptView) -> String {
         .iter()
         .zip(&view.considered)
         .map(|(one, named)| {
-            let at = one
-                .position
-                .as_ref()
-                .map(|at| format!(" at {}", position(at)));
+            let at = position(&one.position).filter(|_| one.position.history().is_some());
+            let at = at.map(|at| format!(" at {at}"));
             format!(
                 "{}{}: {}",
                 named.node,
@@ -233,11 +231,12 @@ mod tests {
     fn considered(node: u64, offset: u64, passed_over: Option<PassedOver>) -> Considered {
         Considered {
             node: NodeId(node),
-            position: Some(Position {
-                history: note("8f3a"),
+            position: Position::at(
+                tenure_core::HistoryId::new("8f3a").expect("a short name"),
                 offset,
-            }),
+            ),
             passed_over,
+            restarted: false,
         }
     }
 
@@ -276,6 +275,7 @@ mod tests {
                     (Phase::Confirmed, Millis(1_024)),
                 ]
                 .into(),
+                old_primary: Position::Unknown,
             },
             stamp: Timestamp(951_782_399_999),
             acknowledged: false,

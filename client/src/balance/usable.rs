@@ -3,9 +3,6 @@
 use crate::watch::Records;
 use tenure_core::{Endpoint, Key, Lifecycle, NodeId, PinKind, Record, Zone};
 
-/// The attribute with the load of an instance: a whole number; 0 means idle.
-const LOAD: &str = "load";
-
 /// One usable peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Peer {
@@ -36,12 +33,12 @@ fn peer(records: &Records, record: &Record) -> Option<Peer> {
         && node.lifecycle == Lifecycle::Active
         && node.weight > 0
         && !is_pinned_down;
-    let load = instance.report.attributes.get(LOAD);
+
     serves.then(|| Peer {
         node: node.id,
         endpoint: instance.endpoint.clone(),
         zone: node.zone.clone(),
-        load: load.and_then(|load| load.parse().ok()).unwrap_or(0),
+        load: instance.report.facts.load.unwrap_or(0),
         weight: node.weight,
     })
 }
@@ -73,7 +70,6 @@ mod tests {
     }
 
     fn instance(id: u64, change: impl FnOnce(&mut Instance)) -> Record {
-        let load = [(LOAD.to_owned(), "30".to_owned())].into();
         let mut instance = Instance {
             service: ServiceName::new("web-server").unwrap(),
             node: NodeId(id),
@@ -81,7 +77,10 @@ mod tests {
             preference: 100,
             report: Report {
                 health: Health::Healthy,
-                attributes: Attributes::new(load).unwrap(),
+                facts: tenure_core::InstanceFacts {
+                    load: Some(30),
+                    ..Default::default()
+                },
                 ..Report::default()
             },
             reported_in: Incarnation(2),

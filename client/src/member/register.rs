@@ -288,7 +288,7 @@ impl Registrar {
     /// Tells a restored cluster of this member. Any other cluster only lags behind the join.
     async fn come_back(&self, revision: Revision) -> Option<Problem> {
         let (member, name) = (self.member, self.name.clone());
-        if revision.era() == Era(0) || member.incarnation.0 >= revision.era().floor() {
+        if revision.era() == Era(0) || member.incarnation.0 >= revision.era().ceiling() {
             return None;
         }
         let returned = self

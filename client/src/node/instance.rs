@@ -4,7 +4,8 @@ use super::{Facts, Goal, Mode, Validity, store::AnyStore};
 use std::{future::pending, io, time::Duration};
 use tenure_core::agent::{Action, ActionResult, Failure, Input, Observation, Observed};
 use tenure_core::{
-    Attributes, Health, Millis, Note, Position, Presence, Rejoin, Report, ServiceName, Writes,
+    BarrierKind, Health, InstanceFacts, Millis, Note, Position, Presence, Rejoin, ServiceName,
+    Writes,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -167,7 +168,7 @@ impl Instance {
                 if let Action::Quiesce { lasting } = what {
                     self.paused_until = Some(Instant::now() + Duration::from_millis(lasting.0));
                 }
-                ActionResult::At(position(&self.reach(goal).await?))
+                ActionResult::At(self.reach(goal).await?.position)
             }
             Action::Follow { epoch, primary } => {
                 let facts = self
@@ -183,12 +184,12 @@ impl Instance {
                     Goal::Primary { replicas, .. } | Goal::Idle { replicas } => replicas.clone(),
                     Goal::Replica { .. } => Vec::new(),
                 };
-                ActionResult::At(position(&self.reach(Goal::Idle { replicas }).await?))
+                ActionResult::At(self.reach(Goal::Idle { replicas }).await?.position)
             }
             Action::Fence { orderly: false } | Action::Detach => {
-                ActionResult::At(position(&self.reach(idle()).await?))
+                ActionResult::At(self.reach(idle()).await?.position)
             }
-            Action::Measure => ActionResult::At(position(&self.read().await?)),
+            Action::Measure => ActionResult::At(self.read().await?.position),
             Action::Probe { primary } => {
                 let answers = timeout(READ_WITHIN, self.store.answers(primary))
                     .await
@@ -271,10 +272,10 @@ impl Instance {
             .as_ref()
             .filter(|_| !facts.has_resigned)
             .map(|it| format!(": {it}"));
-        (facts.mode, facts.position) = (Mode::Gone, None);
+        (facts.mode, facts.position) = (Mode::Gone, Position::Unknown);
         let facts = facts.failing(format!("its node has left{}", why.unwrap_or_default()));
         self.seen = observation(&facts, false);
-        self.seen.attributes = attributes(&facts, true);
+        self.seen.facts.ended = true;
         self.tell(vec![self.observed()]);
     }
 
@@ -300,14 +301,6 @@ fn idle() -> Goal {
 async fn within<T>(bound: Duration, call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let late = |_| io::Error::other(format!("the store did not answer within {bound:?}"));
     timeout(bound, call).await.map_err(late)?
-}
-
-fn position(facts: &Facts) -> Option<Position> {
-    let (epoch, offset) = facts.position?;
-    Some(Position {
-        history: Note::truncated(&format!("epoch-{epoch}")),
-        offset,
-    })
 }
 
 fn fate_of_tail(rejoin: Rejoin) -> Note {
@@ -342,24 +335,15 @@ fn observation(facts: &Facts, is_peer: bool) -> Observation {
             Health::Healthy
         },
         role,
-        position: position(facts),
+        position: facts.position.clone(),
         writes,
         note: Note::truncated(facts.trouble.as_deref().unwrap_or_default()),
-        attributes: attributes(facts, false),
+        facts: InstanceFacts {
+            resigned: facts.has_resigned,
+            // A store acknowledges a write only after `write_acks` replicas have it.
+            barrier: BarrierKind::None,
+            ..InstanceFacts::default()
+        },
         ..Observation::nothing()
     }
-}
-
-fn attributes(facts: &Facts, has_ended: bool) -> Attributes {
-    let set = [
-        (Report::RESIGNED, facts.has_resigned),
-        (Report::ENDED, has_ended),
-    ]
-    .into_iter()
-    .filter(|(_, is_set)| *is_set);
-    Attributes::new(
-        set.map(|(key, _)| (key.to_owned(), "true".to_owned()))
-            .collect(),
-    )
-    .unwrap_or_default()
 }

@@ -3,7 +3,7 @@
 use super::Validity;
 use futures::future::BoxFuture;
 use std::io;
-use tenure_core::{Endpoint, Epoch, Rejoin};
+use tenure_core::{Endpoint, Epoch, HistoryId, Position, Rejoin};
 
 /// One instance of a service with data. The node reads its facts, gives it a goal, and reads again. Only the facts
 /// prove that a goal is reached.
@@ -96,7 +96,7 @@ pub enum Mode {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     pub(super) mode: Mode,
-    pub(super) position: Option<(Epoch, u64)>,
+    pub(super) position: Position,
     pub(super) run: u64,
     pub(super) trouble: Option<String>,
     pub(super) rejoin: Option<Rejoin>,
@@ -104,12 +104,13 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// The facts of a healthy instance that has never had data.
+    /// The facts of a healthy instance that cannot tell its position. It counts in no proof that a failover loses nothing
+    /// until [`Self::at`] or [`Self::empty`] says more.
     #[must_use]
     pub fn new(mode: Mode) -> Self {
         Self {
             mode,
-            position: None,
+            position: Position::Unknown,
             run: 1,
             trouble: None,
             rejoin: None,
@@ -121,7 +122,14 @@ impl Facts {
     /// with each write. A new primary says its own epoch from its promotion on, and a replica once it has its data.
     #[must_use]
     pub fn at(mut self, epoch: Epoch, offset: u64) -> Self {
-        self.position = Some((epoch, offset));
+        self.position = Position::at(HistoryId::of_epoch(epoch), offset);
+        self
+    }
+
+    /// Says that the instance has no data yet.
+    #[must_use]
+    pub fn empty(mut self) -> Self {
+        self.position = Position::Empty;
         self
     }
 

@@ -192,7 +192,7 @@ pub struct CompletenessView {
 pub struct CandidateView {
     pub node: String,
     pub node_id: NodeId,
-    pub position: Option<Position>,
+    pub position: Position,
     /// Null for the chosen one.
     pub passed_over: Option<Worded<PassedOver>>,
 }

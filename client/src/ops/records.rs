@@ -9,9 +9,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::{collections::BTreeSet, fmt, sync::Arc};
 use tenure_core::{
-    Assignment, Attributes, Automation, Endpoint, Epoch, Instance, Key, Node, NodeId, Note, Pause,
-    Pin, Position, Record, Revision, Scope, ServerRecord, Service, ServiceName, Settings, State,
-    Subject, Timestamp, controller::Hearing,
+    Assignment, Attributes, Automation, Endpoint, Epoch, Instance, InstanceFacts, Key, Node,
+    NodeId, Note, Pause, Pin, Position, Record, Revision, Scope, ServerRecord, Service,
+    ServiceName, Settings, State, Subject, Timestamp, controller::Hearing,
 };
 
 /// The name of a node, or its number when the state does not contain the node.
@@ -184,9 +184,12 @@ pub struct InstanceView {
     pub role: Option<String>,
     /// The epoch of the reported role.
     pub role_epoch: Option<Epoch>,
-    pub position: Option<Position>,
+    pub position: Position,
     pub note: Note,
+    /// Free-form values for clients.
     pub attributes: Attributes,
+    /// The other facts on which Tenure decides.
+    pub facts: InstanceFacts,
     pub modified: Revision,
 }
 
@@ -206,6 +209,7 @@ impl InstanceView {
             position: report.position.clone(),
             note: report.note.clone(),
             attributes: report.attributes.clone(),
+            facts: report.facts.clone(),
             modified: instance.modified,
         }
     }
@@ -347,6 +351,10 @@ pub struct NamedRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(untagged)]
 #[expect(clippy::exhaustive_enums, reason = "it mirrors `Record`")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "each view is printed and dropped"
+)]
 pub enum RecordView {
     Settings(Arc<Settings>),
     Server(Arc<ServerRecord>),

@@ -8,7 +8,7 @@ use super::{DoneView, Ops, declined};
 use crate::Error;
 use schemars::JsonSchema;
 use serde::Serialize;
-use tenure_core::{Command, RecordKind, Report};
+use tenure_core::{Command, RecordKind};
 
 /// The versions of all servers and agents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -46,12 +46,8 @@ impl Ops {
         let nodes = state.nodes().values().filter(|it| it.is_present());
         let agents = nodes.map(|it| VersionView {
             process: format!("node {}", it.name),
-            version: state
-                .of_agent(it.id, Report::AGENT_VERSION)
-                .map(str::to_owned),
-            feature_level: state
-                .of_agent(it.id, Report::AGENT_LEVEL)
-                .and_then(|it| it.parse().ok()),
+            version: state.of_agent(it.id).map(|it| it.version.to_string()),
+            feature_level: state.of_agent(it.id).map(|it| it.feature_level),
         });
         Ok(VersionsView {
             feature_level: state.settings().feature_level,

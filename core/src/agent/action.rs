@@ -2,10 +2,10 @@
 //! kind of store.
 
 use crate::{
-    Attributes, Endpoint, Epoch, Health, Millis, NodeId, Note, Position, Presence, Rejoin, Role,
-    Writes,
+    Attributes, Endpoint, Epoch, Health, InstanceFacts, Millis, NodeId, Note, Position, Presence,
+    Rejoin, Role, Writes,
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 /// The goal that a driver must reach with its instance. Every action is safe to repeat.
 ///
@@ -76,12 +76,12 @@ pub enum ActionResult {
     Done,
     /// The position of the instance after [`Action::Measure`], [`Action::Detach`], [`Action::Quiesce`] or
     /// [`Action::Fence`].
-    At(Option<Position>),
+    At(Position),
     /// The instance follows, after [`Action::Follow`]. A former primary also says how its history
     /// compares, and what became of the writes that only it had.
     Follows(Option<(Rejoin, Note)>),
     /// The position of the primary after [`Action::Permit`]. All other replicas are detached.
-    Permits(Option<Position>),
+    Permits(Position),
     /// Whether the primary answers, after [`Action::Probe`].
     Sees(bool),
 }
@@ -136,15 +136,60 @@ pub struct Observation {
     /// The role that the instance's own state shows.
     pub role: Observed,
     /// The position of the instance in its history of writes.
-    pub position: Option<Position>,
+    pub position: Position,
     /// As primary: how long a real write has made no progress. 0 while writes make progress.
     pub stalled: Millis,
     /// As primary: the result of the latest test write. Without one, the verdict on the service is unknown.
     pub writes: Writes,
     /// A remark, such as the error that makes the instance fail.
     pub note: Note,
-    /// Small facts for clients that resolve the service, such as the version or the load.
+    /// Free-form values for clients that resolve the service.
     pub attributes: Attributes,
+    /// The other facts on which Tenure decides.
+    pub facts: InstanceFacts,
+}
+
+/// The kind of an [`Observation`]. The agent logs each change of it. Tests compare the shapes that real stores produce
+/// with those of the simulation's model.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Shape {
+    presence: Presence,
+    health: Health,
+    role: Observed,
+    position: PositionShape,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum PositionShape {
+    Unknown,
+    Empty,
+    Known,
+    WithAncestry,
+}
+
+impl fmt::Display for Shape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let presence = match self.presence {
+            Presence::Running => "running",
+            Presence::Exited => "exited",
+            Presence::Unknown => "not observable",
+        };
+        let role = match self.role {
+            Observed::Nothing => "no role",
+            Observed::Writable => "writable",
+            Observed::Fenced => "fenced",
+            Observed::Following { linked: true } => "linked replica",
+            Observed::Following { linked: false } => "unlinked replica",
+            Observed::Peer => "peer",
+        };
+        let position = match self.position {
+            PositionShape::Unknown => "unknown position",
+            PositionShape::Empty => "no data",
+            PositionShape::Known => "known position",
+            PositionShape::WithAncestry => "known position with ancestry",
+        };
+        write!(f, "{presence}, {}, {role}, {position}", self.health)
+    }
 }
 
 impl Observation {
@@ -156,11 +201,12 @@ impl Observation {
             run: 0,
             health: Health::Unknown,
             role: Observed::Nothing,
-            position: None,
+            position: Position::Unknown,
             stalled: Millis(0),
             writes: Writes::Unknown,
             note: Note::default(),
             attributes: Attributes::default(),
+            facts: InstanceFacts::default(),
         }
     }
 
@@ -171,7 +217,7 @@ impl Observation {
     /// clients may be served well. The link of a replica counts as down: the agent cannot see it, and the
     /// replica could not take over.
     #[must_use]
-    pub fn unseen(run: u64, role: Observed, position: Option<Position>, why: Note) -> Self {
+    pub fn unseen(run: u64, role: Observed, position: Position, why: Note) -> Self {
         let role = match role {
             Observed::Following { .. } => Observed::Following { linked: false },
             Observed::Nothing | Observed::Writable | Observed::Fenced | Observed::Peer => role,
@@ -186,6 +232,7 @@ impl Observation {
             writes: Writes::Unknown,
             note: why,
             attributes: Attributes::default(),
+            facts: InstanceFacts::default(),
         }
     }
 
@@ -194,6 +241,22 @@ impl Observation {
     #[must_use]
     pub fn is_unseen(&self) -> bool {
         self.presence == Presence::Unknown && self.health.serves()
+    }
+
+    /// The kind of this observation, without its numbers and texts.
+    #[must_use]
+    pub fn shape(&self) -> Shape {
+        Shape {
+            presence: self.presence,
+            health: self.health,
+            role: self.role,
+            position: match &self.position {
+                Position::Unknown => PositionShape::Unknown,
+                Position::Empty => PositionShape::Empty,
+                Position::Known { ancestry, .. } if ancestry.is_empty() => PositionShape::Known,
+                Position::Known { .. } => PositionShape::WithAncestry,
+            },
+        }
     }
 
     /// The role that the agent reports.

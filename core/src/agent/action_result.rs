@@ -22,7 +22,7 @@ impl Instance {
                 self.effects.terms = Some((write_acks, strict));
                 self.sight.seen.role = Observed::Writable;
                 // The old position is no longer valid: a new primary may begin a new history.
-                self.sight.seen.position = None;
+                self.sight.seen.position = Position::Unknown;
                 // If the process restarted during the promotion, the instance holds no epoch any more. It
                 // is fenced next.
                 if self.primary_state.writes_in() == Some(epoch) {
@@ -135,7 +135,7 @@ impl Instance {
     }
 
     /// Answers a survey. After a detach the instance pledges nothing more to the primary of this epoch.
-    fn answer(&mut self, survey_id: Option<u64>, position: Option<Position>, detached: bool) {
+    fn answer(&mut self, survey_id: Option<u64>, position: Position, detached: bool) {
         self.sight.seen.position = position.clone();
         let Some(survey_id) = survey_id else {
             return;
@@ -151,9 +151,9 @@ impl Instance {
     }
 }
 
-fn position(action_result: ActionResult) -> Option<Position> {
+fn position(action_result: ActionResult) -> Position {
     match action_result {
         ActionResult::At(position) | ActionResult::Permits(position) => position,
-        ActionResult::Done | ActionResult::Follows(_) | ActionResult::Sees(_) => None,
+        ActionResult::Done | ActionResult::Follows(_) | ActionResult::Sees(_) => Position::Unknown,
     }
 }

@@ -144,10 +144,11 @@ impl Agent {
 /// observation.
 fn essence(status: &InstanceStatus) -> InstanceStatus {
     let mut essence = status.clone();
-    essence.report.position = None;
+    essence.report.position = crate::Position::Unknown;
     essence.roster = None;
     essence.report.note = crate::Note::default();
     essence.report.attributes = crate::Attributes::default();
+    essence.report.facts = crate::InstanceFacts::default();
     essence.stalled = Millis(u64::from(status.stalled > Millis(0)));
     essence.writes = crate::Writes::Unknown;
     if let PrimaryState::Idle(epoch) = &mut essence.primary_state {

@@ -254,17 +254,10 @@ impl Instance {
             && !self.has_lost_acked_data()
     }
 
-    /// Whether the primary of this epoch restarted and may have lost acknowledged writes, which the
-    /// policy forbids.
+    /// Whether the primary of this epoch has restarted, and may have lost acknowledged writes. It needs a new epoch
+    /// even if the policy allows loss: the leader may never have heard that it served, and no receipt would name the loss.
     pub(super) fn has_lost_acked_data(&self) -> bool {
-        let strict = self
-            .directive
-            .as_ref()
-            .is_none_or(|directive| match directive.wanted {
-                Wanted::Primary { strict, .. } => strict,
-                Wanted::Replica { .. } | Wanted::Standby | Wanted::Peer => true,
-            });
-        strict && !self.sight.data_intact && self.wrote_in == Some(self.epoch)
+        !self.sight.data_intact && self.wrote_in == Some(self.epoch)
     }
 
     fn as_replica(

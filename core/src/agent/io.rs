@@ -10,6 +10,10 @@ use std::collections::BTreeMap;
 
 /// An event for the agent's state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the large variant is the frequent one, and a box would allocate for each"
+)]
 pub enum Input {
     /// A server sent a grant.
     Granted(Grant),

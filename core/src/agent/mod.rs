@@ -16,7 +16,7 @@ mod observation;
 mod pledges;
 mod standing;
 
-pub use action::{Action, ActionResult, Failure, Observation, Observed};
+pub use action::{Action, ActionResult, Failure, Observation, Observed, Shape};
 pub use io::{Input, Output, PersistentRules, PersistentService, PersistentState, Start};
 pub use standing::Standing;
 

@@ -2,7 +2,7 @@
 
 use super::{Observation, Observed, instance::Instance};
 use crate::{
-    Epoch, Health, InstanceStatus, Millis, Moment, Presence, PrimaryState, Report, Role,
+    Epoch, Health, InstanceStatus, Millis, Moment, Position, Presence, PrimaryState, Report, Role,
     ServiceName, Surveyed, Writes,
 };
 
@@ -78,9 +78,14 @@ impl Instance {
             report: Report {
                 health: self.sight.seen.health,
                 role,
-                position: self.sight.seen.position.clone(),
+                // A primary that somebody has made a replica has another's data. The leader would compare its replicas with those.
+                position: match self.sight.strayed_at {
+                    Some(_) => Position::Unknown,
+                    None => self.sight.seen.position.clone(),
+                },
                 note: self.sight.seen.note.clone(),
                 attributes: self.sight.seen.attributes.clone(),
+                facts: self.sight.seen.facts.clone(),
             },
             presence: if self.has_lost_acked_data() {
                 Presence::Exited

@@ -5,12 +5,12 @@ use super::{
     assignment::{assignment, may_be_primary, succeeded},
     at_most,
     instance::instance,
-    known_service, present_node, unchanged,
+    known_service, present_node, proof, unchanged,
 };
 use crate::{
     Account, Assignment, Cause, Command, Completeness, Created, Detail, Epoch, FenceProof, Key,
-    LossPolicy, Member, NodeId, NodeRef, Note, Policy, PrimaryPolicy, Receipt, Record, Reject,
-    RejectCode, Revision, ServiceName, Subject, Timestamp,
+    LossPolicy, Member, NodeId, NodeRef, Note, Policy, Position, PrimaryPolicy, Receipt, Record,
+    Reject, RejectCode, Revision, ServiceName, Subject, Timestamp,
     change::Change,
     limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX, RECEIPTS_PER_SERVICE_MAX},
 };
@@ -110,10 +110,10 @@ fn promote(
         ));
     }
     check_fence(&now, account)?;
-    check_complete(change, &now, to.node, account)?;
     check_size(account)?;
+    check_complete(change, &now, to.node, account)?;
     check_members(change, name, to.node, followers)?;
-    let epoch = change.state.epoch_after(&now);
+    let epoch = super::era::next_epoch(change, &now)?;
     let lossless = account.completeness.is_lossless();
     let next = Assignment {
         service: name.clone(),
@@ -166,7 +166,7 @@ fn check_fence(now: &Assignment, account: &Account) -> Result<(), Reject> {
     Err(Reject::new(RejectCode::NotFenced, subject).detail(Detail::Fence(account.fence)))
 }
 
-/// Promise 3: rejects a new primary that is less complete than the policy demands.
+/// Promise 3: rejects a new primary that is less complete than the policy demands, or than its receipt claims.
 fn check_complete(
     change: &Change<'_>,
     now: &Assignment,
@@ -174,15 +174,28 @@ fn check_complete(
     account: &Account,
 ) -> Result<(), Reject> {
     let policy = primary_policy(change, &now.service)?;
+    let receipt = change.state.receipt(&now.service, now.epoch);
+    let chosen_at = receipt.map_or(&Position::Unknown, |it| it.chosen_at());
     let (holds, otherwise) = match &account.completeness {
         Completeness::First => (now.primary.is_none(), Detail::NotFirst),
-        Completeness::Equal => (account.fence == FenceProof::Confirmed, Detail::NotPaused),
+        Completeness::Equal if account.fence != FenceProof::Confirmed => (false, Detail::NotPaused),
+        Completeness::Equal => (proof::lacks_at_most(account, to, 0), Detail::LacksMore),
         Completeness::Proven { heard } => (
-            heard.contains(&to) && now.proves_complete(heard, policy.write_acks),
+            proof::has_every_acknowledged_write(
+                now,
+                policy.write_acks,
+                chosen_at,
+                account,
+                heard,
+                to,
+            ),
             Detail::Surveyed(heard.len() as u64),
         ),
         Completeness::Stateless => (policy.stateless, Detail::Surveyed(0)),
-        Completeness::Bounded { lacks } => return allow(policy.loss, Some(*lacks), now, to),
+        Completeness::Bounded { lacks } => {
+            allow(policy.loss, Some(*lacks), now, to)?;
+            (proof::lacks_at_most(account, to, *lacks), Detail::LacksMore)
+        }
         Completeness::Unknown => return allow(policy.loss, None, now, to),
     };
     if holds {

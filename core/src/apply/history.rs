@@ -3,8 +3,7 @@
 use crate::access::AccessCommand;
 use crate::copies::CopiesCommand;
 use crate::{
-    Command, Detail, Envelope, HistoryEntry, HistoryEvent as Event, NodeRef, Note, Report, State,
-    Subject,
+    Command, Detail, Envelope, HistoryEntry, HistoryEvent as Event, NodeRef, Note, State, Subject,
 };
 
 /// The entry for a command that has changed the state.
@@ -86,7 +85,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         Command::Acknowledge { service, epoch } => Event::Acknowledged { service: service.clone(), epoch: *epoch },
         // An agent repeats its latest act in each report, so that no change of leader loses it.
         Command::ReportInstance { service, member, report, .. } => {
-            let what = Note::truncated(report.attributes.get(Report::DESTROYED)?);
+            let what = report.facts.destroyed.clone()?;
             let event = Event::Destroyed { instance: instance(service, &NodeRef::Id(member.node)), what };
             return state.history().values().rev().all(|it| it.what != event).then_some(event);
         }

@@ -13,6 +13,7 @@ mod history;
 mod instance;
 mod node;
 mod pin;
+pub(crate) mod proof;
 mod server;
 mod service;
 mod settings;

@@ -185,7 +185,7 @@ impl<'a> Heard<'a> {
                 health: report.health,
                 why: report.note.clone(),
             });
-            let warning = report.attributes.get("warning");
+            let warning = report.facts.warning.as_ref().map(crate::Note::as_str);
             let warning = warning.filter(|it| !is_unwell || !report.note.as_str().contains(it));
             let warns = warning.map(|warning| Problem::InstanceWarns {
                 node: self.ctx.name_of(node),

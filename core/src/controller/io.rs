@@ -101,6 +101,10 @@ impl OperatorRequest {
 
 /// An output of the controller. The driver carries outputs out in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the large variant is the frequent one, and a box would allocate for each"
+)]
 pub enum Output {
     /// Send a grant to a member.
     Grant {

@@ -7,8 +7,8 @@ use super::{
     service::View,
 };
 use crate::{
-    Command, Health, Instance, Member, Millis, Moment, NodeId, Note, Report, ServiceName,
-    limits::BATCH_COMMANDS_MAX,
+    Command, Health, Instance, InstanceFacts, Member, Millis, Moment, NodeId, Note, Report,
+    ServiceName, limits::BATCH_COMMANDS_MAX,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,14 +50,13 @@ impl Reports {
             let key = key_of(now);
             let rested = |at: &Moment| ctx.now.since(*at) >= LOAD_EVERY;
             let differs = is_transition(now, member, &status.report)
-                || (now.report.attributes != status.report.attributes
+                || (has_other_details(&now.report, &status.report)
                     && self.proposed_at.get(&key).is_none_or(rested));
             // The log would reject an oversized batch at every retry. So the remaining reports wait for the next
             // heartbeat.
             let fits = due.len() < BATCH_COMMANDS_MAX;
             // The history names only the first event of a batch. So a second destructive act waits too.
-            let [before, act] =
-                [&now.report, &status.report].map(|it| it.attributes.get(Report::DESTROYED));
+            let [before, act] = [&now.report, &status.report].map(|it| it.facts.destroyed.as_ref());
             let is_new_act = act.is_some() && act != before;
             if differs && fits && !(is_new_act && has_act) && !self.proposed.contains(&key) {
                 has_act |= is_new_act;
@@ -203,11 +202,23 @@ fn answers_replicas(ctx: Context<'_>, cluster: &Cluster, instance: &Instance) ->
     })
 }
 
-/// Whether a report must go into the log: another incarnation, health, role or history.
+/// Whether a report must go into the log at once. A new leader and the proxies decide on these values.
 fn is_transition(now: &Instance, member: Member, report: &Report) -> bool {
-    let history = |report: &Report| report.position.as_ref().map(|it| it.history.clone());
+    let (logged, facts) = (&now.report, &report.facts);
     now.reported_in != member.incarnation
-        || now.report.health != report.health
-        || now.report.role != report.role
-        || history(&now.report) != history(report)
+        || logged.health != report.health
+        || logged.role != report.role
+        || logged.position.history() != report.position.history()
+        || logged.facts.barrier != facts.barrier
+        || logged.facts.needs_agent != facts.needs_agent
+        || logged.facts.ended != facts.ended
+}
+
+/// Whether a report differs in something that may wait. The test write changes all the time, and only the leader reads it.
+fn has_other_details(logged: &Report, report: &Report) -> bool {
+    let facts = InstanceFacts {
+        test_write: logged.facts.test_write,
+        ..report.facts.clone()
+    };
+    logged.attributes != report.attributes || logged.facts != facts
 }

@@ -94,8 +94,12 @@ pub enum PassedOver {
     #[n(16)] AheadButNotNamed { #[n(0)] by: u64 },
     /// The instance has as much data as the chosen one, but ranks lower by zone, preference, load or name.
     #[n(17)] LessPreferred,
-    /// The instance has no position in the history of the chosen instance.
+    /// The instance's history has diverged from that of the chosen instance, or the two cannot be compared.
     #[n(18)] OtherHistory,
+    /// The instance cannot tell its position.
+    #[n(19)] NoPosition,
+    /// The instance has no data.
+    #[n(20)] NoData,
 }
 
 impl From<Unknown> for PassedOver {

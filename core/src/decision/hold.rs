@@ -73,6 +73,8 @@ pub enum Hold {
     /// No candidate is proven to hold every acknowledged write. A `storm` demands that proof under every
     /// policy.
     NotProven { service: ServiceName, gap: Gap, loss: LossPolicy, storm: bool },
+    /// Loss is allowed, but the `awaited` instances were in sync, and may be about to return with more data than `best`.
+    MayHaveMore { service: ServiceName, best: NodeName, awaited: Vec<NodeName> },
     /// No instance may take over. The list is empty if there is no other instance.
     NoCandidate { excluded: Vec<Excluded> },
     /// The node named for a switchover has no replica of the service.
@@ -163,7 +165,7 @@ impl Hold {
             | Self::NoOtherAgent { .. } => HoldCode::Watching,
             Self::StillLinked { .. } | Self::AgentSilent { .. } => HoldCode::AgentGrace,
             Self::MayLiveOnPledges { .. } | Self::NotStopped { .. } => HoldCode::NotFenced,
-            Self::NotProven { .. } => HoldCode::NotProven,
+            Self::NotProven { .. } | Self::MayHaveMore { .. } => HoldCode::NotProven,
             Self::NoCandidate { .. } | Self::NoOtherInstance { .. } => HoldCode::NoCandidate,
             Self::NoSuchNode { .. }
             | Self::NoInstance { .. }
@@ -201,32 +203,45 @@ pub struct Excluded {
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 #[rustfmt::skip]
 pub enum Gap {
-    /// The candidates have several histories, and none is known to be the old primary's.
-    HistoriesDiffer { histories: usize, primary_known: bool },
+    /// `node` may have writes that the best candidate lacks, because their histories differ.
+    NotComparable { node: NodeName, best: NodeName },
     /// The policy asks no replica to acknowledge writes.
     NoWriteAcks,
-    /// Too few of the members that may hold an acknowledged write have answered.
+    /// Too few of the members that may hold an acknowledged write have given a usable answer.
     TooFewHeard { heard: usize, members: usize, more_than: usize, missing: Vec<Missing> },
     /// Only the old primary was in sync.
     OnlyPrimaryInSync,
-    /// No in-sync replica has answered.
+    /// No in-sync replica has given a usable answer.
     NoneInSyncHeard { missing: Vec<Missing> },
     /// `node` has more than the best candidate, but may not take over.
     AheadButUnfit { node: NodeName, best: NodeName, why: PassedOver },
-    /// No candidate has the old primary's history.
-    HistoryLost { best: NodeName },
     /// The best candidate was restarted, and has not caught up since.
     Restarted { best: NodeName },
 }
 
-/// A member whose answer the proof needs. A `restarted` member has answered, but proves nothing. Neither does one that
-/// is `not_comparable`: it has answered without a position, or with one in another history.
+/// A member whose answer the proof needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missing {
     pub node: NodeName,
-    pub restarted: bool,
-    #[serde(default, skip_serializing_if = "crate::receipt::is_false")]
-    pub not_comparable: bool,
+    pub why: Unusable,
+}
+
+/// Why a member does not count in a proof of completeness.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Unusable {
+    /// The member has not answered the survey.
+    NoAnswer,
+    /// The member was restarted, and may lack writes that it had acknowledged.
+    Restarted,
+    /// The member cannot tell its position.
+    NoPosition,
+    /// The member is in sync, but has no data.
+    NoData,
+    /// The member's history has nothing in common with the old primary's.
+    OtherHistory,
+    /// A receipt has no room for the member's answer.
+    TooMany,
 }
 
 /// The kinds of reason for not acting. The numbers are part of the protocol.

@@ -87,7 +87,7 @@ fn possible(state: &State, now: &Assignment, from: NodeId) -> Vec<Move> {
         it.node != from
             && now.in_sync.contains(&it.node)
             && it.preference >= least
-            && it.report.attributes.get("preference") != Some("0")
+            && !it.report.facts.never_primary
             && state.health(it).serves()
             && state.takes_load(it.node)
             && !is_paused(Scope::Node(it.node))

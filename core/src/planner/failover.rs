@@ -1,12 +1,18 @@
 //! Chooses the new primary. Failovers, dry runs and `what-if` all use this one function. It knows nothing
 //! about time or messages.
+//!
+//! [`answers`] orders the candidates by their data, and [`gap`] says why no proof was found.
+
+mod answers;
+mod gap;
 
 use crate::{
-    Assignment, Completeness, Considered, LossPolicy, NodeId, NodeName, Note, Position,
-    PrimaryPolicy, Zone,
-    decision::{Excluded, Gap, Hold, Missing, PassedOver},
-    limits::CONSIDERED_MAX,
+    Assignment, Comparison, Completeness, Considered, NodeId, NodeName, Position, PrimaryPolicy,
+    TestWrite, Zone,
+    decision::{Excluded, Hold, PassedOver},
+    limits::PROOF_ANSWERS_MAX,
 };
+use answers::Answer;
 use std::{cmp::Reverse, collections::BTreeSet};
 
 /// An instance that could take over.
@@ -19,8 +25,9 @@ pub(crate) struct Candidate {
     pub(crate) load: u32,
     /// The major and the minor version of its store.
     pub(crate) release: (u32, u32),
-    /// Its position, by its survey answer or its latest heartbeat. None when it has none.
-    pub(crate) position: Option<Position>,
+    /// Its position, by its survey answer or its latest heartbeat.
+    pub(crate) position: Position,
+    pub(crate) test_write: Option<TestWrite>,
     /// Whether the instance has answered the survey, after the old primary was fenced. Without a survey, this says
     /// whether the leader hears its agent.
     pub(crate) answered: bool,
@@ -43,10 +50,12 @@ impl Candidate {
 pub(crate) struct FailoverInput<'a> {
     pub(crate) assignment: &'a Assignment,
     pub(crate) policy: PrimaryPolicy,
-    /// The history that the old primary wrote, if known.
-    pub(crate) history: Option<Note>,
-    /// The old primary's last known position.
-    pub(crate) last: Option<Position>,
+    /// The latest position that the old primary is known to have reported as primary.
+    pub(crate) primary: Position,
+    /// Whether `primary` was reported just before the old primary stopped. Only then does it bound a loss.
+    pub(crate) bounds_loss: bool,
+    /// The position that the old primary had when it was chosen.
+    pub(crate) chosen_at: Position,
     /// The zone of a node that was just lost. Candidates in other zones come first.
     pub(crate) avoid: Option<Zone>,
     /// The only node that may take over, if the operator named one.
@@ -61,86 +70,98 @@ pub(crate) struct FailoverInput<'a> {
 pub(crate) struct FailoverDecision {
     pub(crate) to: NodeId,
     pub(crate) completeness: Completeness,
+    /// The old primary's position, as the decision used it.
+    pub(crate) old_primary: Position,
     pub(crate) considered: Vec<Considered>,
-    /// The nodes that hold everything that the chosen one holds, itself included.
+    /// The nodes that hold exactly what the chosen one holds, itself included.
     pub(crate) equals: BTreeSet<NodeId>,
 }
 
 /// Chooses the new primary, or says why no instance may take over. Data come first, then pins and policy,
 /// then zone, [`Candidate::rank`] and name.
 pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Hold> {
-    let history = history(input)?;
-    let offset = |candidate: &Candidate| offset(candidate, history.as_ref());
-    let mut answered: Vec<&Candidate> = input.candidates.iter().filter(|it| it.answered).collect();
-    answered.sort_by_key(|it| {
-        let avoided = input.avoid.is_some() && it.zone == input.avoid;
-        let rank = (it.unfit.is_some(), avoided, it.rank());
-        (Reverse(offset(it)), rank, it.name.clone())
-    });
-    let fit =
-        |it: &&&Candidate| it.unfit.is_none() && input.only.is_none_or(|only| only == it.node);
-    let Some(first) = answered.iter().find(fit) else {
+    let answers = answers::ranked(input);
+    let may_take_over = |answer: &&Answer<'_>| {
+        let candidate = answer.candidate;
+        candidate.unfit.is_none() && input.only.is_none_or(|only| only == candidate.node)
+    };
+    let eligible = || answers.iter().filter(may_take_over);
+    let Some(best) = eligible().next() else {
         return Err(no_candidate(input));
     };
-    // A replica without a comparable position may be ahead of all others. If it counted as heard, the proof would
-    // pass although the maximum leaves its writes out.
-    let counted = answered
-        .iter()
-        .filter(|it| it.data_intact && offset(it).is_some());
-    let heard: BTreeSet<NodeId> = counted.clone().map(|it| it.node).collect();
-    let most = counted.filter_map(|it| offset(it)).max();
-    let acks = input.policy.write_acks;
-    let proves = input.assignment.proves_complete(&heard, acks);
-    // A restarted candidate may be ahead by writes that were never acknowledged, so it proves nothing.
-    let complete = |it: &&&Candidate| proves && it.data_intact && offset(it) == most;
-    let proven = answered.iter().filter(fit).find(complete);
-    let chosen = proven.unwrap_or(first);
-    let completeness = match proven {
-        _ if input.policy.stateless => Completeness::Stateless,
-        Some(_) => Completeness::Proven { heard },
-        None => lossy(input, chosen, history.as_ref(), &answered, &heard)?,
+    let proven = |it| {
+        Some((
+            it,
+            Completeness::Proven {
+                heard: proof(input, &answers, it)?,
+            },
+        ))
     };
-    let equal = |it: &&&Candidate| offset(it) == offset(chosen) && offset(it).is_some();
-    let mut equals: BTreeSet<NodeId> = answered.iter().filter(equal).map(|it| it.node).collect();
-    equals.insert(chosen.node);
+    let allowed = |it| Some((it, allowed_loss(input, it)?));
+    let decided = match input.policy.stateless {
+        true => Some((best, Completeness::Stateless)),
+        false => eligible()
+            .find_map(proven)
+            .or_else(|| eligible().find_map(allowed)),
+    };
+    let Some((chosen, completeness)) = decided else {
+        return Err(Hold::NotProven {
+            service: input.assignment.service.clone(),
+            gap: gap::of(input, &answers, best),
+            loss: input.policy.loss,
+            storm: false,
+        });
+    };
+    // An instance that has writes beyond the primary's history must discard its data to follow, so it is not in sync.
+    let is_equal = |it: &&Answer<'_>| {
+        it.position.compare(&chosen.position) == Comparison::Equal
+            && it.position.offset() == it.candidate.position.offset()
+    };
+    let equals = answers.iter().filter(is_equal).chain([chosen]);
     Ok(FailoverDecision {
-        to: chosen.node,
+        to: chosen.candidate.node,
         completeness,
-        considered: considered(input, &answered, chosen, history.as_ref()),
-        equals,
+        old_primary: input.primary.clone(),
+        considered: considered(input, &answers, chosen),
+        equals: equals.map(|it| it.candidate.node).collect(),
     })
 }
 
-/// The history in which the candidates' offsets are compared. Offsets of different histories do not
-/// compare.
-///
-/// This is the old primary's history, if a candidate has any of it. Otherwise, under the policy `never`,
-/// all candidates must agree on one history. That is safe, since they must still prove completeness. That proof shows
-/// that a candidate has every write acknowledged in the old history. Where the policy allows loss, the history of the
-/// most advanced in-sync candidate counts.
-fn history(input: &FailoverInput<'_>) -> Result<Option<Note>, Hold> {
-    let answered = input.candidates.iter().filter(|it| it.answered);
-    let positions = answered.filter_map(|it| Some((it, it.position.as_ref()?)));
-    let histories: BTreeSet<&Note> = positions.clone().map(|(_, at)| &at.history).collect();
-    let known = input.history.as_ref();
-    if let Some(known) = known.filter(|known| histories.contains(known)) {
-        return Ok(Some(known.clone()));
-    }
-    if histories.len() > 1 && input.policy.loss == LossPolicy::Never {
-        let gap = Gap::HistoriesDiffer {
-            histories: histories.len(),
-            primary_known: known.is_some(),
-        };
-        return Err(not_proven(input, gap));
-    }
-    let complete = |it: &Candidate| it.data_intact && input.assignment.in_sync.contains(&it.node);
-    let best = positions.max_by_key(|(it, at)| (complete(it), at.offset, at.history.clone()));
-    Ok(best.map(|(_, at)| at.history.clone()))
+/// Whether a candidate that may take over is expected to have more data than `node`, which is among the candidates.
+pub(crate) fn another_has_more(input: &FailoverInput<'_>, node: NodeId) -> bool {
+    let answers = answers::ranked(input);
+    let own = answers.iter().find(|it| it.candidate.node == node);
+    let mut fit = answers.iter().filter(|it| it.candidate.unfit.is_none());
+    fit.any(|it| own.is_none_or(|own| it.data > own.data))
 }
 
-fn offset(candidate: &Candidate, history: Option<&Note>) -> Option<u64> {
-    let position = candidate.position.as_ref()?;
-    (Some(&position.history) == history).then_some(position.offset)
+/// The answers which prove that `chosen` has every acknowledged write. None if there are too few.
+///
+/// An answer is part of the proof only if `chosen` is known to have all of its writes. So an answer that is unknown or
+/// not comparable can never stand in for the writes that it may have.
+fn proof(
+    input: &FailoverInput<'_>,
+    answers: &[Answer<'_>],
+    chosen: &Answer<'_>,
+) -> Option<BTreeSet<NodeId>> {
+    let in_receipt = answers.iter().take(PROOF_ANSWERS_MAX);
+    let usable = in_receipt.filter(|it| it.unusable.is_none());
+    let covered = usable.filter(|it| chosen.position.covers(&it.position));
+    let heard: BTreeSet<NodeId> = covered.map(|it| it.candidate.node).collect();
+    let proves = input
+        .assignment
+        .proves_complete(&heard, input.policy.write_acks);
+    (proves && heard.contains(&chosen.candidate.node)).then_some(heard)
+}
+
+/// What may be lost with `chosen`. None if the policy does not allow that loss.
+fn allowed_loss(input: &FailoverInput<'_>, chosen: &Answer<'_>) -> Option<Completeness> {
+    let lacks = chosen.position.lacks_of(&input.primary);
+    let lacks = lacks.filter(|_| input.bounds_loss);
+    let loss = lacks.map_or(Completeness::Unknown, |lacks| Completeness::Bounded {
+        lacks,
+    });
+    (!input.lossless && input.policy.loss.allows(lacks)).then_some(loss)
 }
 
 fn no_candidate(input: &FailoverInput<'_>) -> Hold {
@@ -166,128 +187,48 @@ fn no_candidate(input: &FailoverInput<'_>) -> Hold {
     }
 }
 
-/// Says what may be lost, if the policy allows that loss. Otherwise says what the proof lacks.
-fn lossy(
-    input: &FailoverInput<'_>,
-    chosen: &Candidate,
-    history: Option<&Note>,
-    answered: &[&Candidate],
-    heard: &BTreeSet<NodeId>,
-) -> Result<Completeness, Hold> {
-    let last = input.last.as_ref();
-    let last = last.filter(|last| Some(&last.history) == history);
-    let bound = last.zip(offset(chosen, history));
-    let lacks = bound.map(|(last, offset)| last.offset.saturating_sub(offset));
-    if input.policy.loss.allows(lacks) && !input.lossless {
-        return Ok(
-            lacks.map_or(Completeness::Unknown, |lacks| Completeness::Bounded {
-                lacks,
-            }),
-        );
-    }
-    let gap = gap(input, chosen, history, answered, heard);
-    Err(not_proven(input, gap))
-}
-
-fn not_proven(input: &FailoverInput<'_>, gap: Gap) -> Hold {
-    Hold::NotProven {
-        service: input.assignment.service.clone(),
-        gap,
-        loss: input.policy.loss,
-        storm: false,
-    }
-}
-
-/// Says what the proof of completeness lacks.
-fn gap(
-    input: &FailoverInput<'_>,
-    chosen: &Candidate,
-    history: Option<&Note>,
-    answered: &[&Candidate],
-    heard: &BTreeSet<NodeId>,
-) -> Gap {
-    let may: BTreeSet<NodeId> = input.assignment.acknowledgers().collect();
-    let acks = usize::try_from(input.policy.write_acks).unwrap_or(usize::MAX);
-    let counted = heard.intersection(&may).count();
-    if acks == 0 {
-        return Gap::NoWriteAcks;
-    }
-    let all_could_count = input
-        .candidates
-        .iter()
-        .all(|it| it.answered && it.data_intact);
-    if history.is_none() && all_could_count {
-        let best = chosen.name.clone();
-        return Gap::HistoryLost { best };
-    }
-    if counted.saturating_add(acks) <= may.len() {
-        return Gap::TooFewHeard {
-            heard: counted,
-            members: may.len(),
-            more_than: may.len().saturating_sub(acks),
-            missing: missing(input, &may.difference(heard).copied().collect()),
-        };
-    }
-    let in_sync = &input.assignment.in_sync;
-    if in_sync.is_disjoint(&may) {
-        return Gap::OnlyPrimaryInSync;
-    }
-    if in_sync.intersection(&may).all(|node| !heard.contains(node)) {
-        let missing = missing(input, &in_sync.intersection(&may).copied().collect());
-        return Gap::NoneInSyncHeard { missing };
-    }
-    let (best, own) = (chosen.name.clone(), offset(chosen, history));
-    let ahead = |it: &&&Candidate| it.data_intact && offset(it, history) > own;
-    match answered.iter().find(ahead) {
-        Some(ahead) => Gap::AheadButUnfit {
-            node: ahead.name.clone(),
-            best,
-            why: ahead.unfit.clone().unwrap_or(PassedOver::NotNamed),
-        },
-        None => Gap::Restarted { best },
-    }
-}
-
-/// Describes members that the proof could not count. If such a member has answered with its data intact, its position
-/// was the reason.
-fn missing(input: &FailoverInput<'_>, nodes: &BTreeSet<NodeId>) -> Vec<Missing> {
-    let one = |it: &Candidate| Missing {
-        node: it.name.clone(),
-        restarted: it.answered && !it.data_intact,
-        not_comparable: it.answered && it.data_intact,
-    };
-    let all = input.candidates.iter();
-    all.filter(|it| nodes.contains(&it.node)).map(one).collect()
-}
-
+/// The rows of the receipt: the answers in their order, then the candidates that gave none. The chosen one is always
+/// among them.
 fn considered(
     input: &FailoverInput<'_>,
-    answered: &[&Candidate],
-    chosen: &Candidate,
-    history: Option<&Note>,
+    answers: &[Answer<'_>],
+    chosen: &Answer<'_>,
 ) -> Vec<Considered> {
-    let most = offset(chosen, history);
-    let why = |it: &Candidate| match (&it.unfit, most.zip(offset(it, history))) {
-        (Some(why), _) => why.clone(),
-        _ if !it.answered => PassedOver::NoAnswer,
-        _ if !it.data_intact => PassedOver::Restarted,
-        (_, Some((most, at))) if at < most => PassedOver::Behind {
-            by: most.abs_diff(at),
-        },
-        (_, Some((most, at))) if at > most => PassedOver::AheadButNotNamed {
-            by: most.abs_diff(at),
-        },
-        (_, Some(_)) => PassedOver::LessPreferred,
-        (_, None) => PassedOver::OtherHistory,
-    };
+    let answered = answers.iter().map(|it| Considered {
+        node: it.candidate.node,
+        position: it.candidate.position.clone(),
+        restarted: !it.candidate.data_intact,
+        passed_over: (it.candidate.node != chosen.candidate.node).then(|| passed_over(it, chosen)),
+    });
     let silent = input.candidates.iter().filter(|it| !it.answered);
-    let all = answered.iter().copied().chain(silent);
-    let row = |it: &Candidate| Considered {
+    let silent = silent.map(|it| Considered {
         node: it.node,
-        position: it.position.clone().filter(|_| !input.policy.stateless),
-        passed_over: (it.node != chosen.node).then(|| why(it)),
-    };
-    all.take(CONSIDERED_MAX).map(row).collect()
+        position: Position::Unknown,
+        restarted: false,
+        passed_over: Some(it.unfit.clone().unwrap_or(PassedOver::NoAnswer)),
+    });
+    let rows = answered.chain(silent).enumerate();
+    let kept = rows.filter(|(at, row)| *at < PROOF_ANSWERS_MAX || row.passed_over.is_none());
+    kept.map(|(_, row)| row).collect()
+}
+
+fn passed_over(other: &Answer<'_>, chosen: &Answer<'_>) -> PassedOver {
+    if let Some(why) = &other.candidate.unfit {
+        return why.clone();
+    }
+    if !other.candidate.data_intact {
+        return PassedOver::Restarted;
+    }
+    let offsets = other.position.offset().zip(chosen.position.offset());
+    let by = offsets.map_or(0, |(own, chosen)| own.abs_diff(chosen));
+    match (&other.position, other.position.compare(&chosen.position)) {
+        (Position::Unknown, _) => PassedOver::NoPosition,
+        (_, Comparison::Equal) => PassedOver::LessPreferred,
+        (Position::Empty, _) => PassedOver::NoData,
+        (_, Comparison::Behind) => PassedOver::Behind { by },
+        (_, Comparison::Ahead) => PassedOver::AheadButNotNamed { by },
+        (_, Comparison::Diverged | Comparison::NotComparable) => PassedOver::OtherHistory,
+    }
 }
 
 #[cfg(test)]

@@ -85,6 +85,10 @@ pub enum Detail {
     #[n(34)] Fixed(#[n(0)] String),
     /// The primary of a stateless service has not reported that it has stopped.
     #[n(35)] MayRun,
+    /// The positions in the receipt do not show that the new primary lacks as little as the receipt claims.
+    #[n(36)] LacksMore,
+    /// The counter has used all numbers of this era.
+    #[n(37)] EraFull,
 }
 
 impl Detail {

@@ -1,7 +1,9 @@
 //! The messages that tell an operator why the leader does not act.
 
 use super::{aside, join};
-use crate::decision::{Excluded, Gap, Hold, HoldCode, Missing, PassedOver, SwitchoverStep};
+use crate::decision::{
+    Excluded, Gap, Hold, HoldCode, Missing, PassedOver, SwitchoverStep, Unusable,
+};
 use crate::{LossPolicy, NodeName, ServiceName};
 use std::fmt::{self, Display, Formatter};
 
@@ -169,6 +171,16 @@ impl Display for Why<'_> {
             Hold::NotProven {
                 service, gap, loss, ..
             } => write!(f, "{gap}; {}", advice(service, gap, *loss)),
+            Hold::MayHaveMore {
+                service,
+                best,
+                awaited,
+            } => write!(
+                f,
+                "{} may be about to return with more data than {best} has; to go on at once, use `tenure failover \
+                 {service} --accept-loss`",
+                join(awaited, ", ")
+            ),
             Hold::NoCandidate { excluded } => match excluded.as_slice() {
                 [] => write!(f, "there is no other instance"),
                 all => f.write_str(&join(all, "; ")),
@@ -250,7 +262,9 @@ fn unguarded(hold: &Hold, f: &mut fmt::Formatter<'_>) -> fmt::Result {
 /// What an operator can do. Allowing loss is the advice only if no instance can complete the proof any more.
 fn advice(service: &ServiceName, gap: &Gap, loss: LossPolicy) -> String {
     let first = if let Gap::TooFewHeard { missing, .. } | Gap::NoneInSyncHeard { missing } = gap
-        && missing.iter().any(|it| it.not_comparable)
+        && missing
+            .iter()
+            .any(|it| matches!(it.why, Unusable::NoPosition | Unusable::OtherHistory))
     {
         "an instance without a comparable position may have the latest writes, so check its data and its agent's log \
      before you"
@@ -259,19 +273,19 @@ fn advice(service: &ServiceName, gap: &Gap, loss: LossPolicy) -> String {
     };
     match gap {
         Gap::TooFewHeard { missing, .. } | Gap::NoneInSyncHeard { missing }
-            if missing.iter().any(|it| !it.restarted && !it.not_comparable) =>
+            if missing.iter().any(|it| it.why == Unusable::NoAnswer) =>
         {
             "bring the missing instances and their agents back; docs/operating.md says what to do if they are gone \
              for good"
                 .to_owned()
         }
         Gap::AheadButUnfit { node, .. } => format!("let {node} take over"),
-        Gap::HistoriesDiffer { .. } => "compare them, and choose with a policy that allows loss".to_owned(),
+        Gap::NotComparable { .. } => "compare them, and choose with a policy that allows loss".to_owned(),
         Gap::NoWriteAcks
         | Gap::TooFewHeard { .. }
         | Gap::OnlyPrimaryInSync
         | Gap::NoneInSyncHeard { .. }
-        | Gap::HistoryLost { .. }
+
         | Gap::Restarted { .. } => match loss {
             // `failover` cannot name the restarted primary itself.
             LossPolicy::Bounded(_) | LossPolicy::Available if !matches!(gap, Gap::Restarted { .. }) => {
@@ -297,17 +311,9 @@ fn missed(step: SwitchoverStep, from: &NodeName, to: &NodeName) -> String {
 impl Display for Gap {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::HistoriesDiffer {
-                histories,
-                primary_known,
-            } => write!(
+            Self::NotComparable { node, best } => write!(
                 f,
-                "{histories} different histories among the instances that answered, and {}",
-                if *primary_known {
-                    "none is the old primary's"
-                } else {
-                    "the old primary's is not known"
-                }
+                "{node} may have writes that {best} lacks, because their histories differ"
             ),
             Self::NoWriteAcks => write!(
                 f,
@@ -320,23 +326,19 @@ impl Display for Gap {
                 missing,
             } => write!(
                 f,
-                "{heard} of {members} replicas that may hold an acknowledged write answered, but more \
+                "{heard} of {members} replicas that may hold an acknowledged write gave a usable answer, but more \
                  than {more_than} are needed; missing: {}",
                 join(missing, ", ")
             ),
             Self::OnlyPrimaryInSync => write!(f, "only the old primary was in sync"),
             Self::NoneInSyncHeard { missing } => write!(
                 f,
-                "no other in-sync instance answered; missing: {}",
+                "no other in-sync instance gave a usable answer; missing: {}",
                 join(missing, ", ")
             ),
             Self::AheadButUnfit { node, best, why } => {
                 write!(f, "{node} is ahead of {best} and cannot take over: {why}")
             }
-            Self::HistoryLost { best } => write!(
-                f,
-                "no instance that answered has the old primary's history; {best} would come first"
-            ),
             Self::Restarted { best } => {
                 write!(f, "{best} was restarted, and has not caught up since")
             }
@@ -346,14 +348,15 @@ impl Display for Gap {
 
 impl Display for Missing {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        self.node.fmt(f)?;
-        if self.restarted {
-            f.write_str(" (restarted, not caught up since)")?;
-        }
-        if self.not_comparable {
-            f.write_str(" (reported no position that can be compared with the others)")?;
-        }
-        Ok(())
+        let why = match self.why {
+            Unusable::NoAnswer => return self.node.fmt(f),
+            Unusable::Restarted => "restarted, not caught up since",
+            Unusable::NoPosition => "cannot tell its position",
+            Unusable::NoData => "has lost its data",
+            Unusable::OtherHistory => "has another history of writes than the old primary",
+            Unusable::TooMany => "more replicas than a proof can count",
+        };
+        write!(f, "{} ({why})", self.node)
     }
 }
 

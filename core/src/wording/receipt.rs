@@ -151,7 +151,9 @@ impl Display for PassedOver {
                 write!(f, "{by} ahead, but the operator named another node")
             }
             Self::LessPreferred => write!(f, "equally complete, less preferred"),
-            Self::OtherHistory => write!(f, "has no position in this history"),
+            Self::OtherHistory => write!(f, "has another history of writes"),
+            Self::NoPosition => write!(f, "cannot tell its position"),
+            Self::NoData => write!(f, "has no data"),
         }
     }
 }

@@ -156,6 +156,14 @@ impl fmt::Display for Detail {
             Self::Fence(proof) => proof.fmt(f),
             Self::NotFirst => write!(f, "the service has a primary already"),
             Self::NotPaused => write!(f, "the old primary did not confirm its fence"),
+            Self::LacksMore => write!(
+                f,
+                "its position does not show that it has the old primary's writes"
+            ),
+            Self::EraFull => write!(
+                f,
+                "this era has no number left; a backup and `tenure restore` begin the next one"
+            ),
             Self::Surveyed(count) => {
                 write!(f, "the answers of {count} instance(s) do not prove it")
             }

@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
 };
-use tenure_core::{Attributes, Endpoint, NodeName, Note, ServiceName, Zone};
+use tenure_core::{Attributes, Endpoint, HistoryId, NodeName, Note, ServiceName, Zone};
 
 /// Parses a required message.
 pub(super) fn message<W, T>(field: &str, value: Option<W>) -> Result<T, ParseError>
@@ -127,6 +127,10 @@ fn text<T, E: fmt::Display>(field: &str, parsed: Result<T, E>) -> Result<T, Pars
 
 pub(super) fn note(field: &str, value: &str) -> Result<Note, ParseError> {
     text(field, Note::new(value))
+}
+
+pub(super) fn history_id(field: &str, value: &str) -> Result<HistoryId, ParseError> {
+    text(field, HistoryId::new(value))
 }
 
 pub(super) fn endpoint(field: &str, value: &str) -> Result<Endpoint, ParseError> {

@@ -1,5 +1,6 @@
 //! Converts heartbeats, with the status of each instance.
 
+use super::position::{position, position_to_wire};
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
@@ -151,7 +152,7 @@ impl TryFrom<v1::Surveyed> for Surveyed {
     fn try_from(wire: v1::Surveyed) -> Result<Self, ParseError> {
         Ok(Self {
             survey_id: wire.survey_id,
-            position: field::optional("position", wire.position)?,
+            position: position("position", wire.position)?,
             pledged: Millis(wire.pledged_ms),
         })
     }
@@ -161,7 +162,7 @@ impl From<&Surveyed> for v1::Surveyed {
     fn from(surveyed: &Surveyed) -> Self {
         Self {
             survey_id: surveyed.survey_id,
-            position: surveyed.position.as_ref().map(Into::into),
+            position: position_to_wire(&surveyed.position),
             pledged_ms: surveyed.pledged.0,
         }
     }

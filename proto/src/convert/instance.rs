@@ -1,8 +1,9 @@
 //! Converts instances and their reports.
 
+use super::position::{position, position_to_wire};
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
-use tenure_core::{Epoch, Health, Incarnation, Instance, Position, Report, Revision, Role};
+use tenure_core::{Epoch, Health, Incarnation, Instance, Report, Revision, Role};
 
 fn health(field: &str, number: i32) -> Result<Health, ParseError> {
     Ok(match field::known(field, number)? {
@@ -50,26 +51,6 @@ impl From<Role> for v1::Role {
     }
 }
 
-impl TryFrom<v1::Position> for Position {
-    type Error = ParseError;
-
-    fn try_from(wire: v1::Position) -> Result<Self, ParseError> {
-        Ok(Self {
-            history: field::note("history", &wire.history)?,
-            offset: wire.offset,
-        })
-    }
-}
-
-impl From<&Position> for v1::Position {
-    fn from(position: &Position) -> Self {
-        Self {
-            history: position.history.as_str().to_owned(),
-            offset: position.offset,
-        }
-    }
-}
-
 impl TryFrom<v1::Report> for Report {
     type Error = ParseError;
 
@@ -77,9 +58,10 @@ impl TryFrom<v1::Report> for Report {
         Ok(Self {
             health: health("health", wire.health)?,
             role: role(wire.role, wire.epoch)?,
-            position: field::optional("position", wire.position)?,
+            position: position("position", wire.position)?,
             note: field::note("note", &wire.note)?,
             attributes: field::attributes("attributes", wire.attributes)?,
+            facts: field::optional("facts", wire.facts)?.unwrap_or_default(),
         })
     }
 }
@@ -94,9 +76,10 @@ impl From<&Report> for v1::Report {
             health: v1::Health::from(report.health).into(),
             role: role.into(),
             epoch,
-            position: report.position.as_ref().map(Into::into),
+            position: position_to_wire(&report.position),
             note: report.note.as_str().to_owned(),
             attributes: field::attributes_to_wire(&report.attributes),
+            facts: Some((&report.facts).into()),
         }
     }
 }

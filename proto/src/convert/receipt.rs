@@ -1,5 +1,6 @@
 //! Converts receipts.
 
+use super::position::{position, position_to_wire};
 use super::{
     assignment::{nodes, nodes_to_wire},
     field,
@@ -128,11 +129,12 @@ impl TryFrom<v1::receipt::Considered> for Considered {
     fn try_from(wire: v1::receipt::Considered) -> Result<Self, ParseError> {
         Ok(Self {
             node: node_id("node", wire.node)?,
-            position: field::optional("position", wire.position)?,
+            position: position("position", wire.position)?,
             passed_over: wire
                 .passed_over
                 .map(|why| reason("passed_over", why))
                 .transpose()?,
+            restarted: wire.restarted,
         })
     }
 }
@@ -141,8 +143,9 @@ impl From<&Considered> for v1::receipt::Considered {
     fn from(considered: &Considered) -> Self {
         Self {
             node: considered.node.0,
-            position: considered.position.as_ref().map(Into::into),
+            position: position_to_wire(&considered.position),
             passed_over: considered.passed_over.as_ref().map(v1::Reason::of),
+            restarted: considered.restarted,
         }
     }
 }
@@ -192,6 +195,7 @@ impl TryFrom<v1::Receipt> for Receipt {
                 evidence: field::list("evidence", wire.evidence, EVIDENCE_MAX, reason)?,
                 considered: field::messages("considered", wire.considered, CONSIDERED_MAX)?,
                 timeline: timeline(wire.timeline),
+                old_primary: position("old_primary", wire.old_primary)?,
             },
             stamp: Timestamp(wire.stamp_ms),
             acknowledged: wire.acknowledged,
@@ -218,6 +222,7 @@ impl From<&Receipt> for v1::Receipt {
             stamp_ms: receipt.stamp.0,
             acknowledged: receipt.acknowledged,
             amended: receipt.amended,
+            old_primary: position_to_wire(&account.old_primary),
             returned: receipt.returned.as_ref().map(Into::into),
         }
     }

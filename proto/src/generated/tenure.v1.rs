@@ -120,12 +120,165 @@ pub struct Service {
     #[prost(uint64, tag = "4")]
     pub modified: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+/// How much of a service's writes an instance has. An absent position is unknown.
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Position {
     #[prost(string, tag = "1")]
     pub history: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub offset: u64,
+    /// The parent of `history`, then the parent of that one, and so on; 4 at most.
+    #[prost(message, repeated, tag = "3")]
+    pub ancestry: ::prost::alloc::vec::Vec<position::Ancestor>,
+    /// The instance has no data. The other fields must not be set then.
+    #[prost(bool, tag = "4")]
+    pub empty: bool,
+}
+/// Nested message and enum types in `Position`.
+pub mod position {
+    /// A history from which a later one has branched off.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Ancestor {
+        #[prost(string, tag = "1")]
+        pub history: ::prost::alloc::string::String,
+        /// Both histories have the same writes up to this offset.
+        #[prost(uint64, tag = "2")]
+        pub until: u64,
+    }
+}
+/// The facts of a report on which Tenure decides, beside health, role and position. An absent field is unknown.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InstanceFacts {
+    /// The version of the store.
+    #[prost(string, optional, tag = "1")]
+    pub version: ::core::option::Option<::prost::alloc::string::String>,
+    /// The load, in any unit that all instances of the service share. Less is better.
+    #[prost(uint32, optional, tag = "2")]
+    pub load: ::core::option::Option<u32>,
+    /// How long after the primary a replica applies a write.
+    #[prost(uint64, optional, tag = "3")]
+    pub apply_lag_ms: ::core::option::Option<u64>,
+    /// The store's own state forbids a promotion.
+    #[prost(bool, tag = "4")]
+    pub never_primary: bool,
+    /// What would fail if the instance had to take over.
+    #[prost(enumeration = "instance_facts::Unfit", tag = "5")]
+    pub unfit: i32,
+    #[prost(message, optional, tag = "6")]
+    pub memory: ::core::option::Option<instance_facts::MemoryLimit>,
+    /// A digest of who may log in, if the store does not replicate that.
+    #[prost(string, optional, tag = "7")]
+    pub logins: ::core::option::Option<::prost::alloc::string::String>,
+    /// The latest test write that the instance's data contain.
+    #[prost(message, optional, tag = "8")]
+    pub test_write: ::core::option::Option<instance_facts::TestWrite>,
+    /// The state of an instance that has had no role yet.
+    #[prost(message, optional, tag = "9")]
+    pub unmanaged: ::core::option::Option<instance_facts::Unmanaged>,
+    /// Something that an operator should change.
+    #[prost(string, optional, tag = "10")]
+    pub warning: ::core::option::Option<::prost::alloc::string::String>,
+    /// The agent's latest destructive act.
+    #[prost(string, optional, tag = "11")]
+    pub destroyed: ::core::option::Option<::prost::alloc::string::String>,
+    /// The HOST:PORT that clients get in place of the primary's endpoint. Empty for none.
+    #[prost(string, tag = "12")]
+    pub published: ::prost::alloc::string::String,
+    /// The driver whose barriers a durable proxy must wait for. Empty if the store needs none. While this is absent, a
+    /// durable proxy serves no client.
+    #[prost(string, optional, tag = "13")]
+    pub barrier: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only its own agent can stop the instance.
+    #[prost(bool, tag = "14")]
+    pub needs_agent: bool,
+    /// The instance has stopped, and never serves again in this incarnation.
+    #[prost(bool, tag = "15")]
+    pub ended: bool,
+    /// The program of a stateless instance has given up its role on purpose.
+    #[prost(bool, tag = "16")]
+    pub resigned: bool,
+    /// The node's agent. Only one instance of each node reports it.
+    #[prost(message, optional, tag = "17")]
+    pub agent: ::core::option::Option<instance_facts::Agent>,
+}
+/// Nested message and enum types in `InstanceFacts`.
+pub mod instance_facts {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct MemoryLimit {
+        #[prost(uint64, tag = "1")]
+        pub bytes: u64,
+        #[prost(bool, tag = "2")]
+        pub is_reached: bool,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct TestWrite {
+        #[prost(uint64, tag = "1")]
+        pub epoch: u64,
+        #[prost(uint64, tag = "2")]
+        pub number: u64,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Unmanaged {
+        #[prost(bool, tag = "1")]
+        pub has_data: bool,
+        /// How many replicas are attached.
+        #[prost(uint32, tag = "2")]
+        pub attached: u32,
+        /// The instance receives writes from a primary.
+        #[prost(bool, tag = "3")]
+        pub follows: bool,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Agent {
+        #[prost(string, tag = "1")]
+        pub version: ::prost::alloc::string::String,
+        #[prost(uint32, tag = "2")]
+        pub feature_level: u32,
+        /// The HOST:PORT at which other agents ask for pledges. Empty for none.
+        #[prost(string, tag = "3")]
+        pub pledges: ::prost::alloc::string::String,
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Unfit {
+        Unspecified = 0,
+        /// The agent lacks the rights to change the instance's role.
+        Rights = 1,
+        /// The store would refuse writes.
+        Writes = 2,
+    }
+    impl Unfit {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "UNFIT_UNSPECIFIED",
+                Self::Rights => "UNFIT_RIGHTS",
+                Self::Writes => "UNFIT_WRITES",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNFIT_UNSPECIFIED" => Some(Self::Unspecified),
+                "UNFIT_RIGHTS" => Some(Self::Rights),
+                "UNFIT_WRITES" => Some(Self::Writes),
+                _ => None,
+            }
+        }
+    }
 }
 /// The report of an instance about itself.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -141,11 +294,14 @@ pub struct Report {
     pub position: ::core::option::Option<Position>,
     #[prost(string, tag = "5")]
     pub note: ::prost::alloc::string::String,
+    /// Free-form values for clients. No decision of the leader depends on them.
     #[prost(btree_map = "string, string", tag = "6")]
     pub attributes: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    #[prost(message, optional, tag = "7")]
+    pub facts: ::core::option::Option<InstanceFacts>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Instance {
@@ -409,10 +565,13 @@ pub struct Receipt {
     /// The old primary returned with extra writes, and no operator has acknowledged the receipt since.
     #[prost(bool, tag = "14")]
     pub amended: bool,
+    /// The old primary's latest position. In a switchover, this is its position after the fence.
+    #[prost(message, optional, tag = "15")]
+    pub old_primary: ::core::option::Option<Position>,
 }
 /// Nested message and enum types in `Receipt`.
 pub mod receipt {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Considered {
         #[prost(uint64, tag = "1")]
         pub node: u64,
@@ -421,6 +580,9 @@ pub mod receipt {
         /// A `PassedOver`. Absent for the chosen instance.
         #[prost(message, optional, tag = "3")]
         pub passed_over: ::core::option::Option<super::Reason>,
+        /// The instance had been restarted, and might have lacked writes that it had acknowledged.
+        #[prost(bool, tag = "4")]
+        pub restarted: bool,
     }
     /// The time of each step, in milliseconds. It counts from the last sign of life of the old primary, and for
     /// a switchover from the pause of its writes. Absent means unknown, or not done yet.
@@ -4558,7 +4720,7 @@ pub mod order_report {
         Missing(Missing),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Surveyed {
     #[prost(uint64, tag = "1")]
     pub survey_id: u64,

@@ -8,16 +8,16 @@ use super::Identity;
 use super::file::FileKind;
 use crate::error::OpenError;
 
-/// The identity file. Its version applies to the whole folder. Version 1 had other commands and rows, and was never
-/// released.
+/// The identity file. Its version applies to the whole folder. Versions 1 and 2 had other commands and rows, and were
+/// never published.
 pub(super) const FILE: FileKind = FileKind {
     name: "identity",
     new: "identity.new",
     magic: *b"TENUREID",
-    version: 2,
+    version: 3,
 };
 
-/// The body of the identity file, format version 2. Frozen.
+/// The body of the identity file, format version 3. Frozen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stored {
     pub(super) cluster: String,
@@ -49,14 +49,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn golden_identity_of_format_version_2() {
+    fn golden_identity_of_format_version_3() {
         let body = Stored {
             cluster: "c".into(),
             server: 7,
             folder_id: 1,
         };
         let bytes = FILE.encode(&body).expect("encode");
-        let expected = b"TENUREID\x02\x00\x04\x00\x00\x00\x87\x10+\xd1\x01c\x07\x01";
+        let expected = b"TENUREID\x03\x00\x04\x00\x00\x00\x87\x10+\xd1\x01c\x07\x01";
         assert_eq!(
             bytes.escape_ascii().to_string(),
             expected.escape_ascii().to_string()

@@ -98,9 +98,7 @@ pub fn report() -> impl Strategy<Value = Report> {
     ]);
     let role = prop::sample::select(vec![Role::Primary, Role::Replica, Role::Peer]);
     let held = option::of((role, any::<u64>().prop_map(Epoch)));
-    let position = option::of(
-        (note(), any::<u64>()).prop_map(|(history, offset)| Position { history, offset }),
-    );
+    let position = position();
     (health, held, position, note(), attributes()).prop_map(
         |(health, role, position, note, attributes)| Report {
             health,
@@ -108,8 +106,26 @@ pub fn report() -> impl Strategy<Value = Report> {
             position,
             note,
             attributes,
+            facts: tenure_core::InstanceFacts::default(),
         },
     )
+}
+
+pub fn position() -> impl Strategy<Value = Position> {
+    let history = || "[0-9a-f]{0,64}".prop_map(|it| HistoryId::new(&it).expect("a short name"));
+    let ancestor =
+        (history(), any::<u64>()).prop_map(|(history, until)| Ancestor { history, until });
+    let known = (
+        history(),
+        any::<u64>(),
+        vec(ancestor, 0..=limits::ANCESTRY_MAX),
+    );
+    prop_oneof![
+        Just(Position::Unknown),
+        Just(Position::Empty),
+        known
+            .prop_map(|(history, offset, ancestry)| Position::descended(history, offset, ancestry)),
+    ]
 }
 
 fn node_command() -> impl Strategy<Value = Command> {

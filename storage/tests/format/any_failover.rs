@@ -93,14 +93,13 @@ fn completeness() -> impl Strategy<Value = Completeness> {
 }
 
 fn considered() -> impl Strategy<Value = Considered> {
-    let position = option::of(
-        (note(), any::<u64>()).prop_map(|(history, offset)| Position { history, offset }),
-    );
+    let position = super::any::position();
     let why = option::of(note().prop_map(|reason| PassedOver::PinnedDown { reason }));
     (node(), position, why).prop_map(|(node, position, passed_over)| Considered {
         node,
         position,
         passed_over,
+        restarted: false,
     })
 }
 
@@ -154,6 +153,7 @@ fn account() -> impl Strategy<Value = Account> {
                 evidence,
                 considered,
                 timeline,
+                old_primary: tenure_core::Position::Unknown,
             },
         )
 }

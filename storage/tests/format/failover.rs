@@ -71,19 +71,24 @@ fn accounts() -> Vec<Account> {
         node: NodeId(node),
         position,
         passed_over,
+        restarted: node == 2,
     };
-    let position = Position {
-        history: note("8d3c"),
-        offset: 1 << 40,
-    };
+    let position = Position::descended(
+        tenure_core::HistoryId::new("8d3c").expect("a short name"),
+        1 << 40,
+        [tenure_core::Ancestor {
+            history: tenure_core::HistoryId::of_epoch(Epoch(3)),
+            until: 7,
+        }],
+    );
     let account = |(at, cause): (usize, Cause)| Account {
         cause,
         fence: proofs[at % proofs.len()],
         completeness: known[at % known.len()].clone(),
         evidence: [Evidence::OperatorAsked, Evidence::NoPrimaryYet][..at % 3].to_vec(),
         considered: [
-            considered(300, Some(position.clone()), None),
-            considered(2, None, Some(PassedOver::Silent)),
+            considered(300, position.clone(), None),
+            considered(2, tenure_core::Position::Unknown, Some(PassedOver::Silent)),
         ][..at % 3]
             .to_vec(),
         timeline: Phase::ALL
@@ -91,6 +96,7 @@ fn accounts() -> Vec<Account> {
             .zip((0..).map(Millis))
             .take(at)
             .collect(),
+        old_primary: [Position::Unknown, Position::Empty, position.clone()][at % 3].clone(),
     };
     Cause::ALL.into_iter().enumerate().map(account).collect()
 }

@@ -39,12 +39,49 @@ pub fn report() -> Report {
     Report {
         health: Health::Degraded,
         role: Some((Role::Replica, Epoch(7))),
-        position: Some(Position {
-            history: note("8d3c"),
-            offset: 1 << 40,
-        }),
+        position: Position::descended(
+            tenure_core::HistoryId::new("8d3c").expect("a short name"),
+            1 << 40,
+            [tenure_core::Ancestor {
+                history: tenure_core::HistoryId::of_epoch(Epoch(3)),
+                until: 7,
+            }],
+        ),
         note: note("slow disk"),
         attributes: attributes(&[("version", "7.2"), ("a", "")]),
+        facts: InstanceFacts {
+            version: Some(note("8.4.3")),
+            load: Some(40),
+            apply_lag: Some(Millis(2_000)),
+            never_primary: true,
+            unfit: Some(Unfit::Writes),
+            memory: Some(MemoryLimit {
+                bytes: 1 << 30,
+                is_reached: true,
+            }),
+            logins: Some(note("9f")),
+            test_write: Some(TestWrite {
+                epoch: Epoch(7),
+                number: 12,
+            }),
+            unmanaged: Some(Unmanaged {
+                has_data: true,
+                attached: 2,
+                follows: false,
+            }),
+            warning: Some(note("no backups")),
+            destroyed: Some(note("a full copy")),
+            published: Some(Endpoint::new("db:6380").expect("an endpoint")),
+            barrier: BarrierKind::Driver(note("redis")),
+            needs_agent: true,
+            ended: true,
+            resigned: true,
+            agent: Some(AgentFacts {
+                version: note("0.2.0"),
+                feature_level: 1,
+                pledges: Endpoint::new("db:7403").ok(),
+            }),
+        },
     }
 }
 

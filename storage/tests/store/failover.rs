@@ -2,9 +2,9 @@
 
 use tenure_core::decision::{Evidence, PassedOver};
 use tenure_core::{
-    Account, Automation, Cause, Command, Completeness, Considered, Endpoint, Epoch, FenceProof,
-    Incarnation, Kind, Member, Millis, NodeId, NodeRef, Note, Phase, Policy, Position, Rejoin,
-    Returned, Revision, Scope, ServiceName, State, limits,
+    Account, Ancestor, Automation, Cause, Command, Completeness, Considered, Endpoint, Epoch,
+    FenceProof, HistoryId, Incarnation, Kind, Member, Millis, NodeId, NodeRef, Note, Phase, Policy,
+    Position, Rejoin, Returned, Revision, Scope, ServiceName, State, limits,
 };
 use tenure_storage::format::encode_key;
 
@@ -28,15 +28,19 @@ fn member(node: u64) -> Member {
 /// The largest account that a receipt may have.
 fn account() -> Account {
     let long = note(&"x".repeat(limits::NOTE_BYTES_MAX));
+    let history = HistoryId::new(&"x".repeat(limits::HISTORY_ID_BYTES_MAX)).expect("a short name");
+    let ancestor = Ancestor {
+        history: history.clone(),
+        until: u64::MAX,
+    };
+    let position = Position::descended(history, u64::MAX, vec![ancestor; limits::ANCESTRY_MAX]);
     let considered = Considered {
         node: NodeId(u64::MAX),
-        position: Some(Position {
-            history: long.clone(),
-            offset: u64::MAX,
-        }),
+        position: position.clone(),
         passed_over: Some(PassedOver::PinnedDown {
             reason: long.clone(),
         }),
+        restarted: false,
     };
     let name = "x".repeat(limits::NAME_BYTES_MAX).parse().expect("a name");
     let replicas = vec![name; limits::CONSIDERED_MAX];
@@ -47,6 +51,7 @@ fn account() -> Account {
         evidence: vec![Evidence::Answers { replicas }; limits::EVIDENCE_MAX],
         considered: vec![considered; limits::CONSIDERED_MAX],
         timeline: [(Phase::Detected, Millis(0))].into(),
+        old_primary: position,
     }
 }
 

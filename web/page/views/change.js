@@ -68,7 +68,7 @@ function Receipt({ it, epochs }) {
       <${Table} columns=${['Candidate', 'Position', 'Verdict']} rows=${it.considered} empty="An operator named this node."
         cells=${(one) => [
           html`<b>${node(one.node)}</b>`,
-          one.position && html`<span title="history ${one.position.history}">${say.number(one.position.offset)}</span>`,
+          one.position.state === 'known' && html`<span title="history ${one.position.history}">${say.number(one.position.offset)}</span>`,
           html`<${Mark} level=${one.passed_over ? 'neutral' : 'ok'}>${one.passed_over ? `passed over: ${one.passed_over.sentence}` : 'chosen'}<//>`,
         ]} />
     <//>

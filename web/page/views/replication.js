@@ -26,7 +26,7 @@ function reading(own, lead, facts) {
   if (own.role_epoch !== epoch) return { why: 'it has not reported on this primary yet' };
   if (!ahead || ahead.silent > HEARD_MS || !answers(ahead)) return { follows: true, why: 'the primary does not report' };
   if (heard.offset === null || ahead.offset === null) return { follows: true, why: 'a position is missing' };
-  if (!own.position || own.position.history !== lead.position?.history) return { follows: true, why: 'the histories differ' };
+  if (own.position.state !== 'known' || own.position.history !== lead.position.history) return { follows: true, why: 'the histories differ' };
   return { follows: true, lag: Math.max(0, ahead.offset - heard.offset) };
 }
 
@@ -38,8 +38,8 @@ function sample(name, instances, facts) {
   redraw();
 }
 
-// No report names its unit. Only the agents of Redis and MySQL set these attributes.
-const unitOf = (instances) => (instances.some((it) => it.attributes.barrier === 'redis') ? ['byte', 'bytes']
+// No report names its unit. Only the agents of Redis and MySQL report these values.
+const unitOf = (instances) => (instances.some((it) => it.facts.barrier.driver === 'redis') ? ['byte', 'bytes']
   : instances.some((it) => 'gtid' in it.attributes) ? ['transaction', 'transactions'] : ['unit of position', 'units of position']);
 
 // Splits one replica's samples into runs of [time, lag]. An unknown lag, a gap or a new primary ends a run.

@@ -10,7 +10,7 @@ use std::{
 };
 use tenure_client::{Client, RaftStatus, Target};
 use tenure_core::{
-    Endpoint, RecordKind, Report,
+    Endpoint, RecordKind,
     Severity::{self, Critical, Unknown, Warning},
     State,
 };
@@ -112,8 +112,8 @@ async fn other_ports(
 ) -> Vec<Checked> {
     // Nothing else uses these ports before all servers fail.
     for node in state.nodes().values().filter(|_| is_node) {
-        let address = state.of_agent(node.id, Report::AGENT_PLEDGES);
-        ports.extend(address.map(|it| (it.to_owned(), format!("pledges of {}", node.name))));
+        let address = state.of_agent(node.id).and_then(|it| it.pledges.as_ref());
+        ports.extend(address.map(|it| (it.to_string(), format!("pledges of {}", node.name))));
     }
     let checks =
         stream::iter(&ports).map(|(address, name)| port(format!("{name} at {address}"), address));

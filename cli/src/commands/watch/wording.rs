@@ -87,8 +87,8 @@ fn of_instance(now: &InstanceView) -> String {
     if let Some((role, epoch)) = now.role.as_ref().zip(now.role_epoch) {
         text += &format!(", says {role} in epoch {epoch}");
     }
-    if let Some(at) = &now.position {
-        text += &format!(", position {}", position(at));
+    if let Some(at) = position(&now.position) {
+        text += &format!(", position {at}");
     }
     text + &aside(&now.note)
 }

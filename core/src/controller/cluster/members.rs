@@ -56,6 +56,8 @@ pub(in crate::controller) struct MemberState {
 struct Track {
     /// When the instance was last seen running.
     alive_at: Option<Moment>,
+    /// Since when this leader has seen the instance run without a break.
+    running_since: Option<Moment>,
     /// When the instance's position last changed.
     moved_at: Moment,
     /// Whether the instance works, and reported the same state in the previous heartbeat.
@@ -67,11 +69,15 @@ impl Track {
         // The agent cannot see this instance's process, but reports that the instance serves. So it runs.
         let unseen = status.presence == Presence::Unknown && status.report.health.serves();
         let runs = status.presence == Presence::Running || unseen;
+        let is_same_run = |it: &InstanceStatus| status.data_intact || !it.data_intact;
+        let running_since = before.filter(|(it, _)| is_same_run(it));
+        let running_since = running_since.and_then(|(_, it)| it.running_since);
         let unmoved = before.filter(|(it, _)| it.report.position == status.report.position);
         Self {
             alive_at: runs
                 .then_some(now)
                 .or(before.and_then(|(_, it)| it.alive_at)),
+            running_since: status.has_process().then(|| running_since.unwrap_or(now)),
             moved_at: unmoved.map_or(now, |(_, it)| it.moved_at),
             is_routine: before.is_some_and(|(it, _)| {
                 works(it)
@@ -259,10 +265,7 @@ impl MemberState {
     /// Whether the member's last word was that all its instances have stopped for good.
     pub fn has_ended(&self) -> bool {
         let statuses = &self.beat.statuses;
-        !statuses.is_empty()
-            && statuses
-                .iter()
-                .all(|it| it.report.attributes.get(crate::Report::ENDED).is_some())
+        !statuses.is_empty() && statuses.iter().all(|it| it.report.facts.ended)
     }
 
     /// The member's instances that had a role in an earlier era, in a service that the log lacks.
@@ -369,6 +372,11 @@ impl MemberState {
 
     pub fn silent(&self, now: Moment) -> Millis {
         now.since(self.heard_at)
+    }
+
+    /// Since when this leader has seen the instance run without a break. None if it does not run.
+    pub fn running_since(&self, service: &ServiceName) -> Option<Moment> {
+        self.tracked(service)?.1.running_since
     }
 
     /// When the instance was last seen running.

@@ -2,8 +2,15 @@
 
 use super::{View, observed::Observed};
 use crate::decision::{Excluded, Hold, PassedOver};
-use crate::planner::failover::{Candidate, FailoverInput};
-use crate::{Instance, InstanceStatus, Member, Node, NodeId, PinKind, Presence, Role, Scope};
+use crate::planner::failover::{Candidate, FailoverInput, another_has_more};
+use crate::{
+    Health, Instance, InstanceStatus, Member, Millis, Moment, Node, NodeId, PinKind, Position,
+    Presence, Role, Scope, limits::CONSIDERED_MAX,
+};
+
+/// How long an instance that was dropped waits for an in-sync one whose agent is back, but whose port is still closed.
+/// MySQL opens its port only after its crash recovery.
+const CRASH_RECOVERY_MAX: Millis = Millis(300_000);
 
 /// The input of a failover's choice. Positions come from the answers to the survey, or else from the latest
 /// heartbeats.
@@ -13,31 +20,104 @@ pub(super) fn input<'a>(
     survey_id: Option<u64>,
     automatic: bool,
 ) -> FailoverInput<'a> {
-    let last = observed.primary_position(view);
-    // Only a report as primary of this epoch names the history that the primary wrote. A report as a
-    // replica, or from another incarnation, may name another history.
-    let committed = view.assignment.primary.and_then(|primary| {
-        let instance = view.instance(primary.node)?;
-        let as_primary = instance.reported_in == primary.incarnation
-            && instance.report.role == Some((Role::Primary, view.assignment.epoch));
-        instance.report.position.as_ref().filter(|_| as_primary)
-    });
     let one = |node| {
         let mut candidate = candidate(view, node, survey_id, automatic)?;
         candidate.data_intact &= !observed.restarted.contains_key(&node);
         candidate.data_intact |= view.policy.stateless;
         Some(candidate)
     };
+    let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
     FailoverInput {
         assignment: view.assignment,
         policy: view.policy,
-        history: last.as_ref().or(committed).map(|it| it.history.clone()),
-        last,
+        primary: primary_position(view, observed)
+            .cloned()
+            .unwrap_or_default(),
+        bounds_loss: observed.is_position_current(view),
+        chosen_at: receipt.map(|it| it.chosen_at().clone()).unwrap_or_default(),
         avoid: None,
         only: None,
         lossless: false,
         candidates: view.others().filter_map(one).collect(),
     }
+}
+
+/// Whether a candidate is expected to have more data than the restarted primary.
+pub(super) fn others_have_more(view: &View<'_>, observed: &Observed) -> bool {
+    let Some(primary) = view.primary_node() else {
+        return false;
+    };
+    let mut input = input(view, observed, None, true);
+    input
+        .candidates
+        .extend(candidate(view, primary, None, true));
+    another_has_more(&input, primary)
+}
+
+/// Blocks an automatic failover that loses writes, while an instance with more data may be about to return.
+///
+/// After a power cut, the machines come back one by one. The first may have the oldest data, and its promotion would
+/// overwrite the others. So the leader waits for the instances that were in sync: as long as they load their data, and
+/// otherwise for the agent's grace. `down_since` is the old primary's last sign of life.
+pub(super) fn none_awaited(
+    view: &View<'_>,
+    best: NodeId,
+    survey_id: Option<u64>,
+    down_since: Moment,
+) -> Result<(), Hold> {
+    let in_sync = &view.assignment.in_sync;
+    if in_sync.contains(&best) && view.status(best).is_some_and(|it| it.data_intact) {
+        return Ok(());
+    }
+    let grace = view.ctx.automation().agent_grace;
+    let has_started_within = |node, span| {
+        let since = view.heard(node).and_then(|it| it.running_since(view.name));
+        since.is_some_and(|since| view.now.since(since) < span)
+    };
+    let is_stale = !in_sync.contains(&best) && !view.assignment.syncing.contains(&best);
+    let is_awaited = |node: &NodeId| {
+        let status = view.status(*node).filter(|it| it.has_process());
+        let is_surveyed = survey_id.is_some() && view.others().any(|it| it == *node);
+        let has_answered =
+            !is_surveyed || candidate(view, *node, survey_id, true).is_some_and(|it| it.answered);
+        match status.map(|it| it.report.health) {
+            Some(Health::Starting) => true,
+            Some(health) if health.serves() && has_answered => false,
+            Some(health) if health.serves() && view.now.since(down_since) < grace => true,
+            None if is_stale && view.status(*node).is_some() => {
+                has_started_within(best, CRASH_RECOVERY_MAX)
+            }
+            Some(_) | None => has_started_within(best, grace) || has_started_within(*node, grace),
+        }
+    };
+    let awaited = in_sync.iter().copied().filter(|it| *it != best);
+    let awaited = view.names(awaited.filter(is_awaited).take(CONSIDERED_MAX));
+    if awaited.is_empty() {
+        return Ok(());
+    }
+    Err(Hold::MayHaveMore {
+        service: view.name.clone(),
+        best: view.ctx.name_of(best),
+        awaited,
+    })
+}
+
+/// The primary's latest position, by this leader's memory or else by the log.
+pub(super) fn primary_position<'a>(
+    view: &'a View<'_>,
+    observed: &'a Observed,
+) -> Option<&'a Position> {
+    let heard = observed.primary_position(view);
+    if *heard != Position::Unknown {
+        return Some(heard);
+    }
+    // Only a report as primary of this epoch names the history that the primary wrote. A report as a
+    // replica, or from another incarnation, may name another history.
+    let primary = view.assignment.primary?;
+    let instance = view.instance(primary.node)?;
+    let as_primary = instance.reported_in == primary.incarnation
+        && instance.report.role == Some((Role::Primary, view.assignment.epoch));
+    as_primary.then_some(&instance.report.position)
 }
 
 /// Chooses a switchover's candidate. It must be in sync and linked; then [`Candidate::rank`] and the name decide.
@@ -84,16 +164,19 @@ fn candidate(
         Some(_) => answer.map(|answer| &answer.position),
         None => status.map(|status| &status.report.position),
     };
-    let attribute = |name| status?.report.attributes.get(name);
-    let load = attribute("load").and_then(|it| it.parse().ok());
+    let facts = status.map(|it| &it.report.facts);
+    let version = facts.and_then(|it| it.version.as_ref());
     Some(Candidate {
         node,
         name: record.name.clone(),
         zone: record.zone.clone(),
         preference: instance.preference,
-        release: attribute("version").map(release).unwrap_or_default(),
-        load: load.unwrap_or(0),
-        position: reported.and_then(|it| view.position(it.as_ref())),
+        release: version.map(|it| release(it.as_str())).unwrap_or_default(),
+        load: facts.and_then(|it| it.load).unwrap_or(0),
+        position: view
+            .position(reported.unwrap_or(&Position::Unknown))
+            .clone(),
+        test_write: facts.and_then(|it| it.test_write),
         answered: reported.is_some() && !pledged,
         data_intact: status.is_some_and(|status| status.data_intact),
         unfit: forbidden(view, record, instance, automatic).or_else(|| unable(status, pledged)),
@@ -129,8 +212,7 @@ fn unable(status: Option<&InstanceStatus>, pledged: bool) -> Option<PassedOver> 
     if pledged {
         return Some(PassedOver::Pledged);
     }
-    // The store's own settings forbid it, such as Redis's `replica-priority 0`.
-    if status.report.attributes.get("preference") == Some("0") {
+    if status.report.facts.never_primary {
         return Some(PassedOver::PreferenceZero);
     }
     let health = status.report.health;

@@ -5,7 +5,7 @@ use crate::controller::effects::{Effects, Proposal};
 use crate::controller::{Moved, TICK};
 use crate::{
     Account, Cause, Command, Completeness, Considered, Epoch, FenceProof, Member, Millis, Moment,
-    NodeId, Note, Phase, Receipt, Timeline, decision::Evidence,
+    NodeId, Note, Phase, Position, Receipt, Timeline, decision::Evidence,
 };
 use std::collections::BTreeSet;
 
@@ -49,6 +49,7 @@ pub(super) struct Promotion {
     pub completeness: Completeness,
     pub evidence: Vec<Evidence>,
     pub considered: Vec<Considered>,
+    pub old_primary: Position,
 }
 
 impl Change {
@@ -86,6 +87,7 @@ impl Change {
                 completeness: promotion.completeness,
                 evidence: promotion.evidence,
                 considered: promotion.considered,
+                old_primary: promotion.old_primary,
                 timeline: self.timeline.clone(),
             },
             reason: reason.unwrap_or_default(),

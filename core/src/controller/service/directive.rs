@@ -52,7 +52,7 @@ impl ServiceState {
             .is_none_or(|it| it.primary_state.writes_in().is_none());
         let is_outdated = is_idle && restraint::later_epoch(view).is_err();
         // A lease for an instance that has left would only make its successor wait.
-        let has_ended = view.primary_says(crate::Report::ENDED);
+        let has_ended = view.primary_says(|facts| facts.ended);
         if contested || is_outdated || has_ended || verdict::must_not_resume(view, &self.observed) {
             return standby;
         }

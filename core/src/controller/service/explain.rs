@@ -12,8 +12,8 @@ use crate::controller::{
     cluster::{MemberState, TAKEOVER},
 };
 use crate::decision::{Activity, Fact, Hold, PassedOver, Pledge, SwitchoverStep};
-use crate::{Cause, Finding, Problem, Severity, Writes, status::count};
-use crate::{Millis, NodeId};
+use crate::{Cause, Finding, Health, Presence, Problem, Severity, Writes, status::count};
+use crate::{InstanceStatus, Millis, NodeId, Position, Unfit};
 
 /// Time for a commit and a promotion, at best and at worst. A forecast adds it to the outage.
 const COMMIT: (Millis, Millis) = (Millis(2), Millis(50));
@@ -190,11 +190,11 @@ impl ServiceState {
         } else {
             self.intent(view).err()
         };
-        let position = |node| view.status(node)?.report.position.as_ref();
+        let position = |node| Some(&view.status(node)?.report.position);
         let behind = |node| {
             let (primary, own) = (position(view.primary_node()?)?, position(node)?);
-            let behind = primary.offset.saturating_sub(own.offset);
-            (primary.history == own.history).then(|| (view.ctx.name_of(node), behind))
+            let behind = own.seen_from(primary).lacks_of(primary)?;
+            Some((view.ctx.name_of(node), behind))
         };
         ServiceForecast {
             successor: self.successor(view),
@@ -207,15 +207,13 @@ impl ServiceState {
     fn successor(&self, view: &View<'_>) -> Result<NodeId, Hold> {
         restraint::check(view)?;
         let mut input = candidates::input(view, &self.observed, None, true);
-        // Between heartbeats, positions differ by the writes in flight. A real survey comes after the
-        // fence, when linked replicas have received them. So each linked replica counts as the most
-        // advanced one.
-        let positions = input.candidates.iter().filter_map(|it| it.position.clone());
-        let most = positions.max_by_key(|it| it.offset);
+        // Between heartbeats, positions differ by the writes in flight. A real survey comes after the fence, when
+        // linked replicas have received them. So a linked replica counts as complete, if its position can be compared.
+        let primary_at = input.primary.clone();
         for candidate in &mut input.candidates {
             // An agent that cannot detach its instance would not answer the survey.
             let report = view.status(candidate.node).map(|it| &it.report);
-            if let Some(report) = report.filter(|it| it.attributes.get("unfit") == Some("rights")) {
+            if let Some(report) = report.filter(|it| it.facts.unfit == Some(Unfit::Rights)) {
                 candidate.answered = false;
                 candidate.unfit.get_or_insert(PassedOver::Unhealthy {
                     health: report.health,
@@ -226,9 +224,17 @@ impl ServiceState {
                 candidate.answered = false;
                 candidate.unfit.get_or_insert(PassedOver::Silent);
             }
-            if view.is_linked(candidate.node) {
-                candidate.position.clone_from(&most);
-            } else {
+            // The agent of an instance that does not answer repeats its last position.
+            let answers = |it: &InstanceStatus| {
+                it.presence == Presence::Running && it.report.health != Health::Failing
+            };
+            candidate.answered &= view.status(candidate.node).is_some_and(answers);
+            if candidate.position.shared_with(&primary_at).is_some()
+                && view.is_linked(candidate.node)
+            {
+                candidate.position.clone_from(&primary_at);
+            }
+            if !view.is_linked(candidate.node) {
                 // The primary serves, so the agent attaches this replica again. That may discard what the
                 // replica has acknowledged but not applied.
                 candidate.data_intact = false;
@@ -236,8 +242,9 @@ impl ServiceState {
         }
         // Only an instance in sync can end the pledges that a silent primary may live on.
         let in_sync = &view.assignment.in_sync;
-        let ends_pledges = (input.candidates.iter())
-            .any(|it| it.answered && it.position.is_some() && in_sync.contains(&it.node));
+        let ends_pledges = (input.candidates.iter()).any(|it| {
+            it.answered && it.position != Position::Unknown && in_sync.contains(&it.node)
+        });
         let to = choose_automatically(view, input)?.to;
         let primary = view.primary_node().unwrap_or(to);
         if !ends_pledges && !view.policy.needs_quorum {
@@ -272,31 +279,29 @@ fn has_spare(view: &View<'_>, lost: NodeId) -> Result<(), Hold> {
 
 /// Whether the clients of the primary could write at its successor.
 fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Hold> {
-    let attribute = |node, key| view.status(node)?.report.attributes.get(key);
-    if let Some(status) = view.status(to).filter(|_| attribute(to, "unfit").is_some()) {
+    let is_unfit = |it: &&InstanceStatus| it.report.facts.unfit.is_some();
+    if let Some(status) = view.status(to).filter(is_unfit) {
         let (node, why) = (view.ctx.name_of(to), status.report.note.clone());
         return Err(Hold::SuccessorFails { node, why });
     }
-    let limit = |node| {
-        attribute(node, "memory_limit")
-            .and_then(|it| it.parse::<u64>().ok())
-            .unwrap_or(u64::MAX)
-    };
+    let memory = |node| view.facts(node)?.memory;
+    let limit = memory(primary).map_or(u64::MAX, |it| it.bytes);
     let would_evict = |node: &NodeId| {
         let may_lead = view.instance(*node).is_some_and(|it| it.preference > 0);
-        may_lead && attribute(*node, "at_memory_limit").is_some() && limit(*node) < limit(primary)
+        may_lead && memory(*node).is_some_and(|it| it.is_reached && it.bytes < limit)
     };
     if let Some(node) = view.others().find(would_evict) {
         let (node, primary) = (view.ctx.name_of(node), view.ctx.name_of(primary));
         return Err(Hold::LessMemory { node, primary });
     }
     // The survey may find any replica to be the most advanced one.
-    let own = attribute(primary, "logins");
+    let logins = |node| view.facts(node)?.logins.as_ref();
+    let own = logins(primary);
     let differs = |node: &NodeId| {
         let may_lead = view.instance(*node).is_some_and(|it| it.preference > 0);
         may_lead
             && own
-                .zip(attribute(*node, "logins"))
+                .zip(logins(*node))
                 .is_some_and(|(own, other)| own != other)
     };
     view.others().find(differs).map_or(Ok(()), |node| {
@@ -307,10 +312,9 @@ fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Hold>
 
 /// How late a replica applies what it has received. It takes no writes before it has applied all.
 fn lag(view: &View<'_>, node: NodeId) -> Millis {
-    let seconds = view
-        .status(node)
-        .and_then(|it| it.report.attributes.get("lag_seconds")?.parse().ok());
-    Millis(seconds.unwrap_or(0_u64).saturating_mul(1_000))
+    view.facts(node)
+        .and_then(|it| it.apply_lag)
+        .unwrap_or_default()
 }
 
 fn too_few_replicas(view: &View<'_>) -> Option<Problem> {
@@ -427,7 +431,7 @@ fn instance_fact(view: &View<'_>, id: NodeId) -> Fact {
         health: status.report.health,
         primary_state: status.primary_state,
         linked: status.linked,
-        offset: status.report.position.as_ref().map(|at| at.offset),
+        offset: status.report.position.offset(),
         stalled: status.stalled,
         sees_primary: status.sees_primary,
         note: status.report.note.clone(),

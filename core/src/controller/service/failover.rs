@@ -128,17 +128,18 @@ impl Failover {
         input.only = self.only;
         input.lossless = self.lossless;
         // A primary that was not fenced may go on taking writes. So its last report bounds nothing.
-        if !self.is_stopped(view) {
-            input.last = None;
-        }
+        input.bounds_loss &= self.is_stopped(view);
         if self.change.cause == Cause::NodeLost {
             input.avoid = view.ctx.zone_of(self.change.primary.node);
         }
-        if automatic {
-            choose_automatically(view, input)
-        } else {
-            choose(&input)
+        if !automatic {
+            return choose(&input);
         }
+        let decision = choose_automatically(view, input)?;
+        if !decision.completeness.is_lossless() {
+            candidates::none_awaited(view, decision.to, Some(survey.id), self.change.base)?;
+        }
+        Ok(decision)
     }
 
     /// Whether the old primary has stopped, as far as the leader knows. Without its agent, nothing stops one that
@@ -161,7 +162,7 @@ impl Failover {
             .considered
             .iter()
             .find(|it| it.node == decision.to)?;
-        let since = observed.covered_at(view, chosen.position.as_ref()?)?;
+        let since = observed.covered_at(view, &chosen.position)?;
         // The agent read the position before the leader heard of it. A lease is the longest such delay that counts.
         let within = view.now.since(since).plus(view.primary_lease());
         let node = view.ctx.name_of(self.change.primary.node);
@@ -200,6 +201,7 @@ impl Failover {
             completeness: decision.completeness,
             evidence: self.evidence.iter().cloned().chain(covered).collect(),
             considered: decision.considered,
+            old_primary: decision.old_primary,
         };
         self.change.propose(view, promotion, effects);
     }

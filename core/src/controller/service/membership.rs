@@ -7,7 +7,8 @@
 use super::{View, observed::Observed};
 use crate::controller::effects::{Effects, Proposal};
 use crate::{
-    Assignment, Command, Epoch, Health, Millis, Moment, NodeId, Position, Presence, Revision, Role,
+    Assignment, Command, Epoch, Health, InstanceStatus, Millis, Moment, NodeId, Position, Presence,
+    Revision, Role,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -159,7 +160,7 @@ impl Membership {
             };
             let goal = self.goals.get(&node);
             let stands =
-                goal.is_some_and(|(by, goal)| by == modified && goal.history == at.history);
+                goal.is_some_and(|(by, goal)| by == modified && goal.history() == at.history());
             if !stands {
                 self.goals.insert(node, (*modified, at));
             }
@@ -169,7 +170,7 @@ impl Membership {
         }
     }
 
-    /// The primary's last position, if reported after the current membership was committed. The report must
+    /// The primary's position, if reported after the current membership was committed. The report must
     /// also show that the primary lets only members acknowledge writes. Such a position covers every write
     /// that an earlier membership acknowledged.
     ///
@@ -182,7 +183,6 @@ impl Membership {
         node: NodeId,
         latest: u64,
     ) -> Option<Position> {
-        let at = observed.primary_position(view)?;
         let (_, stated) = self.stated?;
         let since = match observed.restarted.get_mut(&node) {
             Some(since) => stated.max(*since.get_or_insert(latest)),
@@ -190,11 +190,7 @@ impl Membership {
         };
         let primary = view.primary()?;
         let status = primary.status(view.name)?;
-        // If the agent cannot reach the primary's process, this position is old. The primary may have
-        // acknowledged more since.
-        if status.presence != Presence::Running {
-            return None;
-        }
+        let at = present_position(view, status)?;
         let permits = &status.permits;
         let member = |node: &NodeId| view.assignment.acknowledgers().any(|it| it == *node);
         let alone = !permits.is_empty() && permits.iter().all(member);
@@ -249,7 +245,7 @@ impl Membership {
         let at_primary = view.status(primary)?;
         // An older report may show an earlier detach of this member. A grant that withdrew it may still be on its way.
         let is_fresh = view.primary()?.beat.heard > (view.cluster.term, self.detached_after);
-        if !is_fresh || at_primary.presence != Presence::Running {
+        if !is_fresh {
             return None;
         }
         let others = stay.iter().filter(|node| **node != primary);
@@ -257,9 +253,9 @@ impl Membership {
         if permits(&lost) || !others.clone().all(permits) {
             return None;
         }
-        let now_at = view.position(at_primary.report.position.as_ref())?;
+        let now_at = present_position(view, at_primary)?;
         let known = self.detached_at.take();
-        let known = known.filter(|at| at.history == now_at.history);
+        let known = known.filter(|at| at.history() == now_at.history());
         let at = self.detached_at.insert(known.unwrap_or(now_at));
         let all_have = others.clone().all(|node| has(view, *node, at));
         if !all_have {
@@ -311,10 +307,17 @@ fn keeps_up(view: &View<'_>, node: NodeId) -> bool {
         })
 }
 
+/// The position of a primary, if it covers every write that was acknowledged before this report.
+///
+/// An agent that cannot read its instance repeats an old position, and the primary may have acknowledged more since.
+fn present_position(view: &View<'_>, primary: &InstanceStatus) -> Option<Position> {
+    let position = view.position(&primary.report.position);
+    let is_read = primary.presence == Presence::Running && primary.report.health.serves();
+    (is_read && *position != Position::Unknown).then(|| position.clone())
+}
+
 /// Whether an instance has everything up to a position.
 fn has(view: &View<'_>, node: NodeId, goal: &Position) -> bool {
-    let at = view
-        .status(node)
-        .and_then(|it| view.position(it.report.position.as_ref()));
-    at.is_some_and(|at| at.covers(goal))
+    let status = view.status(node);
+    status.is_some_and(|it| view.position(&it.report.position).covers(goal))
 }

@@ -1,7 +1,10 @@
 //! What a service remembers of earlier grants and heartbeats.
 
 use super::{View, leases::OutstandingLeases};
-use crate::{Cause, Epoch, Member, Moment, NodeId, Phase, Position, PrimaryState, Role};
+use crate::{
+    Cause, Epoch, InstanceStatus, Member, Moment, NodeId, Phase, Position, Presence, PrimaryState,
+    Role,
+};
 use std::collections::{BTreeMap, VecDeque};
 
 /// How many offsets of the primary the leader remembers. They span 4 s of heartbeats or more.
@@ -10,8 +13,8 @@ const TRAIL_MAX: usize = 40;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Observed {
     pub leases: OutstandingLeases,
-    /// The primary's last known position, and the epoch in which it was primary.
-    last: Option<(Epoch, Position)>,
+    /// The primary's last known position.
+    last: Option<LastPosition>,
     /// The latest offsets of that position, each with the moment when the leader first heard it.
     trail: VecDeque<(u64, Moment)>,
     /// Since when the primary has been heard but has taken no writes.
@@ -19,6 +22,15 @@ pub(super) struct Observed {
     /// Restarted members that may lack writes which they had acknowledged. The value is the latest grant
     /// number when the leader first heard the member follow again.
     pub restarted: BTreeMap<NodeId, Option<u64>>,
+}
+
+#[derive(Debug, Clone)]
+struct LastPosition {
+    /// The epoch in which the instance was primary.
+    epoch: Epoch,
+    position: Position,
+    /// Whether the primary may have taken writes for any time since, because it has served without a position.
+    is_outdated: bool,
 }
 
 impl Observed {
@@ -70,31 +82,43 @@ impl Observed {
     /// Notes the primary's position. Until the primary has confirmed, it reports the position that it had as a replica.
     pub fn note_position(&mut self, view: &View<'_>) {
         let epoch = view.assignment.epoch;
-        if let Some(status) = view.primary_status()
-            && status.primary_state.writes_in() == Some(epoch)
-            && status.report.role == Some((Role::Primary, epoch))
-            && let Some(position) = &status.report.position
-        {
-            match &mut self.last {
-                Some((of, last)) if *of == epoch && last.history == position.history => {
-                    last.offset = position.offset;
-                }
-                Some(_) | None => {
-                    self.last = Some((epoch, position.clone()));
-                    self.trail.clear();
-                }
+        let is_primary = |it: &&InstanceStatus| {
+            it.primary_state.writes_in() == Some(epoch)
+                && it.report.role == Some((Role::Primary, epoch))
+        };
+        let Some(status) = view.primary_status().filter(is_primary) else {
+            return;
+        };
+        self.last.take_if(|it| it.epoch != epoch);
+        let position = &status.report.position;
+        // An agent that cannot observe its instance repeats the last position.
+        let Some(offset) = position
+            .offset()
+            .filter(|_| status.presence == Presence::Running)
+        else {
+            if let Some(last) = &mut self.last {
+                last.is_outdated |= status.report.health.serves();
             }
-            if self
-                .trail
-                .back()
-                .is_none_or(|(offset, _)| *offset < position.offset)
-            {
-                if self.trail.len() == TRAIL_MAX {
-                    self.trail.pop_front();
-                }
-                let heard_at = view.primary().map_or(view.now, |it| it.heard_at);
-                self.trail.push_back((position.offset, heard_at));
+            return;
+        };
+        let earlier = self.last.take();
+        let is_outdated = earlier.as_ref().is_some_and(|it| it.is_outdated);
+        let earlier = earlier.map(|it| it.position).unwrap_or_default();
+        if earlier.history() != position.history() {
+            self.trail.clear();
+        }
+        self.last = Some(LastPosition {
+            epoch,
+            position: position.continuing(&earlier),
+            // The agent of a primary that does not answer repeats the last position too.
+            is_outdated: is_outdated && !status.report.health.serves(),
+        });
+        if self.trail.back().is_none_or(|(latest, _)| *latest < offset) {
+            if self.trail.len() == TRAIL_MAX {
+                self.trail.pop_front();
             }
+            let heard_at = view.primary().map_or(view.now, |it| it.heard_at);
+            self.trail.push_back((offset, heard_at));
         }
     }
 
@@ -115,19 +139,27 @@ impl Observed {
     /// The latest moment at which the leader heard of a position of the primary that `has` covers. None if that is
     /// longer ago than the leader remembers.
     pub fn covered_at(&self, view: &View<'_>, has: &Position) -> Option<Moment> {
-        self.primary_position(view)
-            .filter(|it| it.history == has.history)?;
-        let covered = self.trail.iter().rfind(|(offset, _)| *offset <= has.offset);
+        let primary = self.primary_position(view);
+        let shared = has.seen_from(primary).shared_with(primary)?;
+        let covered = self.trail.iter().rfind(|(offset, _)| *offset <= shared);
         covered.map(|(_, at)| *at)
     }
 
-    /// The last position that the primary reported in the current epoch.
-    pub fn primary_position(&self, view: &View<'_>) -> Option<Position> {
-        let last = self
-            .last
+    /// The last known position that the primary reported in the current epoch.
+    pub fn primary_position(&self, view: &View<'_>) -> &Position {
+        self.last_in(view)
+            .map_or(&Position::Unknown, |it| &it.position)
+    }
+
+    /// Whether [`Self::primary_position`] is from the last heartbeat in which the primary served.
+    pub fn is_position_current(&self, view: &View<'_>) -> bool {
+        self.last_in(view).is_some_and(|it| !it.is_outdated)
+    }
+
+    fn last_in(&self, view: &View<'_>) -> Option<&LastPosition> {
+        self.last
             .as_ref()
-            .filter(|(epoch, _)| *epoch == view.assignment.epoch);
-        view.position(last.map(|(_, position)| position))
+            .filter(|it| it.epoch == view.assignment.epoch)
     }
 }
 

@@ -27,7 +27,9 @@ fn reported(view: &View<'_>, status: &InstanceStatus) -> Writes {
 
 /// Without its agent, only the replicas can show that a primary fails.
 fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
-    let may_confirm = |node: &NodeId| view.status(*node).is_none_or(|it| it.linked);
+    // An agent that cannot observe its replica reports no link, although there may be one.
+    let may_be_linked = |it: &InstanceStatus| it.linked || it.presence == crate::Presence::Unknown;
+    let may_confirm = |node: &NodeId| view.status(*node).is_none_or(may_be_linked);
     let lacks_replicas = view.others().filter(may_confirm).count() < acks_needed(view);
     // The witnesses may be cut off from a primary whose writes the silent replicas confirm.
     let members = view.assignment.acknowledgers();

@@ -12,8 +12,8 @@ use super::{
 use crate::controller::{OperatorRequest, effects::Effects};
 use crate::decision::{Evidence, Gap, Hold, Notice};
 use crate::{
-    Cause, Completeness, FenceProof, InstanceStatus, Lifecycle, Member, Millis, Moment, NodeId,
-    NodeRef, Phase, Report, planner::failover::choose, status::count,
+    Cause, Completeness, Considered, FenceProof, InstanceStatus, Lifecycle, Member, Millis, Moment,
+    NodeId, NodeRef, Phase, Position, Unmanaged, planner::failover::choose, status::count,
 };
 
 /// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
@@ -94,11 +94,12 @@ fn go_on(
     effects: &mut Effects,
 ) -> Result<Stage, Hold> {
     restraint::log_is_current(view)?;
-    let positions = observed
-        .primary_position(view)
-        .zip(status.report.position.as_ref());
-    let comparable = positions.filter(|(last, own)| last.history == own.history);
-    let lacks = comparable.map(|(last, own)| last.offset.saturating_sub(own.offset));
+    let (old_primary, position) = (
+        observed.primary_position(view),
+        view.position(&status.report.position),
+    );
+    let lacks = position.seen_from(old_primary).lacks_of(old_primary);
+    let lacks = lacks.filter(|_| observed.is_position_current(view));
     if !view.policy.stateless && !view.policy.loss.allows(lacks) {
         return Err(Hold::NotProven {
             service: view.name.clone(),
@@ -108,6 +109,9 @@ fn go_on(
             loss: view.policy.loss,
             storm: false,
         });
+    }
+    if !view.policy.stateless {
+        candidates::none_awaited(view, primary.node, None, failed.base)?;
     }
     let promotion = Promotion {
         to: primary,
@@ -120,7 +124,13 @@ fn go_on(
             None => Completeness::Unknown,
         },
         evidence: failed.evidence.clone(),
-        considered: Vec::new(),
+        considered: vec![Considered {
+            node: primary.node,
+            position: position.clone(),
+            passed_over: None,
+            restarted: true,
+        }],
+        old_primary: old_primary.clone(),
     };
     let mut change = Change::new(Cause::Exited, primary, failed.base, None);
     change.mark(Phase::Detected, view.now);
@@ -246,9 +256,9 @@ fn first_primary(
         let Some(InstanceStatus { report, .. }) = view.status(*node) else {
             return false;
         };
-        match report.attributes.get("empty") {
-            Some(empty) => empty == "false",
-            None => report.position.as_ref().is_some_and(|it| it.offset > 0),
+        match report.facts.unmanaged {
+            Some(unmanaged) => unmanaged.has_data,
+            None => report.position.offset().is_some_and(|it| it > 0),
         }
     };
     let mut all = view.ctx.state.instances(view.name).map(|it| it.node);
@@ -268,6 +278,7 @@ fn first_primary(
         completeness: Completeness::First,
         evidence: vec![Evidence::NoPrimaryYet],
         considered: Vec::new(),
+        old_primary: Position::Unknown,
     };
     let mut change = Change::new(Cause::First, known.member, view.now, request);
     change.propose(view, promotion, effects);
@@ -276,15 +287,17 @@ fn first_primary(
 
 /// Holds the first promotion while it would disturb the replication that somebody has set up by hand.
 fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), Hold> {
-    let attribute = |key| view.status(to)?.report.attributes.get(key);
+    let Some(Unmanaged {
+        attached, follows, ..
+    }) = view.facts(to).and_then(|it| it.unmanaged)
+    else {
+        return Ok(());
+    };
     let node = view.ctx.name_of(to);
-    if attribute(Report::FOLLOWS).is_some() && !accept_loss {
+    if follows && !accept_loss {
         return Err(Hold::FirstFollows { node });
     }
     // The new primary would cut all links to get rid of a replica that is no member yet, and then refuse writes.
-    let attached = attribute(Report::ATTACHED)
-        .and_then(|it| it.parse().ok())
-        .unwrap_or(0);
     let serves =
         |it: &NodeId| *it != to && view.status(*it).is_some_and(|it| it.report.health.serves());
     let heard = count(

@@ -59,11 +59,20 @@ impl Goal {
         }
     }
 
-    fn is_reached(&self, view: &View<'_>, candidate: NodeId) -> bool {
-        let answer = view.answer(candidate, self.survey_id);
-        let at = answer.and_then(|answer| answer.position.as_ref());
-        at.is_some_and(|at| at.covers(&self.position))
+    /// The candidate's answer, if it has reached the goal.
+    fn reached_at<'a>(&self, view: &View<'a>, candidate: NodeId) -> Option<&'a Position> {
+        let at = &view.answer(candidate, self.survey_id)?.position;
+        at.covers(&self.position).then_some(at)
     }
+
+    fn is_reached(&self, view: &View<'_>, candidate: NodeId) -> bool {
+        self.reached_at(view, candidate).is_some()
+    }
+}
+
+/// The position in a report, unless it is unknown. No candidate could reach an unknown position.
+fn goal_of(status: &InstanceStatus) -> Option<&Position> {
+    Some(&status.report.position).filter(|it| **it != Position::Unknown)
 }
 
 impl Switchover {
@@ -91,7 +100,7 @@ impl Switchover {
         let is_stuck = cause == Cause::Stuck;
         let to = candidates::for_switchover(view, to, is_stuck)?;
         // A stuck primary takes no writes. There is nothing to wait for.
-        let (step, budget) = match status.report.position.as_ref().filter(|_| !is_stuck) {
+        let (step, budget) = match goal_of(status).filter(|_| !is_stuck) {
             // No candidate has to catch up. The primary may take the rest of its lease to stop.
             _ if view.policy.stateless => (
                 Step::Fence,
@@ -119,7 +128,7 @@ impl Switchover {
                 Some(PrimaryState::Idle(_))
             ) {
                 self.change.mark(Phase::Fenced, now);
-                self.promote(view, None, effects);
+                self.promote(view, Position::Empty, Position::Empty, effects);
             }
             return Ok(());
         }
@@ -142,9 +151,9 @@ impl Switchover {
             self.step = Step::Verify(Goal::new(at, now, effects));
         }
         if let Step::Verify(goal) = &self.step
-            && goal.is_reached(view, to)
+            && let Some(at) = goal.reached_at(view, to)
         {
-            self.promote(view, Some(goal.position.clone()), effects);
+            self.promote(view, goal.position.clone(), at.clone(), effects);
         } else {
             self.ask_again(view, effects);
         }
@@ -188,7 +197,7 @@ impl Switchover {
         let primary = view.status(self.change.primary.node);
         if now.since(self.since) <= Millis(pause.0 / 2) {
             (self.step, self.since, self.until) = (Step::Quiesce, now, now.after(pause));
-        } else if let Some(at) = primary.and_then(|status| status.report.position.as_ref()) {
+        } else if let Some(at) = primary.and_then(goal_of) {
             (self.step, self.since) = (Step::Approach(Goal::new(at, now, effects)), now);
         }
     }
@@ -204,7 +213,7 @@ impl Switchover {
     /// The primary's state and position by that status.
     fn reply<'a>(&self, view: &View<'a>) -> Option<(PrimaryState, &'a Position)> {
         let status = self.status(view)?;
-        Some((status.primary_state, status.report.position.as_ref()?))
+        Some((status.primary_state, goal_of(status)?))
     }
 
     /// Starts a new survey if the candidate has answered that it is still behind.
@@ -221,8 +230,14 @@ impl Switchover {
         }
     }
 
-    /// `position` is None for a stateless service.
-    fn promote(&mut self, view: &View<'_>, position: Option<Position>, effects: &mut Effects) {
+    /// `position` is the candidate's. Both positions are from after the fence.
+    fn promote(
+        &mut self,
+        view: &View<'_>,
+        old_primary: Position,
+        position: Position,
+        effects: &mut Effects,
+    ) {
         self.change.mark(Phase::Surveyed, view.now);
         let in_sync = [self.change.primary.node, self.to.node];
         let others = view.assignment.acknowledgers();
@@ -232,20 +247,20 @@ impl Switchover {
             in_sync: in_sync.into(),
             syncing: others.filter(|node| !in_sync.contains(node)).collect(),
             fence: FenceProof::Confirmed,
-            completeness: match position {
-                Some(_) => Completeness::Equal,
-                None => Completeness::Stateless,
+            completeness: match view.policy.stateless {
+                true => Completeness::Stateless,
+                false => Completeness::Equal,
             },
             evidence: Vec::from_iter(
-                position
-                    .is_some()
-                    .then_some(Evidence::WritesHeldBack { node }),
+                (!view.policy.stateless).then_some(Evidence::WritesHeldBack { node }),
             ),
             considered: vec![Considered {
                 node: self.to.node,
                 position,
                 passed_over: None,
+                restarted: view.status(self.to.node).is_some_and(|it| !it.data_intact),
             }],
+            old_primary,
         };
         self.change.propose(view, promotion, effects);
     }

@@ -5,7 +5,7 @@ use crate::controller::cluster::MemberState;
 use crate::decision::{Evidence, Hold};
 use crate::{
     Cause, Completeness, Epoch, FenceProof, Health, InstanceStatus, LossPolicy, Member, Moment,
-    Phase, Position, Presence, PrimaryState, Report,
+    Phase, Presence, PrimaryState,
 };
 
 /// The leader's judgement on a primary.
@@ -157,7 +157,7 @@ fn idle(view: &View<'_>, since: Moment, known: &MemberState, status: &InstanceSt
 
 fn resigned(view: &View<'_>, node: &crate::NodeName) -> Option<Evidence> {
     let node = node.clone();
-    (view.policy.stateless && view.primary_says(Report::RESIGNED))
+    (view.policy.stateless && view.primary_says(|facts| facts.resigned))
         .then_some(Evidence::Resigned { node })
 }
 
@@ -165,7 +165,7 @@ fn resigned(view: &View<'_>, node: &crate::NodeName) -> Option<Evidence> {
 /// on pledges, and an instance that joins later could not take over.
 fn ended(view: &View<'_>, primary: Member) -> Option<Verdict> {
     let (service, node) = (view.name.clone(), view.ctx.name_of(primary.node));
-    view.primary_says(Report::ENDED).then(|| {
+    view.primary_says(|facts| facts.ended).then(|| {
         Verdict::Failed(Failed {
             cause: Cause::Exited,
             base: view.primary().map_or(view.now, |known| known.heard_at),
@@ -180,7 +180,7 @@ fn ended(view: &View<'_>, primary: Member) -> Option<Verdict> {
 pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Hold> {
     let Some(primary) = view
         .primary_node()
-        .filter(|_| view.primary_says(Report::NEEDS_AGENT))
+        .filter(|_| view.primary_says(|facts| facts.needs_agent))
     else {
         return Ok(());
     };
@@ -257,9 +257,13 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
 /// restart may have lost some. Where the policy allows loss, a candidate with more data also shows this.
 fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus) -> bool {
     let allows_loss = view.policy.loss != LossPolicy::Never;
-    !status.data_intact
-        && (was_complete(view)
-            || (allows_loss && (has_served(view) || others_have_more(view, observed, status))))
+    // A primary that has reported no position yet was chosen as it is, perhaps by an operator.
+    let has_less = || {
+        let reported = candidates::primary_position(view, observed);
+        reported.is_some_and(|it| it.history().is_some())
+            && candidates::others_have_more(view, observed)
+    };
+    !status.data_intact && (was_complete(view) || (allows_loss && (has_served(view) || has_less())))
 }
 
 /// Whether a restarted primary must not resume its role in this epoch. To follow it, its replicas would discard the
@@ -287,7 +291,7 @@ pub(super) fn may_go_on<'a>(view: &View<'a>, observed: &Observed) -> Option<&'a 
         return (is_back && has_served).then_some(status);
     }
     let allows_loss = view.policy.loss != LossPolicy::Never;
-    (is_back && allows_loss && !others_have_more(view, observed, status)).then_some(status)
+    (is_back && allows_loss && !candidates::others_have_more(view, observed)).then_some(status)
 }
 
 /// Whether the primary has taken writes in this epoch, as far as the log knows.
@@ -316,16 +320,4 @@ fn was_complete(view: &View<'_>) -> bool {
             | Completeness::Stateless => false,
         },
     )
-}
-
-/// Whether a candidate has a later position in the service's history than this instance.
-fn others_have_more(view: &View<'_>, observed: &Observed, status: &InstanceStatus) -> bool {
-    let input = candidates::input(view, observed, None, true);
-    let offset = |at: Option<&Position>| {
-        let at = at.filter(|at| Some(&at.history) == input.history.as_ref());
-        at.map(|at| at.offset)
-    };
-    let own = offset(status.report.position.as_ref());
-    let mut fit = input.candidates.iter().filter(|it| it.unfit.is_none());
-    fit.any(|it| offset(it.position.as_ref()) > own)
 }

@@ -5,8 +5,9 @@ use crate::controller::{
     cluster::{Cluster, MemberState},
 };
 use crate::{
-    Assignment, Epoch, Instance, InstanceStatus, Member, Millis, Moment, NodeId, NodeName, Policy,
-    Position, Presence, PrimaryPolicy, Role, ServiceName, Surveyed, limits::CONSIDERED_MAX,
+    Assignment, Epoch, Instance, InstanceFacts, InstanceStatus, Member, Millis, Moment, NodeId,
+    NodeName, Policy, Position, Presence, PrimaryPolicy, Role, ServiceName, Surveyed,
+    limits::CONSIDERED_MAX,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -127,22 +128,27 @@ impl<'a> View<'a> {
         self.heard(node)?.status(self.name)
     }
 
-    /// A reported position. The instances of a stateless service report none, and all count as equal.
-    pub fn position(&self, reported: Option<&Position>) -> Option<Position> {
+    /// A reported position. The instances of a stateless service have no data, whatever they report.
+    pub fn position<'p>(&self, reported: &'p Position) -> &'p Position {
         match self.policy.stateless {
-            true => Some(Position::default()),
-            false => reported.cloned(),
+            true => &Position::Empty,
+            false => reported,
         }
     }
 
-    /// Whether the assigned primary has reported an attribute, in the log or in its latest heartbeat.
-    pub fn primary_says(&self, attribute: &str) -> bool {
+    /// Whether the assigned primary has reported a fact, in the log or in its latest heartbeat.
+    pub fn primary_says(&self, fact: fn(&InstanceFacts) -> bool) -> bool {
         let logged = self.assignment.primary.and_then(|primary| {
             let instance = self.instance(primary.node)?;
             (instance.reported_in == primary.incarnation).then_some(&instance.report)
         });
         let report = self.primary_status().map(|it| &it.report).or(logged);
-        report.is_some_and(|it| it.attributes.get(attribute).is_some())
+        report.is_some_and(|it| fact(&it.facts))
+    }
+
+    /// An instance's facts, if the leader heard its node within its lease.
+    pub fn facts(&self, node: NodeId) -> Option<&'a InstanceFacts> {
+        Some(&self.status(node)?.report.facts)
     }
 
     pub fn is_running(&self, node: NodeId) -> bool {

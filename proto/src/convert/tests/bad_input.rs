@@ -155,6 +155,7 @@ fn services_and_reports() -> Vec<(Asked, &'static str)> {
                 r.position = Some(v1::Position {
                     history: "\r".to_owned(),
                     offset: 0,
+                    ..v1::Position::default()
                 })
             }),
             "report_instance.report.position.history",

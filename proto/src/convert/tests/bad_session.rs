@@ -60,6 +60,7 @@ fn bad_statuses_are_refused_with_the_field() {
                         position: Some(v1::Position {
                             history: "\u{7}".to_owned(),
                             offset: 1,
+                            ..v1::Position::default()
                         }),
                         ..v1::Surveyed::default()
                     });

@@ -19,11 +19,12 @@ fn receipt() -> Receipt {
         node: NodeId(8),
         position,
         passed_over,
+        restarted: false,
     };
-    let position = Position {
-        history: note("8d3c"),
-        offset: 9,
-    };
+    let position = Position::at(
+        tenure_core::HistoryId::new("8d3c").expect("a short name"),
+        9,
+    );
     Receipt {
         service: service(),
         epoch: Epoch(4),
@@ -43,10 +44,11 @@ fn receipt() -> Receipt {
                 Evidence::OperatorAsked,
             ],
             considered: vec![
-                considered(Some(position), None),
-                considered(None, Some(PassedOver::Silent)),
+                considered(position, None),
+                considered(Position::Unknown, Some(PassedOver::Silent)),
             ],
             timeline: [(Phase::Detected, Millis(0)), (Phase::Committed, Millis(7))].into(),
+            old_primary: Position::Unknown,
         },
         stamp: Timestamp(5),
         acknowledged: true,

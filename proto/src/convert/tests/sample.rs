@@ -3,11 +3,12 @@
 use super::automation;
 use std::{collections::BTreeMap, sync::Arc};
 use tenure_core::{
-    Assignment, Attributes, ClientId, Command, CopiesPolicy, Endpoint, Epoch, Health, HistoryEntry,
-    HistoryEvent, Incarnation, Instance, Kind, Lifecycle, Loss, LossPolicy, Member, Millis, Node,
-    NodeId, NodeName, NodeRef, Note, Pin, PinKind, Policy, Position, PrimaryPolicy, Record, Report,
-    Revision, Role, ServerId, ServerRecord, ServerStatus, Service, ServiceName, Settings, Subject,
-    Timestamp, Zone,
+    AgentFacts, Assignment, Attributes, BarrierKind, ClientId, Command, CopiesPolicy, Endpoint,
+    Epoch, Health, HistoryEntry, HistoryEvent, Incarnation, Instance, InstanceFacts, Kind,
+    Lifecycle, Loss, LossPolicy, Member, MemoryLimit, Millis, Node, NodeId, NodeName, NodeRef,
+    Note, Pin, PinKind, Policy, Position, PrimaryPolicy, Record, Report, Revision, Role, ServerId,
+    ServerRecord, ServerStatus, Service, ServiceName, Settings, Subject, TestWrite, Timestamp,
+    Unfit, Unmanaged, Zone,
 };
 
 pub(super) fn note(text: &str) -> Note {
@@ -87,12 +88,49 @@ pub(super) fn reports() -> Vec<Report> {
             all.push(Report {
                 health,
                 role,
-                position: Some(Position {
-                    history: note("a"),
-                    offset: u64::MAX,
-                }),
+                position: Position::descended(
+                    tenure_core::HistoryId::new("a").expect("a short name"),
+                    u64::MAX,
+                    [tenure_core::Ancestor {
+                        history: tenure_core::HistoryId::of_epoch(Epoch(3)),
+                        until: 7,
+                    }],
+                ),
                 note: note("müde"),
                 attributes: labels(),
+                facts: InstanceFacts {
+                    version: Some(note("8.4.3")),
+                    load: Some(40),
+                    apply_lag: Some(Millis(2_000)),
+                    never_primary: true,
+                    unfit: Some(Unfit::Writes),
+                    memory: Some(MemoryLimit {
+                        bytes: 1 << 30,
+                        is_reached: true,
+                    }),
+                    logins: Some(note("9f")),
+                    test_write: Some(TestWrite {
+                        epoch: Epoch(7),
+                        number: 12,
+                    }),
+                    unmanaged: Some(Unmanaged {
+                        has_data: true,
+                        attached: 2,
+                        follows: false,
+                    }),
+                    warning: Some(note("no backups")),
+                    destroyed: Some(note("a full copy")),
+                    published: Some(Endpoint::new("db:6380").expect("an endpoint")),
+                    barrier: BarrierKind::Driver(note("redis")),
+                    needs_agent: true,
+                    ended: true,
+                    resigned: true,
+                    agent: Some(AgentFacts {
+                        version: note("0.2.0"),
+                        feature_level: 1,
+                        pledges: Endpoint::new("db:7403").ok(),
+                    }),
+                },
             });
         }
     }

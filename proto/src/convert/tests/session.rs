@@ -18,10 +18,14 @@ fn named(at: usize) -> ServiceName {
 }
 
 fn position() -> Position {
-    Position {
-        history: note("8d3c"),
-        offset: 1 << 40,
-    }
+    Position::descended(
+        tenure_core::HistoryId::new("8d3c").expect("a short name"),
+        1 << 40,
+        [tenure_core::Ancestor {
+            history: tenure_core::HistoryId::of_epoch(Epoch(3)),
+            until: 7,
+        }],
+    )
 }
 
 pub(super) fn quiet() -> InstanceStatus {
@@ -119,7 +123,7 @@ pub(super) fn telling() -> InstanceStatus {
         sees_primary: Some(false),
         surveyed: Some(Surveyed {
             survey_id: 5,
-            position: Some(position()),
+            position: position(),
             pledged: Millis(6),
         }),
         returned: Some(Returned {
@@ -161,7 +165,7 @@ fn statuses() -> Vec<InstanceStatus> {
         all.push(InstanceStatus {
             surveyed: Some(Surveyed {
                 survey_id: 0,
-                position: None,
+                position: Position::Unknown,
                 pledged: Millis(0),
             }),
             returned: Some(Returned {

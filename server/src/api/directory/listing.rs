@@ -4,8 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use tenure_core::{
-    Endpoint, Epoch, Instance, Kind, Lifecycle, Millis, NodeName, Report, Role, ServiceName, State,
-    Zone,
+    Endpoint, Epoch, Instance, Kind, Lifecycle, Millis, NodeName, Role, ServiceName, State, Zone,
 };
 use tokio::time::Instant;
 
@@ -160,8 +159,7 @@ fn published(state: &State, name: &ServiceName, mut entry: Entry) -> Entry {
     let instance = state
         .instances(name)
         .find(|it| it.endpoint == entry.endpoint);
-    let address = instance.and_then(|it| it.report.attributes.get(Report::PUBLISHED));
-    if let Some(Ok(address)) = address.map(Endpoint::new) {
+    if let Some(address) = instance.and_then(|it| it.report.facts.published.clone()) {
         entry.endpoint = address;
     }
     entry
@@ -199,7 +197,7 @@ fn entry(state: &State, kind: Kind, instance: &Instance) -> Option<Entry> {
         endpoint: instance.endpoint.clone(),
         weight: node.weight,
         may_be_primary: instance.preference > 0,
-        offset: instance.report.position.as_ref().map_or(0, |it| it.offset),
+        offset: instance.report.position.offset().unwrap_or(0),
         usable: fits && state.health(instance).serves(),
     })
 }

@@ -16,17 +16,13 @@ pub(super) fn unproven(gap: Gap, loss: LossPolicy) -> Hold {
 }
 
 /// The gap of a proof that lacks only the answer of `node`.
-pub(super) fn one_too_few(heard: usize, node: &str, restarted: bool) -> Gap {
+pub(super) fn one_too_few(heard: usize, node: &str, why: Unusable) -> Gap {
     let node = name(node);
     Gap::TooFewHeard {
         heard,
         members: heard.saturating_add(1),
         more_than: heard,
-        missing: vec![Missing {
-            node,
-            restarted,
-            not_comparable: false,
-        }],
+        missing: vec![Missing { node, why }],
     }
 }
 
@@ -46,7 +42,7 @@ fn a_policy_can_allow_an_unproven_failover() {
     told.lossless = true;
     for loss in [LossPolicy::Bounded(1), LossPolicy::Available] {
         told.loss = loss;
-        let gap = one_too_few(2, "n4", false);
+        let gap = one_too_few(2, "n4", Unusable::NoAnswer);
         assert_eq!(told.choose(), Err(unproven(gap, loss)));
     }
 }
@@ -83,8 +79,10 @@ fn a_failover_is_held_if_no_instance_may_take_over() {
 #[test]
 fn a_failover_is_held_if_the_answers_prove_nothing() {
     lacks(Gap::NoWriteAcks, |it| it.write_acks = 0);
-    lacks(one_too_few(2, "n4", false), |it| it.of(4).answered = false);
-    lacks(one_too_few(2, "n3", true), |it| {
+    lacks(one_too_few(2, "n4", Unusable::NoAnswer), |it| {
+        it.of(4).answered = false
+    });
+    lacks(one_too_few(2, "n3", Unusable::Restarted), |it| {
         it.of(3).data_intact = false
     });
     lacks(Gap::OnlyPrimaryInSync, |it| {
@@ -92,8 +90,7 @@ fn a_failover_is_held_if_the_answers_prove_nothing() {
     });
     let missing = vec![Missing {
         node: name("n2"),
-        restarted: false,
-        not_comparable: false,
+        why: Unusable::NoAnswer,
     }];
     lacks(Gap::NoneInSyncHeard { missing }, |it| {
         it.assignment = assignment(&[2], &[3, 4]);
@@ -109,57 +106,47 @@ fn a_failover_is_held_if_the_best_candidate_is_not_proven() {
         why,
     };
     lacks(ahead(pinned()), |it| {
-        (it.of(2).unfit, it.of(2).position) = (Some(pinned()), Some(at("h", 101)));
+        (it.of(2).unfit, it.of(2).position) = (Some(pinned()), at("h", 101));
     });
     lacks(ahead(PassedOver::NotNamed), |it| {
-        (it.only, it.of(2).position) = (Some(3), Some(at("h", 101)));
+        (it.only, it.of(2).position) = (Some(3), at("h", 101));
     });
-    lacks(ahead(PassedOver::NotNamed), |it| {
-        (it.only, it.of(3).position) = (Some(3), Some(at("g", 500)));
+    let differ = |node, best| Gap::NotComparable {
+        node: name(node),
+        best: name(best),
+    };
+    lacks(differ("n2", "n3"), |it| {
+        (it.only, it.of(3).position) = (Some(3), at("g", 500));
         it.write_acks = 2;
     });
-    let differ = |primary_known| Gap::HistoriesDiffer {
-        histories: 2,
-        primary_known,
-    };
-    lacks(differ(false), |it| {
-        (it.history, it.of(3).position) = (None, Some(at("g", 5)));
-    });
-    lacks(differ(true), |it| {
-        (it.history, it.of(3).position) = (Some("f"), Some(at("g", 5)));
+    lacks(differ("n3", "n2"), |it| {
+        (it.primary, it.of(3).position) = (Position::Unknown, at("g", 5));
     });
 }
 
 #[test]
-fn a_failover_is_held_if_the_best_candidate_restarted_or_lacks_the_history() {
+fn a_failover_is_held_if_the_best_candidate_restarted() {
     lacks(Gap::Restarted { best: name("n3") }, |it| {
         (it.write_acks, it.only, it.of(3).data_intact) = (2, Some(3), false);
-    });
-    lacks(Gap::HistoryLost { best: name("n2") }, |it| {
-        for candidate in &mut it.candidates {
-            candidate.position = None;
-        }
     });
 }
 
 /// With one acknowledgement for each write, n3 may be the only replica that has the latest ones.
 #[test]
 fn a_replica_without_a_comparable_position_does_not_count_in_the_proof() {
-    let gap = Gap::TooFewHeard {
-        heard: 2,
-        members: 3,
-        more_than: 2,
-        missing: vec![Missing {
-            node: name("n3"),
-            restarted: false,
-            not_comparable: true,
-        }],
-    };
-    lacks(gap.clone(), |it| it.of(3).position = None);
-    lacks(gap, |it| it.of(3).position = Some(at("g", 900)));
+    let gap = |why| one_too_few(2, "n3", why);
+    lacks(gap(Unusable::NoPosition), |it| {
+        it.of(3).position = Position::Unknown
+    });
+    lacks(gap(Unusable::NoData), |it| {
+        it.of(3).position = Position::Empty
+    });
+    lacks(gap(Unusable::OtherHistory), |it| {
+        it.of(3).position = at("g", 900)
+    });
 
     // With two acknowledgements, each write is also on n2 or n4.
-    let input = changed(|it| (it.write_acks, it.of(3).position) = (2, None));
+    let input = changed(|it| (it.write_acks, it.of(3).position) = (2, Position::Unknown));
     let heard = set(&[2, 4]);
     let completeness = input.choose().unwrap().completeness;
     assert_eq!(completeness, Completeness::Proven { heard });

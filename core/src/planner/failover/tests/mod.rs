@@ -1,9 +1,14 @@
 //! Tests of `choose`, as tables.
 
+mod enumeration;
 mod holds;
 
 use super::*;
-use crate::{Epoch, Health, Incarnation, Member, Revision, ServiceName, decision::HoldCode};
+use crate::{
+    Epoch, Health, HistoryId, Incarnation, LossPolicy, Member, Note, Revision, ServiceName,
+    decision::{Gap, HoldCode, Missing, Unusable},
+    position::tests::position,
+};
 
 fn word<T, E: std::fmt::Debug>(new: impl FnOnce(&str) -> Result<T, E>, text: &str) -> T {
     new(text).expect("a valid name")
@@ -27,7 +32,8 @@ fn candidate(node: u64) -> Candidate {
         preference: 100,
         load: 0,
         release: (0, 0),
-        position: Some(at("h", 100)),
+        position: at("h", 100),
+        test_write: None,
         answered: true,
         data_intact: true,
         unfit: None,
@@ -35,10 +41,7 @@ fn candidate(node: u64) -> Candidate {
 }
 
 fn at(history: &str, offset: u64) -> Position {
-    Position {
-        history: word(Note::new, history),
-        offset,
-    }
+    Position::at(word(HistoryId::new, history), offset)
 }
 
 fn set(of: &[u64]) -> BTreeSet<NodeId> {
@@ -67,8 +70,8 @@ struct Told {
     assignment: Assignment,
     loss: LossPolicy,
     write_acks: u32,
-    history: Option<&'static str>,
-    last: Option<Position>,
+    primary: Position,
+    bounds_loss: bool,
     avoid: Option<&'static str>,
     only: Option<u64>,
     lossless: bool,
@@ -80,8 +83,8 @@ fn told() -> Told {
         assignment: assignment(&[2, 3, 4], &[]),
         loss: LossPolicy::Never,
         write_acks: 1,
-        history: Some("h"),
-        last: Some(at("h", 100)),
+        primary: at("h", 100),
+        bounds_loss: true,
         avoid: None,
         only: None,
         lossless: false,
@@ -106,8 +109,9 @@ impl Told {
         choose(&FailoverInput {
             assignment: &self.assignment,
             policy,
-            history: self.history.map(|text| word(Note::new, text)),
-            last: self.last.clone(),
+            primary: self.primary.clone(),
+            bounds_loss: self.bounds_loss,
+            chosen_at: Position::Unknown,
             avoid: self.avoid.map(|zone| word(Zone::new, zone)),
             only: self.only.map(NodeId),
             lossless: self.lossless,
@@ -162,11 +166,11 @@ fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
         }),
         ("data before the zone", 4, |it| {
             zones(it, ["b", "b", "a"]);
-            (it.avoid, it.of(4).position) = (Some("a"), Some(at("h", 101)));
+            (it.avoid, it.of(4).position) = (Some("a"), at("h", 101));
         }),
         ("data before the preference", 3, |it| {
             (it.of(2).preference, it.of(4).preference) = (900, 900);
-            it.of(3).position = Some(at("h", 101));
+            it.of(3).position = at("h", 101);
         }),
         (
             "among equals, a candidate that counts for the proof",
@@ -195,7 +199,7 @@ fn data_come_first_where_loss_is_allowed() {
         zones(it, ["a", "b", "b"]);
         it.avoid = Some("a");
         (it.of(3).preference, it.of(4).load) = (900, 0);
-        (it.of(2).position, it.of(2).load) = (Some(at("h", 101)), 99);
+        (it.of(2).position, it.of(2).load) = (at("h", 101), 99);
     });
     let choice = told.choose().unwrap();
     assert_eq!(choice.to, NodeId(2));
@@ -205,7 +209,7 @@ fn data_come_first_where_loss_is_allowed() {
 #[test]
 fn replicas_at_the_chosen_position_stay_in_sync() {
     let choice = changed(|it| {
-        it.of(3).position = Some(at("h", 99));
+        it.of(3).position = at("h", 99);
         it.of(4).unfit = Some(FAILING);
     });
     let choice = choice.choose().unwrap();
@@ -220,13 +224,13 @@ fn every_candidate_gets_a_verdict() {
     let told = changed(|it| {
         it.loss = LossPolicy::Available;
         it.candidates.extend([5, 6, 7, 8].map(candidate));
-        it.of(2).position = Some(at("h", 101));
+        it.of(2).position = at("h", 101);
         it.of(2).unfit = Some(FAILING);
-        it.of(4).position = Some(at("h", 93));
+        it.of(4).position = at("h", 93);
         it.of(5).answered = false;
-        it.of(6).position = Some(at("g", 500));
+        it.of(6).position = at("g", 500);
         it.of(7).data_intact = false;
-        it.of(8).position = None;
+        it.of(8).position = Position::Unknown;
     });
     let choice = told.choose().unwrap();
     let said = choice.considered.into_iter();
@@ -239,13 +243,13 @@ fn every_candidate_gets_a_verdict() {
             (7, Some(PassedOver::Restarted)),
             (4, Some(PassedOver::Behind { by: 7 })),
             (6, Some(PassedOver::OtherHistory)),
-            (8, Some(PassedOver::OtherHistory)),
+            (8, Some(PassedOver::NoPosition)),
             (5, Some(PassedOver::NoAnswer))
         ]
     );
     let named = changed(|it| {
         (it.only, it.loss) = (Some(3), LossPolicy::Available);
-        it.of(2).position = Some(at("h", 104));
+        it.of(2).position = at("h", 104);
     });
     let choice = named.choose().unwrap();
     let said = choice.considered.into_iter();
@@ -260,7 +264,7 @@ fn policies_that_allow_loss_say_how_much() {
     let heard_from_one: Change = |it| {
         it.of(3).answered = false;
         it.of(4).answered = false;
-        it.of(2).position = Some(at("h", 93));
+        it.of(2).position = at("h", 93);
     };
     type Row = (LossPolicy, Change, Option<Completeness>);
     let rows: [Row; 9] = [
@@ -276,10 +280,10 @@ fn policies_that_allow_loss_say_how_much() {
             |_| (),
             Some(Completeness::Bounded { lacks: 7 }),
         ),
-        (LossPolicy::Bounded(7), |it| it.last = None, None),
+        (LossPolicy::Bounded(7), |it| it.bounds_loss = false, None),
         (
             LossPolicy::Available,
-            |it| it.last = None,
+            |it| it.bounds_loss = false,
             Some(Completeness::Unknown),
         ),
         (LossPolicy::Bounded(7), |it| it.lossless = true, None),
@@ -287,7 +291,7 @@ fn policies_that_allow_loss_say_how_much() {
         // A position in another history gives no bound.
         (
             LossPolicy::Available,
-            |it| (it.last, it.history) = (Some(at("g", 100)), Some("g")),
+            |it| it.primary = at("g", 100),
             Some(Completeness::Unknown),
         ),
     ];
@@ -318,7 +322,7 @@ fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
     let told = changed(|it| {
         it.write_acks = 2;
         it.of(2).data_intact = false;
-        it.of(2).position = Some(at("h", 107));
+        it.of(2).position = at("h", 107);
     });
     let choice = told.choose().unwrap();
     assert_eq!(choice.to, NodeId(3));
@@ -330,49 +334,124 @@ fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
         it.of(2).data_intact = false;
     });
     let hold = alone.choose().unwrap_err();
-    let gap = holds::one_too_few(0, "n2", true);
+    let gap = holds::one_too_few(0, "n2", Unusable::Restarted);
     assert_eq!(hold, holds::unproven(gap, LossPolicy::Never));
 }
 
 #[test]
 fn offsets_of_other_histories_do_not_compare() {
-    let stale = changed(|it| (it.write_acks, it.of(4).position) = (2, Some(at("g", 900))));
+    let stale = changed(|it| (it.write_acks, it.of(4).position) = (2, at("g", 900)));
     let choice = stale.choose().unwrap();
     assert_eq!((choice.to, choice.equals), (NodeId(2), set(&[2, 3])));
     // If the old primary's history is unknown, candidates that agree on one history are compared.
     let agreed = changed(|it| {
-        it.history = None;
-        it.of(3).position = Some(at("h", 103));
+        it.primary = Position::Unknown;
+        it.of(3).position = at("h", 103);
     });
     assert_eq!(agreed.choose().unwrap().to, NodeId(3));
-    // If no candidate has any of the old primary's history, no write was acknowledged in it.
-    let unheard = changed(|it| it.history = Some("later"));
-    let choice = unheard.choose().unwrap();
-    assert!(choice.completeness.is_lossless(), "{}", choice.completeness);
+    // Candidates that agree prove nothing if their history is not an ancestor of the old primary's.
+    let foreign = changed(|it| it.primary = at("later", 200));
+    assert_eq!(foreign.choose().unwrap_err().kind(), HoldCode::NotProven);
+    let ancestor = changed(|it| it.primary = position("later:200 h:100"));
+    assert!(ancestor.choose().unwrap().completeness.is_lossless());
 }
 
-/// If loss is allowed, the history of the most advanced in-sync candidate is followed.
+/// A Redis replica names its new primary's history as soon as it attaches, however far behind it is.
+#[test]
+fn a_replica_in_the_newer_history_may_have_less() {
+    let input = changed(|it| {
+        it.primary = position("b:426999 a:426912");
+        it.of(2).position = position("b:472 a:472");
+        it.of(3).position = position("a:426912");
+        it.of(4).position = position("a:300");
+    });
+    let choice = input.choose().unwrap();
+    assert_eq!(choice.to, NodeId(3));
+    assert!(choice.completeness.is_lossless());
+}
+
+/// After a power cut, each instance is in a history of its own, at offset 0. Only a dead node still has a high offset.
+#[test]
+fn where_positions_do_not_compare_the_latest_test_write_wins() {
+    let input = changed(|it| {
+        (it.loss, it.primary) = (LossPolicy::Available, Position::Unknown);
+        for (node, at, epoch) in [(2, "a:9000", 1), (3, "x:0", 2), (4, "y:0", 2)] {
+            let candidate = it.of(node);
+            (candidate.position, candidate.data_intact) = (position(at), false);
+            candidate.test_write = Some(TestWrite {
+                epoch: Epoch(epoch),
+                number: node,
+            });
+        }
+    });
+    assert_eq!(input.choose().unwrap().to, NodeId(4));
+}
+
+#[test]
+fn an_instance_that_was_dropped_comes_after_a_member_without_a_position() {
+    let input = changed(|it| {
+        (it.loss, it.assignment) = (LossPolicy::Available, assignment(&[3], &[]));
+        it.candidates.truncate(2);
+        (it.of(2).position, it.of(3).position) = (at("h", 5), Position::Unknown);
+    });
+    assert_eq!(input.choose().unwrap().to, NodeId(3));
+}
+
+#[test]
+fn a_candidate_without_a_bound_does_not_block_one_within_the_bound() {
+    let input = changed(|it| {
+        it.loss = LossPolicy::Bounded(10);
+        for (node, at, number) in [(2, "x:0", 9), (3, "h:95", 8), (4, "h:50", 4)] {
+            let candidate = it.of(node);
+            (candidate.position, candidate.data_intact) = (position(at), node != 2);
+            candidate.test_write = Some(TestWrite {
+                epoch: Epoch(1),
+                number,
+            });
+        }
+    });
+    let choice = input.choose().unwrap();
+    assert_eq!(
+        (choice.to, choice.completeness),
+        (NodeId(3), Completeness::Bounded { lacks: 5 })
+    );
+}
+
+/// The primary has loaded its append-only file, which has writes after the test write that the replica never got.
+#[test]
+fn with_the_same_test_write_a_restarted_primary_comes_before_a_replica_that_is_catching_up() {
+    let input = changed(|it| {
+        (it.loss, it.assignment) = (LossPolicy::Available, assignment(&[], &[2]));
+        it.candidates = [1, 2].map(candidate).into();
+        (it.of(1).position, it.of(1).data_intact) = (at("x", 0), false);
+        it.of(2).position = at("h", 90);
+    });
+    assert_eq!(input.choose().unwrap().to, NodeId(1));
+}
+
+/// If loss is allowed and positions do not compare, a candidate that was in sync comes first.
 #[test]
 fn under_available_the_best_history_is_followed() {
     let told = |change: Change| {
-        let mut told = changed(|it| (it.history, it.last) = (None, None));
+        let mut told = changed(|it| it.primary = Position::Unknown);
         told.loss = LossPolicy::Available;
         change(&mut told);
         told.choose().unwrap().to
     };
-    let further = told(|it| it.of(4).position = Some(at("g", 101)));
-    assert_eq!(further, NodeId(4));
+    // An offset in one history says nothing about another. Two replicas agree on `h`.
+    let alone = told(|it| it.of(4).position = at("g", 101));
+    assert_eq!(alone, NodeId(2));
     let in_sync = told(|it| {
         it.assignment = assignment(&[3], &[2, 4]);
-        it.of(2).position = Some(at("g", 900));
-        it.of(4).position = Some(at("g", 900));
+        it.of(2).position = at("g", 900);
+        it.of(4).position = at("g", 900);
     });
     assert_eq!(in_sync, NodeId(3));
     let restarted = told(|it| {
         it.assignment = assignment(&[3], &[2, 4]);
         it.of(3).data_intact = false;
-        it.of(3).position = Some(at("h", 0));
-        it.of(4).position = Some(at("g", 900));
+        it.of(3).position = at("h", 0);
+        it.of(4).position = at("g", 900);
     });
-    assert_eq!(restarted, NodeId(4));
+    assert_eq!(restarted, NodeId(2), "n2 has all that n3 has, and more");
 }

@@ -1,0 +1,121 @@
+//! The facts of a report on which the leader, the proxies and the other parts of Tenure decide.
+
+use crate::{Endpoint, Epoch, Millis, Note};
+use minicbor::{Decode, Encode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// What an agent knows of its instance beyond health, role and position. None means that the agent has not said it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[cbor(map)]
+#[rustfmt::skip]
+pub struct InstanceFacts {
+    /// The version of the store, such as `8.4.3-log`.
+    #[n(0)] pub version: Option<Note>,
+    /// The load, in any unit that all instances of the service share. Less is better.
+    #[n(1)] pub load: Option<u32>,
+    /// As replica: how long after the primary the instance applies a write.
+    #[n(2)] pub apply_lag: Option<Millis>,
+    /// Whether the store's own state forbids a promotion, as `replica-priority 0` does in Redis.
+    #[n(3)] pub never_primary: bool,
+    /// What would fail if the instance had to take over. The report's note has the details.
+    #[n(4)] pub unfit: Option<Unfit>,
+    /// The store's limit on memory, if it has one.
+    #[n(5)] pub memory: Option<MemoryLimit>,
+    /// A digest of who may log in, if the store does not replicate that.
+    #[n(6)] pub logins: Option<Note>,
+    /// The latest test write that the instance's data contain.
+    #[n(7)] pub test_write: Option<TestWrite>,
+    /// What the agent has found at an instance that has had no role yet.
+    #[n(8)] pub unmanaged: Option<Unmanaged>,
+    /// Something that an operator should change, although the instance may serve.
+    #[n(9)] pub warning: Option<Note>,
+    /// The agent's latest destructive act. Each new value enters the cluster's history.
+    #[n(10)] pub destroyed: Option<Note>,
+    /// The address that clients get in place of the instance's endpoint, while it is primary.
+    #[n(11)] pub published: Option<Endpoint>,
+    /// What a durable proxy must do before it passes a reply of this instance on.
+    #[n(12)] pub barrier: BarrierKind,
+    /// Whether only its own agent can stop the instance. It may then serve on after its lease has ended.
+    #[n(13)] pub needs_agent: bool,
+    /// Whether the instance has stopped, and never serves again in this incarnation.
+    #[n(14)] pub ended: bool,
+    /// Whether the program of a stateless instance has given up its role on purpose.
+    #[n(15)] pub resigned: bool,
+    /// The node's agent. Only one instance of each node reports it.
+    #[n(16)] pub agent: Option<AgentFacts>,
+}
+
+/// What would fail if an instance had to take over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[serde(rename_all = "snake_case")]
+#[cbor(index_only)]
+#[rustfmt::skip]
+pub enum Unfit {
+    /// The agent lacks the rights to change the instance's role.
+    #[n(0)] Rights,
+    /// The store would refuse writes, for example because its memory or its disk is full.
+    #[n(1)] Writes,
+}
+
+/// A store's limit on memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
+pub struct MemoryLimit {
+    /// The limit, in bytes.
+    #[n(0)] pub bytes: u64,
+    /// Whether the data of a replica fill the limit, so that it would evict keys as primary.
+    #[n(1)] pub is_reached: bool,
+}
+
+/// Identifies a test write of a primary's agent. Later writes are greater.
+///
+/// Test writes are stored with the data. So they show which of two instances has the later data, even after a restart
+/// has taken their positions away. They are too rare to prove that nothing is missing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
+pub struct TestWrite {
+    /// The epoch of the primary that made the write.
+    #[n(0)] pub epoch: Epoch,
+    /// A number that grows with each test write of that primary.
+    #[n(1)] pub number: u64,
+}
+
+/// The state of an instance before its first role. Somebody may have set up its replication by hand.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
+pub struct Unmanaged {
+    /// Whether the instance has any data of an application. A driver that cannot tell says true.
+    #[n(0)] pub has_data: bool,
+    /// How many replicas are attached to the instance.
+    #[n(1)] pub attached: u32,
+    /// Whether the instance receives writes from a primary.
+    #[n(2)] pub follows: bool,
+}
+
+/// What a durable proxy must do before it passes a primary's reply on.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[serde(tag = "kind", content = "driver", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub enum BarrierKind {
+    /// Nobody has said it. A durable proxy serves no client then.
+    #[default]
+    #[n(0)] Unknown,
+    /// Nothing: the proxy has no barrier for this store. MySQL, for one, replies only after a replica has the write.
+    #[n(1)] None,
+    /// The proxy must wait for a barrier of the driver with this name.
+    #[n(2)] Driver(#[n(0)] Note),
+}
+
+/// What an agent says about itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
+pub struct AgentFacts {
+    /// The agent's version.
+    #[n(0)] pub version: Note,
+    /// The highest feature level that the agent supports.
+    #[n(1)] pub feature_level: u32,
+    /// The address at which other agents ask for pledges.
+    #[n(2)] pub pledges: Option<Endpoint>,
+}

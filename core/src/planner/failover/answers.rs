@@ -1,0 +1,145 @@
+//! Judges the answers to a survey: which of them a proof may use, and which instance has the most data.
+
+use super::{Candidate, FailoverInput};
+use crate::{Position, TestWrite, decision::Unusable};
+use std::cmp::Reverse;
+
+/// A candidate that has answered.
+#[derive(Debug, Clone)]
+pub(super) struct Answer<'a> {
+    pub candidate: &'a Candidate,
+    /// The candidate's position, [as seen from](Position::seen_from) the old primary.
+    pub position: Position,
+    /// Why a proof must not use this answer. None if it may.
+    pub unusable: Option<Unusable>,
+    pub data: Data,
+}
+
+/// How much data an instance is expected to have. More is greater, and the fields count in their order.
+///
+/// Positions alone cannot order all instances: after a power cut, each may be in a history of its own. An instance
+/// inherits the evidence of every other one that it covers. So where positions do compare, they decide.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Data {
+    evidence: Evidence,
+    /// How many answers the instance covers.
+    covered: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Evidence {
+    test_write: Option<TestWrite>,
+    has_data: bool,
+    /// A member that cannot tell its position has still received writes for longer than an instance that was dropped.
+    is_member: bool,
+    knows_position: bool,
+    standing: Standing,
+}
+
+/// What the assignment says about an instance's data, from worst to best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    /// The instance was dropped, or never was a member. It may be behind by any amount.
+    NotAMember,
+    Syncing,
+    InSync,
+    /// A replica that is in the old primary's history, but has not caught up.
+    Following,
+    /// The old primary itself, after a restart.
+    Primary,
+    /// A replica that is in sync, and whose position shows how much of the old primary's writes it has.
+    Measured,
+}
+
+/// The answers, with the best successor first.
+pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
+    let answered = input.candidates.iter().filter(|it| it.answered);
+    let answered = answered.map(|it| (it, it.position.seen_from(&input.primary)));
+    let answered: Vec<(&Candidate, Position)> = answered.collect();
+    // Otherwise a member that cannot read its test write would rank below one with much older data.
+    let is_member = |it: &Candidate| standing(input, it, &it.position) != Standing::NotAMember;
+    let mut fit_members = answered
+        .iter()
+        .filter(|(it, _)| it.unfit.is_none() && is_member(it));
+    let have_test_writes =
+        fit_members.all(|(it, position)| it.test_write.is_some() || *position == Position::Empty);
+    let evidence = |(candidate, position): &(&Candidate, Position)| Evidence {
+        test_write: candidate.test_write.filter(|_| have_test_writes),
+        has_data: *position != Position::Empty,
+        is_member: is_member(candidate),
+        knows_position: *position != Position::Unknown,
+        standing: standing(input, candidate, position),
+    };
+    let answer = |own: &(&'a Candidate, Position)| {
+        let (candidate, position) = own;
+        let covered = answered.iter().filter(|(_, it)| position.covers(it));
+        Answer {
+            candidate,
+            position: position.clone(),
+            unusable: unusable(input, candidate, position),
+            data: Data {
+                evidence: covered.clone().map(evidence).fold(evidence(own), Ord::max),
+                covered: covered.count(),
+            },
+        }
+    };
+    let mut answers: Vec<Answer<'a>> = answered.iter().map(answer).collect();
+    answers.sort_by_key(|answer| {
+        let it = answer.candidate;
+        let is_avoided = input.avoid.is_some() && it.zone == input.avoid;
+        let preference = (it.unfit.is_some(), is_avoided, it.rank(), &it.name);
+        (Reverse(answer.data), preference)
+    });
+    answers
+}
+
+fn unusable(
+    input: &FailoverInput<'_>,
+    candidate: &Candidate,
+    position: &Position,
+) -> Option<Unusable> {
+    if !candidate.data_intact {
+        return Some(Unusable::Restarted);
+    }
+    match position {
+        Position::Unknown => Some(Unusable::NoPosition),
+        // A new replica has acknowledged nothing yet. One that is in sync has lost its data without a restart.
+        Position::Empty => {
+            let is_in_sync = input.assignment.in_sync.contains(&candidate.node);
+            is_in_sync.then_some(Unusable::NoData)
+        }
+        Position::Known { .. } => is_foreign(input, position).then_some(Unusable::OtherHistory),
+    }
+}
+
+/// Whether a position has nothing in common with the old primary. Somebody has then replaced the instance's data.
+///
+/// Not every store reports an ancestry. So the history in which the primary was chosen counts as its own too.
+fn is_foreign(input: &FailoverInput<'_>, position: &Position) -> bool {
+    input.primary.history().is_some()
+        && position.shared_with(&input.primary).is_none()
+        && position.shared_with(&input.chosen_at).is_none()
+}
+
+fn standing(input: &FailoverInput<'_>, candidate: &Candidate, position: &Position) -> Standing {
+    let (assignment, node) = (input.assignment, candidate.node);
+    let is_in_sync = assignment.in_sync.contains(&node);
+    if !is_in_sync && !assignment.syncing.contains(&node) {
+        return Standing::NotAMember;
+    }
+    let follows_primary =
+        position.history().is_some() && position.history() == input.primary.history();
+    let has_older_writes = unusable(input, candidate, position).is_none()
+        || position.shared_with(&input.primary).is_some();
+    if is_in_sync && has_older_writes {
+        Standing::Measured
+    } else if assignment.primary.is_some_and(|it| it.node == node) {
+        Standing::Primary
+    } else if follows_primary {
+        Standing::Following
+    } else if is_in_sync {
+        Standing::InSync
+    } else {
+        Standing::Syncing
+    }
+}

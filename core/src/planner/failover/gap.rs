@@ -1,0 +1,78 @@
+//! Says what a proof of completeness lacks. This only explains; it decides nothing.
+
+use super::{FailoverInput, answers::Answer};
+use crate::{
+    Comparison, NodeId,
+    decision::{Gap, Missing, PassedOver, Unusable},
+    limits::PROOF_ANSWERS_MAX,
+};
+use std::collections::BTreeSet;
+
+/// Why `best`, the candidate with the most data, is not proven to have every acknowledged write.
+pub(super) fn of(input: &FailoverInput<'_>, answers: &[Answer<'_>], best: &Answer<'_>) -> Gap {
+    let acks = usize::try_from(input.policy.write_acks).unwrap_or(usize::MAX);
+    if acks == 0 {
+        return Gap::NoWriteAcks;
+    }
+    let members: BTreeSet<NodeId> = input.assignment.acknowledgers().collect();
+    let usable = answers.iter().take(PROOF_ANSWERS_MAX);
+    let usable = usable.filter(|it| it.unusable.is_none() && members.contains(&it.candidate.node));
+    let heard: BTreeSet<NodeId> = usable.clone().map(|it| it.candidate.node).collect();
+    if heard.len().saturating_add(acks) <= members.len() {
+        return Gap::TooFewHeard {
+            heard: heard.len(),
+            members: members.len(),
+            more_than: members.len().saturating_sub(acks),
+            missing: missing(
+                input,
+                answers,
+                &members.difference(&heard).copied().collect(),
+            ),
+        };
+    }
+    let in_sync = &input.assignment.in_sync & &members;
+    if in_sync.is_empty() {
+        return Gap::OnlyPrimaryInSync;
+    }
+    if in_sync.is_disjoint(&heard) {
+        let missing = missing(input, answers, &in_sync);
+        return Gap::NoneInSyncHeard { missing };
+    }
+    let name = best.candidate.name.clone();
+    let mut uncovered = usable.filter(|it| !best.position.covers(&it.position));
+    match uncovered.next() {
+        Some(other) if other.position.compare(&best.position) == Comparison::Ahead => {
+            Gap::AheadButUnfit {
+                node: other.candidate.name.clone(),
+                best: name,
+                why: (other.candidate.unfit.clone()).unwrap_or(PassedOver::NotNamed),
+            }
+        }
+        Some(other) => Gap::NotComparable {
+            node: other.candidate.name.clone(),
+            best: name,
+        },
+        None => Gap::Restarted { best: name },
+    }
+}
+
+fn missing(
+    input: &FailoverInput<'_>,
+    answers: &[Answer<'_>],
+    nodes: &BTreeSet<NodeId>,
+) -> Vec<Missing> {
+    let candidates = input.candidates.iter();
+    let candidates = candidates.filter(|it| nodes.contains(&it.node));
+    let missing = candidates.map(|candidate| {
+        let answer = answers
+            .iter()
+            .find(|it| it.candidate.node == candidate.node);
+        Missing {
+            node: candidate.name.clone(),
+            why: answer.map_or(Unusable::NoAnswer, |it| {
+                it.unusable.unwrap_or(Unusable::TooMany)
+            }),
+        }
+    });
+    missing.collect()
+}

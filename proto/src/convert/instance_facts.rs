@@ -1,0 +1,119 @@
+//! Converts the facts of an instance's report.
+
+use super::field;
+use crate::{
+    ParseError,
+    v1::{self, instance_facts as wire},
+};
+use tenure_core::{
+    AgentFacts, BarrierKind, Epoch, InstanceFacts, MemoryLimit, Millis, Note, TestWrite, Unfit,
+    Unmanaged,
+};
+
+fn note(name: &str, text: Option<String>) -> Result<Option<Note>, ParseError> {
+    text.map(|text| field::note(name, &text)).transpose()
+}
+
+impl TryFrom<v1::InstanceFacts> for InstanceFacts {
+    type Error = ParseError;
+
+    fn try_from(facts: v1::InstanceFacts) -> Result<Self, ParseError> {
+        Ok(Self {
+            version: note("version", facts.version)?,
+            load: facts.load,
+            apply_lag: facts.apply_lag_ms.map(Millis),
+            never_primary: facts.never_primary,
+            unfit: match field::known("unfit", facts.unfit)? {
+                wire::Unfit::Unspecified => None,
+                wire::Unfit::Rights => Some(Unfit::Rights),
+                wire::Unfit::Writes => Some(Unfit::Writes),
+            },
+            memory: facts.memory.map(|it| MemoryLimit {
+                bytes: it.bytes,
+                is_reached: it.is_reached,
+            }),
+            logins: note("logins", facts.logins)?,
+            test_write: facts.test_write.map(|it| TestWrite {
+                epoch: Epoch(it.epoch),
+                number: it.number,
+            }),
+            unmanaged: facts.unmanaged.map(|it| Unmanaged {
+                has_data: it.has_data,
+                attached: it.attached,
+                follows: it.follows,
+            }),
+            warning: note("warning", facts.warning)?,
+            destroyed: note("destroyed", facts.destroyed)?,
+            published: field::optional_endpoint("published", &facts.published)?,
+            barrier: match note("barrier", facts.barrier)? {
+                None => BarrierKind::Unknown,
+                Some(driver) if driver.as_str().is_empty() => BarrierKind::None,
+                Some(driver) => BarrierKind::Driver(driver),
+            },
+            needs_agent: facts.needs_agent,
+            ended: facts.ended,
+            resigned: facts.resigned,
+            agent: field::optional("agent", facts.agent)?,
+        })
+    }
+}
+
+impl TryFrom<wire::Agent> for AgentFacts {
+    type Error = ParseError;
+
+    fn try_from(agent: wire::Agent) -> Result<Self, ParseError> {
+        Ok(Self {
+            version: field::note("version", &agent.version)?,
+            feature_level: agent.feature_level,
+            pledges: field::optional_endpoint("pledges", &agent.pledges)?,
+        })
+    }
+}
+
+impl From<&InstanceFacts> for v1::InstanceFacts {
+    fn from(facts: &InstanceFacts) -> Self {
+        let text = |note: &Option<Note>| note.clone().map(String::from);
+        let unfit = match facts.unfit {
+            None => wire::Unfit::Unspecified,
+            Some(Unfit::Rights) => wire::Unfit::Rights,
+            Some(Unfit::Writes) => wire::Unfit::Writes,
+        };
+        Self {
+            version: text(&facts.version),
+            load: facts.load,
+            apply_lag_ms: facts.apply_lag.map(|it| it.0),
+            never_primary: facts.never_primary,
+            unfit: unfit.into(),
+            memory: facts.memory.map(|it| wire::MemoryLimit {
+                bytes: it.bytes,
+                is_reached: it.is_reached,
+            }),
+            logins: text(&facts.logins),
+            test_write: facts.test_write.map(|it| wire::TestWrite {
+                epoch: it.epoch.0,
+                number: it.number,
+            }),
+            unmanaged: facts.unmanaged.map(|it| wire::Unmanaged {
+                has_data: it.has_data,
+                attached: it.attached,
+                follows: it.follows,
+            }),
+            warning: text(&facts.warning),
+            destroyed: text(&facts.destroyed),
+            published: field::optional_endpoint_to_wire(facts.published.as_ref()),
+            barrier: match &facts.barrier {
+                BarrierKind::Unknown => None,
+                BarrierKind::None => Some(String::new()),
+                BarrierKind::Driver(driver) => Some(driver.to_string()),
+            },
+            needs_agent: facts.needs_agent,
+            ended: facts.ended,
+            resigned: facts.resigned,
+            agent: facts.agent.as_ref().map(|it| wire::Agent {
+                version: it.version.to_string(),
+                feature_level: it.feature_level,
+                pledges: field::optional_endpoint_to_wire(it.pledges.as_ref()),
+            }),
+        }
+    }
+}
