@@ -4,9 +4,9 @@ use crate::fixture::*;
 use std::collections::BTreeSet;
 use tenure_core::decision::Evidence;
 use tenure_core::{
-    Account, Assignment, Cause, Command, Completeness, Considered, Epoch, FenceProof, Lifecycle,
-    Loss, LossPolicy, Member, NodeId, PinKind, Policy, PrimaryPolicy, RejectCode, Subject,
-    Timeline,
+    Account, Assignment, Cause, Command, Completeness, Considered, Epoch, FenceProof, HistoryId,
+    Lifecycle, Loss, LossPolicy, Member, NodeId, PinKind, Policy, Position, PrimaryPolicy,
+    RejectCode, Subject, Timeline,
     limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX},
 };
 
@@ -27,6 +27,21 @@ pub fn nodes(of: &[u64]) -> BTreeSet<NodeId> {
     of.iter().copied().map(NodeId).collect()
 }
 
+pub fn at(offset: u64) -> Position {
+    Position::at(HistoryId::of_epoch(Epoch(1)), offset)
+}
+
+/// The row of a candidate that has all of the old primary's writes.
+pub fn considered(node: NodeId) -> Considered {
+    Considered {
+        node,
+        position: at(100),
+        passed_over: None,
+        restarted: false,
+    }
+}
+
+/// An account in which every candidate has the same position as the old primary.
 pub fn account(cause: Cause, fence: FenceProof, completeness: Completeness) -> Account {
     Account {
         cause,
@@ -36,8 +51,9 @@ pub fn account(cause: Cause, fence: FenceProof, completeness: Completeness) -> A
             service: service("sql"),
             node: crate::fixture::node_name("a"),
         }],
-        considered: Vec::new(),
+        considered: (1..=9).map(|node| considered(NodeId(node))).collect(),
         timeline: Timeline::new(),
+        old_primary: at(100),
     }
 }
 
@@ -310,11 +326,7 @@ fn a_new_incarnation_of_the_same_node_may_be_promoted() {
 
 #[test]
 fn an_account_is_bounded() {
-    let considered = Considered {
-        node: NodeId(2),
-        position: None,
-        passed_over: None,
-    };
+    let considered = considered(NodeId(2));
     let sized = |evidence: usize, candidates: usize| {
         with(|it| {
             it.account.evidence = vec![Evidence::OperatorAsked; evidence];

@@ -2,11 +2,11 @@
 
 use crate::{
     fixture::*,
-    promotions::{account, heard, now, policy_of, resting_on, with},
+    promotions::{account, at, considered, heard, now, policy_of, resting_on, with},
 };
 use tenure_core::{
-    Cause, Command, Completeness, Created, Epoch, FenceProof, Loss, LossPolicy, Millis, NodeId,
-    RejectCode, Subject,
+    Cause, Command, Completeness, Considered, Created, Epoch, FenceProof, HistoryId, Loss,
+    LossPolicy, Millis, NodeId, Position, RejectCode, Subject,
 };
 
 use Expect::{Changes, Rejects};
@@ -255,5 +255,30 @@ fn under_available_every_loss_is_allowed_and_counted() {
         assert_eq!(world.must(lossy), Some(Created::Epoch(Epoch(2))));
         let sql = now(&world, "sql");
         assert_eq!((sql.epoch, sql.loss), (Epoch(2), Loss(1)));
+    }
+}
+
+/// Promise 3: `apply` does not take the planner's word. The positions in the receipt must bear the claim out.
+#[test]
+fn a_claim_that_nothing_is_lost_must_follow_from_the_positions() {
+    let foreign = Position::at(HistoryId::of_epoch(Epoch(9)), 900);
+    let rows = [
+        (heard(&[2]), Position::Unknown),
+        (heard(&[2]), Position::Empty),
+        (heard(&[2]), foreign),
+        (Completeness::Equal, at(99)),
+    ];
+    for (claim, position) in rows {
+        let command = with(|it| {
+            (it.account.fence, it.account.completeness) = (FenceProof::Confirmed, claim);
+            it.account.considered = vec![Considered {
+                position,
+                ..considered(NodeId(2))
+            }];
+        });
+        assert_eq!(
+            World::small().must_reject(command).code,
+            RejectCode::NotProven
+        );
     }
 }

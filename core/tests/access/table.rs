@@ -24,7 +24,7 @@ fn none<T: Default>() -> T {
 fn commands() -> Vec<Command> {
     let (git, expected, epoch) = (|| service("git"), Revision(1), Epoch(1));
     let (cause, fence, completeness) = (Cause::First, FenceProof::Nobody, Completeness::First);
-    let account = Account { cause, fence, completeness, evidence: none(), considered: none(), timeline: none() };
+    let account = Account { cause, fence, completeness, evidence: none(), considered: none(), timeline: none(), old_primary: tenure_core::Position::Unknown };
     let (in_sync, to) = (none, member(1, 1));
     vec![
         Command::OpenClient,

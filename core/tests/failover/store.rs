@@ -1,12 +1,18 @@
-//! A model store: a log of writes with a history. It replicates, fences and quiesces like a real
-//! store.
+//! A model store: a log of writes. It replicates, fences and pauses as a real store does, and it tells as little about
+//! its data.
+//!
+//! The log is the truth that the checks read. What the store reports about it depends on its [`Flavor`]. `shapes.txt` lists
+//! the kinds of report that real stores have given, and the simulation fails if this model never gives one of them.
 
 use std::collections::{BTreeMap, VecDeque};
 use tenure_core::{
-    Attributes, Epoch, Health, Millis, Moment, NodeId, Note, Position, Presence, Rejoin, Writes,
+    Ancestor, Epoch, Health, HistoryId, InstanceFacts, Millis, Moment, NodeId, Note, Position,
+    Presence, Rejoin, TestWrite, Writes,
     agent::{Action, ActionResult, Observation, Observed},
 };
 
+/// One of this many writes is a test write of the agent.
+const TEST_WRITE_EVERY: usize = 20;
 /// How long a test write waits for replicas.
 const WAITS_FOR: Millis = Millis(100);
 
@@ -18,15 +24,83 @@ pub enum Process {
     Gone,
 }
 
+/// Which real store the model imitates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Flavor {
+    /// A store behind the command driver. A replica names its primary's history as soon as it attaches, and reports no
+    /// ancestry.
+    Plain,
+    /// Each promotion begins a history, even one in the same epoch. A replica names it as soon as it attaches, with one
+    /// ancestor. A restart may take the name and the offset away.
+    Redis,
+    /// The first write of a primary records its epoch. A replica is in the earlier epoch until it has that write.
+    Sql,
+}
+
+/// The part of a log that one primary wrote.
+#[derive(Debug, Clone, Copy)]
+struct Span {
+    history: u64,
+    epoch: Epoch,
+    /// The length of the log when that primary began.
+    from: usize,
+}
+
+/// How far a replica has come with the writes of a slow link.
+#[derive(Debug, Clone, Copy, Default)]
+struct InTransit {
+    /// The length of the primary's log that has been sent.
+    sent: usize,
+    arrives: Moment,
+}
+
+/// A replica's way back after a loss of writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Recovery {
+    Complete,
+    /// It has not attached since.
+    Due,
+    /// It is starting until its log has this length.
+    Until(usize),
+}
+
 #[derive(Debug, Clone)]
 pub struct Store {
+    pub flavor: Flavor,
     pub process: Process,
     /// Grows with each restart of the process.
     pub run: u64,
-    /// The current history, and the earlier ones with their final lengths.
+    /// The history that the store names. 0 is that of a store which has never been primary or replica.
     pub history: u64,
-    pub before: Vec<(u64, usize)>,
+    /// The history that Redis named before, and the length of the log then.
+    parent: Option<(u64, usize)>,
+    /// The length of the log at Redis's offset 0.
+    base: usize,
+    /// Who wrote the log. The last spans may lie beyond its end.
+    spans: Vec<Span>,
+    /// The writes. No two have the same number.
     pub log: Vec<u64>,
+    /// How long writes take to reach this replica.
+    pub lag: Millis,
+    in_transit: InTransit,
+    /// How long a copy of all data takes. The old data are discarded halfway.
+    pub copy_time: Millis,
+    copying_since: Option<Moment>,
+    /// The primary no longer has the writes that this replica lacks.
+    pub needs_copy: bool,
+    /// The store is loading data until then, and cannot tell its position.
+    pub loads_until: Moment,
+    /// The store cannot tell its position.
+    pub is_mute: bool,
+    /// The store needs an operator before it can take over. It says so unless it takes writes.
+    pub is_broken: bool,
+    /// The agent cannot see the store's process, so it cannot tell whether a store that does not answer still runs.
+    pub is_remote: bool,
+    /// The epoch of the primary to which the replica was linked last.
+    received_in: Option<Epoch>,
+    recovery: Recovery,
+    /// The position that the agent observed last. It repeats that while the store does not answer.
+    shown_position: Position,
     /// Whether the store was promoted, and in which epoch.
     pub writable: bool,
     pub epoch: Epoch,
@@ -55,7 +129,7 @@ pub struct Store {
     /// Whether this is a program that holds a role. It has no position, and a fence ends its run.
     pub is_stateless: bool,
     pub health: Health,
-    pub attributes: Attributes,
+    pub facts: InstanceFacts,
     /// The agent's last observation, while the store refuses the agent's login.
     pub unseen: Option<Observation>,
     /// A request that the driver has given up. The next request that arrives ends it.
@@ -63,12 +137,27 @@ pub struct Store {
 }
 
 impl Store {
-    pub fn replica(history: u64) -> Self {
+    pub fn replica(flavor: Flavor) -> Self {
         Self {
+            flavor,
             process: Process::Running,
             run: 1,
-            history,
-            before: Vec::new(),
+            history: 0,
+            parent: None,
+            base: 0,
+            spans: Vec::new(),
+            lag: Millis(0),
+            in_transit: InTransit::default(),
+            copy_time: Millis(0),
+            copying_since: None,
+            needs_copy: false,
+            loads_until: Moment(0),
+            is_mute: false,
+            is_broken: false,
+            is_remote: false,
+            received_in: None,
+            recovery: Recovery::Complete,
+            shown_position: Position::Unknown,
             log: Vec::new(),
             writable: false,
             epoch: Epoch(0),
@@ -88,7 +177,7 @@ impl Store {
             is_peer: false,
             is_stateless: false,
             health: Health::Healthy,
-            attributes: Attributes::default(),
+            facts: InstanceFacts::default(),
             unseen: None,
             abandoned: None,
         }
@@ -97,14 +186,71 @@ impl Store {
     pub fn peer() -> Self {
         Self {
             is_peer: true,
-            ..Self::replica(0)
+            ..Self::replica(Flavor::Plain)
         }
     }
 
-    pub fn position(&self) -> Position {
-        Position {
-            history: Note::new(&format!("h{}", self.history)).expect("a valid value"),
-            offset: self.log.len() as u64,
+    /// What the store says about its data.
+    pub fn position(&self, now: Moment) -> Position {
+        if self.is_stateless || self.is_peer || self.is_mute || now < self.loads_until {
+            return Position::Unknown;
+        }
+        let name = |history| HistoryId::new(&format!("h{history}")).expect("a short name");
+        let ancestor = |(history, until): (u64, usize)| Ancestor {
+            history: name(history),
+            until: until.saturating_sub(self.base) as u64,
+        };
+        let offset = self.log.len().saturating_sub(self.base) as u64;
+        match self.flavor {
+            Flavor::Plain => Position::at(name(self.history), offset),
+            Flavor::Redis if self.history == 0 && self.log.is_empty() => Position::Empty,
+            Flavor::Redis => {
+                Position::descended(name(self.history), offset, self.parent.map(ancestor))
+            }
+            Flavor::Sql => {
+                let written =
+                    &self.spans[..self.spans.partition_point(|it| it.from < self.log.len())];
+                let Some(latest) = written.last() else {
+                    return if self.follows.is_some() {
+                        Position::Empty
+                    } else {
+                        Position::Unknown
+                    };
+                };
+                let forks = written
+                    .windows(2)
+                    .rev()
+                    .map(|it| (it[0].history, it[1].from));
+                Position::descended(name(latest.history), offset, forks.map(ancestor))
+            }
+        }
+    }
+
+    /// The latest test write in the data. Only Redis reports it.
+    fn test_write(&self) -> Option<TestWrite> {
+        let span = self.spans.iter().rfind(|it| it.from < self.log.len())?;
+        let number = ((self.log.len() - span.from) / TEST_WRITE_EVERY) as u64;
+        (self.flavor == Flavor::Redis).then_some(TestWrite {
+            epoch: span.epoch,
+            number,
+        })
+    }
+
+    fn reported_health(&self, now: Moment) -> Health {
+        let is_catching_up = self.linked && matches!(self.recovery, Recovery::Until(_));
+        if now < self.loads_until || self.copying_since.is_some() || is_catching_up {
+            return Health::Starting;
+        }
+        if self.is_broken && (self.fenced || !self.writable) {
+            return Health::Failing;
+        }
+        let is_unlinked = self.follows.is_some() && !self.linked;
+        match self.flavor {
+            Flavor::Sql if is_unlinked && self.barred => Health::Failing,
+            Flavor::Redis | Flavor::Sql if is_unlinked && self.health == Health::Healthy => {
+                Health::Degraded
+            }
+            Flavor::Plain | Flavor::Redis | Flavor::Sql => self.health,
         }
     }
 
@@ -117,8 +263,9 @@ impl Store {
             && now >= self.quiesced_until
     }
 
-    pub fn observe(&self, now: Moment) -> Observation {
+    pub fn observe(&mut self, now: Moment) -> Observation {
         let mut seen = Observation::nothing();
+        seen.position = self.shown_position.clone();
         match self.process {
             Process::Gone => {
                 seen.presence = Presence::Exited;
@@ -126,7 +273,11 @@ impl Store {
                 return seen;
             }
             Process::Frozen => {
-                seen.presence = Presence::Running;
+                seen.presence = if self.is_remote {
+                    Presence::Unknown
+                } else {
+                    Presence::Running
+                };
                 seen.health = Health::Failing;
                 seen.stalled = now.since(self.jammed_since);
                 return seen;
@@ -139,13 +290,17 @@ impl Store {
         }
         seen.presence = Presence::Running;
         seen.run = self.run;
-        seen.health = self.health;
-        seen.attributes = self.attributes.clone();
+        seen.health = self.reported_health(now);
+        seen.facts = InstanceFacts {
+            test_write: self.test_write(),
+            ..self.facts.clone()
+        };
         if self.is_peer {
             seen.role = Observed::Peer;
             return seen;
         }
-        seen.position = (!self.is_stateless).then(|| self.position());
+        seen.position = self.position(now);
+        self.shown_position = seen.position.clone();
         seen.role = if self.writable && self.fenced {
             Observed::Fenced
         } else if self.writable {
@@ -172,27 +327,51 @@ impl Store {
     pub fn restart(&mut self, lost: usize) {
         self.process = Process::Running;
         self.run += 1;
-        self.abandoned = None;
+        (self.abandoned, self.unseen) = (None, None);
         self.log.truncate(self.log.len().saturating_sub(lost));
         let kept = self.log.len();
-        // Drop the histories that began in the lost part of the log.
-        while let Some((history, length)) = self.before.pop() {
-            if length <= kept {
-                self.before.push((history, length));
-                break;
-            }
-            self.history = history;
+        self.spans.retain(|it| it.from <= kept);
+        // The file names the history that the store had when it was written.
+        if self.flavor == Flavor::Plain || self.parent.take().is_some_and(|(_, until)| kept < until)
+        {
+            self.history = self.spans.last().map_or(0, |it| it.history);
         }
+        if kept < self.base || (kept == 0 && self.flavor != Flavor::Plain) {
+            self.wipe();
+        }
+        (self.received_in, self.recovery) = (None, Recovery::Due);
         (self.writable, self.fenced, self.permits) = (false, false, None);
-        (self.follows, self.linked) = (None, false);
+        self.follows = None;
+        self.unlink();
         self.cut_off();
+    }
+
+    /// Redis has loaded its append-only file. That has no replication id, so the data begin `history` at offset 0.
+    pub fn forget_history(&mut self, history: u64) {
+        if self.flavor == Flavor::Redis && !self.log.is_empty() {
+            (self.history, self.base) = (history, self.log.len());
+            self.spans.iter_mut().for_each(|it| it.history = history);
+        }
+    }
+
+    /// A new agent does not know what its predecessor has observed.
+    pub fn forget_observations(&mut self) {
+        self.shown_position = Position::Unknown;
+        if let Some(last) = &mut self.unseen {
+            (last.role, last.position) = (Observed::Nothing, Position::Unknown);
+        }
     }
 
     /// Erases all data.
     pub fn wipe(&mut self) {
         self.log.clear();
-        self.before.clear();
-        self.history = 0;
+        self.spans.clear();
+        (self.history, self.parent, self.base) = (0, None, 0);
+    }
+
+    /// Breaks the link to the primary, and with it a copy of all data.
+    pub fn unlink(&mut self) {
+        (self.linked, self.copying_since) = (false, None);
     }
 
     /// Drops the waiting clients, and forgets the replicas' acknowledgements.
@@ -204,18 +383,83 @@ impl Store {
     pub fn follow(&mut self, primary: NodeId) {
         self.abandoned = None;
         (self.writable, self.fenced, self.permits) = (false, false, None);
-        (self.follows, self.linked) = (Some(primary), false);
+        if self.follows.replace(primary) != Some(primary) {
+            self.copying_since = None;
+        }
+        self.linked = false;
         self.cut_off();
     }
 
-    /// Links to the primary. The replica keeps its log unless that log has diverged.
-    pub fn attach(&mut self, primary: &Self) {
-        if common(self, primary) < self.log.len() {
-            self.log.clone_from(&primary.log);
+    /// Links to the primary before it has caught up. If the replica cannot continue its log, it copies all data first.
+    pub fn attach(&mut self, now: Moment, primary: &Self) {
+        if now < self.loads_until && self.copying_since.is_none() {
+            return;
+        }
+        if self.copying_since.is_some() || !self.can_continue(primary) {
+            if !self.copy(now, primary) {
+                return;
+            }
+        } else if self.history != primary.history {
+            self.parent = Some((self.history, self.log.len()));
         }
         self.history = primary.history;
-        self.before.clone_from(&primary.before);
-        self.linked = true;
+        self.spans.clone_from(&primary.spans);
+        (self.linked, self.received_in) = (true, Some(primary.epoch));
+        self.in_transit = InTransit::default();
+        if self.recovery != Recovery::Complete {
+            self.recovery = Recovery::Until(primary.log.len());
+        }
+    }
+
+    fn can_continue(&self, primary: &Self) -> bool {
+        let is_in_parent = |(history, until)| self.history == history && self.log.len() <= until;
+        let is_known = self.history == primary.history || primary.parent.is_some_and(is_in_parent);
+        !self.needs_copy
+            && common(self, primary) == self.log.len()
+            && (self.flavor != Flavor::Redis || (is_known && self.base == primary.base))
+    }
+
+    /// Goes on with a copy of all data. Returns whether it has ended.
+    fn copy(&mut self, now: Moment, primary: &Self) -> bool {
+        let spent = now.since(*self.copying_since.get_or_insert(now));
+        let halfway = Millis(self.copy_time.0 / 2);
+        if spent < self.copy_time {
+            if spent >= halfway {
+                self.discard(primary.epoch);
+                self.loads_until = now.after(Millis(20));
+            }
+            return false;
+        }
+        self.log.clone_from(&primary.log);
+        (self.parent, self.base) = (None, primary.base);
+        (self.copying_since, self.needs_copy, self.loads_until) = (None, false, now);
+        true
+    }
+
+    /// The driver reports a new run if the replica may have acknowledged the discarded writes to its present primary.
+    fn discard(&mut self, epoch: Epoch) {
+        if self.received_in.take() == Some(epoch) {
+            self.run += 1;
+            self.recovery = Recovery::Due;
+        }
+        self.wipe();
+    }
+
+    /// Receives the writes that have passed the link by now.
+    pub fn receive(&mut self, now: Moment, primary: &Self) {
+        let arrived = if self.lag == Millis(0) {
+            primary.log.len()
+        } else if now >= self.in_transit.arrives {
+            let (sent, arrives) = (primary.log.len(), now.after(self.lag));
+            std::mem::replace(&mut self.in_transit, InTransit { sent, arrives }).sent
+        } else {
+            0
+        };
+        let new = primary.log.get(self.log.len()..arrived);
+        self.log.extend_from_slice(new.unwrap_or_default());
+        if matches!(self.recovery, Recovery::Until(goal) if self.log.len() >= goal) {
+            self.recovery = Recovery::Complete;
+        }
     }
 
     /// Runs an action. Returns None if the process is frozen and does not answer.
@@ -235,7 +479,7 @@ impl Store {
         if matches!(what, Action::Promote { .. }) && self.shown != self.run {
             return Some(Err("another process than was shown".to_owned()));
         }
-        let at = (!self.is_stateless).then(|| self.position());
+        let at = self.position(now);
         Some(Ok(match what {
             Action::Promote {
                 epoch,
@@ -256,7 +500,8 @@ impl Store {
                 ActionResult::At(at)
             }
             Action::Detach => {
-                (self.follows, self.linked) = (None, false);
+                self.follows = None;
+                self.unlink();
                 ActionResult::At(at)
             }
             Action::Quiesce { lasting } => {
@@ -279,38 +524,51 @@ impl Store {
     }
 
     fn promote(&mut self, epoch: Epoch, next: u64) {
-        if !self.writable {
-            self.before.push((self.history, self.log.len()));
+        let is_new = match self.flavor {
+            Flavor::Plain => !self.writable,
+            // A fence that detaches the replicas makes Redis a replica of nowhere.
+            Flavor::Redis => {
+                !self.writable
+                    || self.history == 0
+                    || (self.fenced && self.permits == Some(Vec::new()))
+            }
+            Flavor::Sql => self
+                .spans
+                .iter()
+                .rfind(|it| it.from < self.log.len())
+                .is_none_or(|it| it.epoch != epoch),
+        };
+        if is_new {
+            let from = self.log.len();
+            self.spans.retain(|it| it.from < from);
+            self.spans.push(Span {
+                history: next,
+                epoch,
+                from,
+            });
+            self.parent = (self.history != 0).then_some((self.history, from));
             self.history = next;
+            self.log
+                .extend((self.flavor == Flavor::Sql).then_some(u64::MAX - next));
+        }
+        if !self.writable {
             self.cut_off();
         }
+        (self.recovery, self.loads_until) = (Recovery::Complete, Moment(0));
         self.epoch = epoch;
         (self.writable, self.fenced, self.permits) = (true, false, None);
         self.quiesced_until = Moment(0);
-        (self.follows, self.linked) = (None, false);
+        self.follows = None;
+        self.unlink();
     }
 }
 
-/// The histories of a store, each with the length at which it ended there.
-fn lineage(store: &Store) -> Vec<(u64, usize)> {
-    let mut all = store.before.clone();
-    all.push((store.history, store.log.len()));
-    all
-}
-
-/// The length of the common prefix of two logs, judged by their histories.
+/// The length of the common prefix of two logs.
 fn common(a: &Store, b: &Store) -> usize {
-    let mut most = 0;
-    for ((of_a, until_a), (of_b, until_b)) in lineage(a).into_iter().zip(lineage(b)) {
-        if of_a != of_b {
-            break;
-        }
-        most = until_a.min(until_b);
-        if until_a != until_b {
-            break;
-        }
-    }
-    most
+    let mut places = (0..a.log.len().min(b.log.len())).rev();
+    places
+        .find(|at| a.log[*at] == b.log[*at])
+        .map_or(0, |at| at + 1)
 }
 
 /// How the history of one store compares with that of another.

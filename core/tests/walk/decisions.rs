@@ -1,7 +1,10 @@
 //! Random decisions of leaders, with valid and invalid evidence, and related commands of operators.
 
 use super::generate::Generator;
-use crate::fixture::*;
+use crate::{
+    fixture::*,
+    promotions::{at, considered},
+};
 use std::collections::BTreeSet;
 use tenure_core::decision::Evidence;
 use tenure_core::{
@@ -90,8 +93,13 @@ impl Generator<'_> {
             fence,
             completeness,
             evidence: vec![Evidence::OperatorAsked; sentences],
-            considered: Vec::new(),
+            considered: self
+                .state
+                .instances(service)
+                .map(|it| considered(it.node))
+                .collect(),
             timeline: Timeline::new(),
+            old_primary: at(100),
         }
     }
 

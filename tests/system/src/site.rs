@@ -15,7 +15,7 @@ use crate::kernel;
 #[path = "../../../core/tests/failover/store.rs"]
 mod store;
 
-use store::{Process, Store, compare};
+use store::{Flavor, Process, Store, compare};
 
 const UNANSWERED: u64 = 10;
 
@@ -60,7 +60,7 @@ impl Site {
     /// Stores that are empty.
     pub fn new() -> Self {
         Self {
-            stores: (0..NODES).map(|_| Store::replica(0)).collect(),
+            stores: (0..NODES).map(|_| Store::replica(Flavor::Redis)).collect(),
             tellers: vec![None; NODES],
             apart: Apart::new(),
             histories: 0,
@@ -314,15 +314,12 @@ impl Site {
             return;
         };
         if !replica.linked {
-            replica.attach(primary);
+            replica.attach(now(), primary);
             return;
         }
         primary.acks.insert(id(node).0, replica.log.len());
         primary.acked_at.insert(id(node).0, now());
-        if primary.log.len() > replica.log.len() {
-            let have = replica.log.len();
-            replica.log.extend_from_slice(&primary.log[have..]);
-        }
+        replica.receive(now(), primary);
     }
 
     /// A write is acknowledged once a replica has it, while its primary lives.

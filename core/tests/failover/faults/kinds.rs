@@ -1,6 +1,6 @@
 //! The kinds of fault, the actions of operators, and the healing at the end.
 
-use super::{big, plan::Step, timed};
+use super::{aimed, big, plan::Step, timed};
 use crate::failover::{
     store::Process,
     world::{Place, Weather, World},
@@ -171,6 +171,32 @@ pub const FAULTS: &[FaultKind] = &[
         world.admit_replicas();
     }),
     (3, "data rolled back", |world, node, _| world.set_back(node)),
+    (6, "replica lags", |world, node, _| {
+        world.store_mut(node).lag = Millis(world.dice.below(600));
+    }),
+    (4, "backlog overflows", |world, node, _| {
+        let store = world.store_mut(node);
+        store.needs_copy = !store.writable;
+        store.unlink();
+    }),
+    (5, "position unknown", |world, node, _| {
+        world.store_mut(node).is_mute = true;
+    }),
+    (4, "store broken", |world, node, _| {
+        let is_mute = world.dice.percent(50);
+        let store = world.store_mut(node);
+        (store.is_broken, store.is_mute) = (true, is_mute);
+    }),
+    (3, "agent's login refused", |world, node, _| {
+        world.bar_agent(node)
+    }),
+    (7, "stores repaired", |world, _, _| repair_stores(world)),
+    (14, "second fault during a recovery", |world, _, _| {
+        aimed::two_faults(world);
+    }),
+    (3, "second fault at an empty store", |world, node, _| {
+        aimed::while_empty(world, node);
+    }),
     (2, "fence vouched for", |world, _, _| {
         // The operator is right to vouch: the node is off.
         let node = world.primary();
@@ -269,9 +295,17 @@ fn agents_back(world: &mut World) {
 }
 
 /// Starts the agent, unless it runs already or its node is off.
-fn start_agent(world: &mut World, node: u64) {
+pub fn start_agent(world: &mut World, node: u64) {
     if world.node(node).kept.is_some() && world.node(node).agent.is_none() {
         world.start_agent(node);
+    }
+}
+
+fn repair_stores(world: &mut World) {
+    for node in world.node_ids() {
+        world.let_agent_in(node);
+        let store = world.store_mut(node);
+        (store.is_mute, store.is_broken, store.lag) = (false, false, Millis(0));
     }
 }
 
@@ -299,6 +333,7 @@ pub fn heal(world: &mut World) {
     world.run_until(Millis(6_000), has_leader);
     agents_back(world);
     world.admit_replicas();
+    repair_stores(world);
     world.wall_ahead = WALL_AHEAD_MAX;
     big::resume(world);
     holders_back(world);

@@ -13,6 +13,7 @@
 //! | `TENURE_FAULTS_SHRINK` | shortens the list of faults after a failure |
 //! | `TENURE_FAULTS_THREADS` | how many seeds run at a time; the default is one per core |
 
+mod aimed;
 pub mod at_once;
 mod big;
 mod kinds;

@@ -6,6 +6,7 @@ use super::{
     plan::Plan,
     setting::{
         drift, has_restores, heals_within, is_named_by_hand, items_heal_within, setting, stays_cut,
+        vary_stores,
     },
     tally::Tally,
     timed,
@@ -69,6 +70,7 @@ pub fn words(panic: &(dyn std::any::Any + Send)) -> String {
 fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
     world.dice = plan.dice(0);
     drift(world);
+    vary_stores(world);
     if is_named_by_hand(plan.seed) {
         timed::named_as_it_begins(world);
     }

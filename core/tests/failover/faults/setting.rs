@@ -1,11 +1,14 @@
 //! The world of a seed: policy, intervals, size and clock drift.
 
 use crate::{
-    failover::world::{Setup, World, policy},
+    failover::{
+        store::Flavor,
+        world::{Setup, World, policy},
+    },
     walk::dice::Dice,
 };
 use tenure_core::{
-    Automation, ControlLoss, CopiesPolicy, LossPolicy, Millis, Policy, PrimaryPolicy,
+    Automation, ControlLoss, CopiesPolicy, Health, LossPolicy, Millis, Policy, PrimaryPolicy,
     copies::repair::Limits,
 };
 
@@ -105,12 +108,27 @@ pub fn setting(seed: u64) -> Setup {
         let equals = Policy::default_for(tenure_core::Kind::Peers);
         setup = setup.with("web-server", equals, &(1..=nodes).collect::<Vec<_>>());
     }
+    (setup.flavor, setup.copy_time) = stores(seed);
     let mut dice = Dice::new(seed ^ 0x0017_e375);
     if dice.percent(35) && !has_restores(seed) {
         let stored = Policy::Copies(stored(&mut dice, nodes));
         setup = setup.with("git-server", stored, &(1..=nodes).collect::<Vec<_>>());
     }
     setup
+}
+
+/// Which real store the stores imitate, and how long a copy of all their data takes.
+fn stores(seed: u64) -> (Flavor, Millis) {
+    let mut dice = Dice::new(seed ^ 0x00f1_a704);
+    let flavor = match dice.below(6) {
+        0..3 => Flavor::Redis,
+        3..5 => Flavor::Sql,
+        _ => return (Flavor::Plain, Millis(0)),
+    };
+    (
+        flavor,
+        Millis(dice.pick([20, 200, 1_000]).expect("not empty")),
+    )
 }
 
 /// A random policy for a service that stores copies.
@@ -161,6 +179,18 @@ pub fn drift(world: &mut World) {
     }
     for server in 1..=3 {
         world.server_mut(server).drift = world.dice.pick([0, most, most / 2]).expect("not empty");
+    }
+}
+
+/// Gives some stores a lasting warning, and hides the processes of some from their agents.
+pub fn vary_stores(world: &mut World) {
+    for node in world.node_ids() {
+        let (has_warning, is_remote) = (world.dice.percent(30), world.dice.percent(40));
+        let store = world.store_mut(node);
+        store.is_remote = is_remote;
+        if has_warning {
+            store.health = Health::Degraded;
+        }
     }
 }
 

@@ -67,7 +67,14 @@ pub const SOMETIMES: &[&str] = &[
     "prober failed",
     "forecast tried",
     "bound checked",
+    "second fault at: Decision",
+    "second fault at: FirstWrite",
+    "second fault at: Attach",
+    "second fault at: Copy",
 ];
+
+/// The kinds of observation that real stores have given. The testkit fails on one that is not listed.
+const SHAPES: &str = include_str!("../shapes.txt");
 
 #[derive(Default)]
 pub struct Tally {
@@ -102,6 +109,9 @@ impl Tally {
         self.simulated += world.now.0 / 1_000;
         for (what, times) in &world.counts {
             self.add(what.clone(), *times);
+        }
+        for shape in &world.shapes {
+            self.add(shape.to_string(), 1);
         }
         for (index, service) in world.services.iter().enumerate() {
             let strict = world.is_strict();
@@ -149,7 +159,7 @@ impl Tally {
     /// The required events that never occurred.
     pub fn missing(&self) -> Vec<&'static str> {
         let times = |what: &str| self.happened.get(what).copied().unwrap_or_default();
-        let all = SOMETIMES.iter().copied();
+        let all = SOMETIMES.iter().copied().chain(SHAPES.lines());
         all.filter(|what| times(what) == 0).collect()
     }
 }

@@ -4,8 +4,8 @@ use crate::failover::world::{Setup, World, service};
 use std::collections::BTreeSet;
 use tenure_core::{
     Command, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceStatus,
-    LossPolicy, Member, Millis, Moment, NodeId, Note, Outcome, Position, Presence, PrimaryState,
-    Report, Role, ServerId, Surveyed, Timestamp, Wanted,
+    LossPolicy, Member, Millis, Moment, NodeId, Outcome, Position, Presence, PrimaryState, Report,
+    Role, ServerId, Surveyed, Timestamp, Wanted,
     controller::{Controller, Input, Output, Site},
 };
 
@@ -185,11 +185,11 @@ pub fn unused() -> InstanceStatus {
     }
 }
 
-pub fn position(offset: u64) -> Option<Position> {
-    Some(Position {
-        history: Note::new("h1").expect("it is short"),
+pub fn position(offset: u64) -> Position {
+    Position::at(
+        tenure_core::HistoryId::new("h1").expect("a short name"),
         offset,
-    })
+    )
 }
 
 /// A running, idle instance.

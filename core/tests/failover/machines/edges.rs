@@ -68,7 +68,7 @@ fn the_longest_pledge_is_the_latest_lease_above_zero() {
 fn a_detached_replica_refuses_pledges_while_any_survey_is_open() {
     let mut bench = Bench::new();
     let (detach, _) = one(&direct(&mut bench, surveyed(1, 9)));
-    bench.acted(detach, Ok(ActionResult::At(None)));
+    bench.acted(detach, Ok(ActionResult::At(tenure_core::Position::Unknown)));
     let mut measured = replica(1);
     measured.survey = Some(10);
     direct(&mut bench, measured);
@@ -96,7 +96,10 @@ fn new_terms_wait_during_a_switchover() {
     }
     let (action, what) = one(&direct(&mut bench, held));
     assert_eq!(what, Action::Quiesce { lasting });
-    assert_eq!(acts(&bench.acted(action, Ok(ActionResult::At(None)))), []);
+    assert_eq!(
+        acts(&bench.acted(action, Ok(ActionResult::At(tenure_core::Position::Unknown)))),
+        []
+    );
 }
 
 #[test]
@@ -111,7 +114,7 @@ fn a_primary_reports_its_role_until_the_driver_confirms_the_fence() {
     let (fence, _) = one(&direct(&mut bench, standby(1)));
     bench.see(running(1, Observed::Fenced));
     assert_eq!(bench.status().report.role, Some((Role::Primary, Epoch(1))));
-    bench.acted(fence, Ok(ActionResult::At(None)));
+    bench.acted(fence, Ok(ActionResult::At(tenure_core::Position::Unknown)));
     assert_eq!(bench.status().report.role, None);
 }
 
@@ -133,7 +136,7 @@ fn a_primary_leaves_once_it_has_a_successor_or_has_exited() {
         let mut bench = serving();
         bench.tell(Input::Leave);
         let (fence, _) = one(&direct(&mut bench, standby(1)));
-        bench.acted(fence, Ok(ActionResult::At(None)));
+        bench.acted(fence, Ok(ActionResult::At(tenure_core::Position::Unknown)));
         assert!(!bench.out.contains(&Output::Left));
         let out = if exits {
             bench.see(Observation {

@@ -74,7 +74,10 @@ fn a_detach_is_not_reported_while_an_open_permit_may_undo_it() {
     bench.promoted(1);
     let answers = bench.beats();
     let (action, _) = one(&bench.granted(answers, without_n3()));
-    bench.acted(action, Ok(ActionResult::Permits(None)));
+    bench.acted(
+        action,
+        Ok(ActionResult::Permits(tenure_core::Position::Unknown)),
+    );
     let answers = bench.beats();
     assert_eq!(bench.status().permits, [NodeId(2)]);
     let (action, _) = one(&bench.granted(answers, primary(1)));
@@ -113,6 +116,9 @@ fn a_failed_permit_is_undone_when_the_earlier_members_are_wanted_again() {
     let (action, what) = one(&bench.pass(300));
     let is_for_both = matches!(&what, Action::Permit { members } if members.len() == 2);
     assert!(is_for_both, "{what:?}");
-    bench.acted(action, Ok(ActionResult::Permits(None)));
+    bench.acted(
+        action,
+        Ok(ActionResult::Permits(tenure_core::Position::Unknown)),
+    );
     assert_eq!(acts(&bench.pass(300)), []);
 }

@@ -116,7 +116,7 @@ fn a_grant_from_before_an_idle_report_is_void() {
     let (action, what) = one(&fenced);
     assert!(matches!(what, Action::Fence { .. }), "{what:?}");
     let late = bench.grant(holding, primary(1));
-    bench.acted(action, Ok(ActionResult::At(None)));
+    bench.acted(action, Ok(ActionResult::At(tenure_core::Position::Unknown)));
     bench.see(running(1, Observed::Fenced));
     assert!(matches!(
         bench.status().primary_state,
@@ -241,7 +241,7 @@ fn a_primary_that_a_grant_leaves_out_does_not_hold_its_writes_back_again() {
     let held = bench.granted(answers, quiesce);
     let (action, what) = one(&held);
     assert!(matches!(what, Action::Quiesce { .. }), "{what:?}");
-    bench.acted(action, Ok(ActionResult::At(None)));
+    bench.acted(action, Ok(ActionResult::At(tenure_core::Position::Unknown)));
     leave_out(&mut bench, Millis(1_000));
     let out = bench.pass(500);
     assert_eq!(acts(&out), []);

@@ -239,10 +239,8 @@ fn a_position_from_before_the_primary_confirmed_is_ignored() {
     bench.tell(Input::Follow);
     bench.lead();
     bench.pass(20);
-    let at = |history: &str, offset| {
-        let history = Note::new(history).unwrap();
-        Some(Position { history, offset })
-    };
+    let at =
+        |history: &str, offset| Position::at(tenure_core::HistoryId::new(history).unwrap(), offset);
     let mut unconfirmed = serving(1);
     unconfirmed.report.role = None;
     unconfirmed.report.position = at("old", 10);

@@ -182,7 +182,10 @@ impl Bench {
         assert_eq!(self.believes(), Some(epoch));
         self.see(running(1, Observed::Writable));
         if let Some((action, Action::Permit { .. })) = acts(&next).pop() {
-            self.acted(action, Ok(ActionResult::Permits(None)));
+            self.acted(
+                action,
+                Ok(ActionResult::Permits(tenure_core::Position::Unknown)),
+            );
         }
     }
 

@@ -139,7 +139,7 @@ fn a_surveyed_member_pledges_nothing_more() {
     let out = bench.granted(answers, surveyed(1, 9));
     let (action, what) = one(&out);
     assert_eq!(what, Action::Detach);
-    bench.acted(action, Ok(ActionResult::At(None)));
+    bench.acted(action, Ok(ActionResult::At(tenure_core::Position::Unknown)));
     assert!(!bench.pledges(1), "it has reported its position");
     let said = bench.status().surveyed.clone().unwrap();
     assert_eq!(said.survey_id, 9);
@@ -179,7 +179,7 @@ fn each_survey_needs_its_own_answer() {
         let out = bench.granted(answers, surveyed(1, survey_id));
         let (action, what) = one(&out);
         assert_eq!(what, Action::Detach);
-        bench.acted(action, Ok(ActionResult::At(None)));
+        bench.acted(action, Ok(ActionResult::At(tenure_core::Position::Unknown)));
         assert_eq!(
             bench.status().surveyed.as_ref().unwrap().survey_id,
             survey_id

@@ -225,22 +225,19 @@ fn reverted_terms_are_applied_again_after_an_unconfirmed_change() {
 #[test]
 fn a_new_primary_does_not_report_its_old_position() {
     let mut bench = Bench::new();
-    let old = Position {
-        history: tenure_core::Note::new("old").unwrap(),
-        offset: 7,
-    };
+    let old = Position::at(tenure_core::HistoryId::new("old").expect("a short name"), 7);
     bench.see(Observation {
-        position: Some(old),
+        position: old,
         ..running(1, Observed::Following { linked: false })
     });
     let answers = bench.beats();
     let out = bench.granted(answers, primary(1));
     let (promotes, _) = one(&out);
-    assert!(bench.status().report.position.is_some());
+    assert!(bench.status().report.position.offset().is_some());
     bench.acted(promotes, Ok(ActionResult::Done));
     let report = &bench.status().report;
     assert_eq!(report.role.map(|(role, _)| role), Some(Role::Primary));
-    assert_eq!(report.position, None);
+    assert_eq!(report.position, Position::Unknown);
 }
 
 /// The instance takes writes although it is not the assigned primary.

@@ -79,7 +79,8 @@ fn a_new_leader_takes_the_history_only_from_a_report_as_primary() {
         scene.bench.commit(logged);
         scene.statuses.remove(&1);
         let mut other = following();
-        other.report.position.as_mut().unwrap().history = note("h0");
+        other.report.position =
+            tenure_core::Position::at(tenure_core::HistoryId::new("h0").unwrap(), 100);
         scene.says(3, other);
         scene.run(1_160);
         scene.answer(0);
@@ -87,7 +88,7 @@ fn a_new_leader_takes_the_history_only_from_a_report_as_primary() {
         let Err(Hold::NotProven { gap, .. }) = scene.after(0) else {
             panic!("promoted: {:?}", scene.bench.promotions());
         };
-        let is_undecided = matches!(gap, Gap::HistoriesDiffer { .. });
+        let is_undecided = matches!(gap, Gap::NotComparable { .. });
         assert_eq!(is_undecided, !history_is_known, "{gap}");
     }
 }

@@ -231,7 +231,7 @@ fn an_empty_first_primary_would_wipe_the_others_and_needs_a_word() {
     let mut scene = Scene::elected(&strict().unassigned());
     for (node, offset) in [(1, 0), (2, 42)] {
         let mut status = super::controller::unused();
-        status.report.position.as_mut().expect("a position").offset = offset;
+        status.report.position = position(offset);
         scene.says(node, status);
     }
     assert!(matches!(

@@ -74,7 +74,7 @@ fn a_primary_that_is_cut_off_with_one_replica_stops_in_time() {
     assert!(!world.store(1).takes_writes(world.now));
     world.run(Millis(3_000));
     assert_eq!(world.epoch(), 1, "one of two was heard: nothing is proven");
-    super::assert_missing(&world, "n2", false);
+    super::assert_missing(&world, "n2", super::Unusable::NoAnswer);
     world.mend();
     world.run_until(Millis(5_000), World::is_whole);
     done(world);

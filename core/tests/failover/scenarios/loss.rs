@@ -1,8 +1,14 @@
 //! Policies that allow loss: which failovers they permit, and how the receipt reports the loss.
 
 use super::begun;
-use crate::failover::world::{Place, Setup, World};
-use tenure_core::{Completeness, LossPolicy, Millis, NodeId, controller::HoldCode};
+use crate::failover::{
+    store::Flavor,
+    world::{Place, Setup, World},
+};
+use tenure_core::{
+    Completeness, LossPolicy, Millis, NodeId,
+    controller::{Hold, HoldCode},
+};
 
 /// A world that has lost the primary and the only up-to-date replica. The remaining replica lags behind.
 fn behind(loss: LossPolicy, seed: u64) -> World {
@@ -27,7 +33,7 @@ fn the_policy_never_holds_an_unproven_failover() {
     assert_eq!(world.epoch(), 1);
     let held = world.held().unwrap();
     assert_eq!(held.kind(), HoldCode::NotProven, "{held}");
-    super::assert_missing(&world, "n2", false);
+    super::assert_missing(&world, "n2", super::Unusable::NoAnswer);
     // While nothing changes, the leader repeats no survey and commits nothing.
     let committed = world.committed();
     world.run(Millis(20_000));
@@ -138,7 +144,98 @@ fn a_primary_that_restarts_with_less_resumes_if_no_replica_has_more() {
     world.power_off(3);
     world.run(Millis(500));
     world.restart_store(1);
-    world.run_until(Millis(3_000), World::serves);
+    // It waits for the agent's grace first, because both replicas were in sync and may be booting.
+    world.run_until(Millis(13_000), World::serves);
     assert_eq!(world.primary(), 1);
     assert_eq!(world.checks.broken, Vec::<String>::new());
+}
+
+/// A world after a power cut. Node 1 was dead for a whole epoch before it, and only its store runs again. The primary's
+/// node has booted, but its store is still down.
+fn stale_node_boots_first(flavor: Flavor, seed: u64) -> World {
+    let mut world = begun(&Setup {
+        flavor,
+        ..Setup::new(seed, LossPolicy::Available)
+    });
+    world.power_off(1);
+    world.run_until(Millis(3_000), |world| world.moved_to(2));
+    world.run(Millis(2_000));
+    (2..=3).for_each(|node| world.power_off(node));
+    world.power_on(1).expect("a leader");
+    world.power_on(2).expect("a leader");
+    world.kill_store(2);
+    world
+}
+
+/// Whether the primary has the writes that were acknowledged in epoch 2, apart from the last ones before the power cut.
+fn has_kept_the_later_epoch(world: &World) -> bool {
+    let is_of_epoch_2 = |number: &u64| {
+        world
+            .acked()
+            .iter()
+            .any(|it| it.number == *number && it.epoch.0 == 2)
+    };
+    world.store(world.primary()).log.iter().any(is_of_epoch_2)
+}
+
+#[test]
+fn after_a_power_cut_a_stale_node_does_not_overwrite_the_others() {
+    for (flavor, seed) in [
+        (Flavor::Redis, 70),
+        (Flavor::Redis, 71),
+        (Flavor::Sql, 72),
+        (Flavor::Plain, 73),
+    ] {
+        let mut world = stale_node_boots_first(flavor, seed);
+        world.run(Millis(5_000));
+        assert!(
+            matches!(world.held(), Some(Hold::MayHaveMore { .. })),
+            "{:?}",
+            world.held()
+        );
+        world.restart_store(2);
+        world.power_on(3).expect("a leader");
+        world.run_until(Millis(20_000), World::is_whole);
+        assert!(
+            has_kept_the_later_epoch(&world),
+            "{flavor:?}\n{}",
+            world.describe()
+        );
+    }
+}
+
+#[test]
+fn a_stale_node_waits_for_a_long_crash_recovery_but_not_for_ever() {
+    let mut world = stale_node_boots_first(Flavor::Sql, 74);
+    world.run(Millis(30_000));
+    assert_eq!(world.epoch(), 2);
+    let mut alone = world.clone();
+    alone.run(Millis(260_000));
+    alone.run_until(Millis(15_000), |world| world.moved_to(3));
+
+    world.restart_store(2);
+    world.run_until(Millis(15_000), |world| world.moved_to(3));
+    assert_eq!(world.primary(), 2);
+}
+
+#[test]
+fn a_primary_that_returns_first_and_without_data_waits_for_its_replicas() {
+    let mut world = begun(&Setup {
+        flavor: Flavor::Redis,
+        ..Setup::new(75, LossPolicy::Available)
+    });
+    for node in 1..=3 {
+        world.kill_agent(node);
+        world.kill_store(node);
+    }
+    world.run(Millis(20_000));
+    world.store_mut(1).restart(usize::MAX);
+    world.start_agent(1);
+    world.run(Millis(3_000));
+    for node in 2..=3 {
+        world.store_mut(node).restart(0);
+        world.start_agent(node);
+    }
+    world.run_until(Millis(15_000), World::is_whole);
+    assert_eq!(world.lost(), Vec::<u64>::new());
 }

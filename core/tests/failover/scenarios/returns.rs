@@ -268,7 +268,7 @@ fn a_replica_that_has_not_caught_up_again_does_not_count() {
         world.run(Millis(3_000));
         assert_eq!(world.checks.broken, Vec::<String>::new());
         assert_eq!(world.epoch(), 1, "{}", world.describe());
-        super::assert_missing(&world, "n2", true);
+        super::assert_missing(&world, "n2", super::Unusable::Restarted);
     }
 }
 

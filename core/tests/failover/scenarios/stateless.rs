@@ -4,8 +4,8 @@ use super::{done, pin};
 use crate::failover::world::{Setup, World};
 use tenure_core::decision::Hold;
 use tenure_core::{
-    Attributes, Cause, Command, Completeness, FenceProof, Millis, NodeId, Outcome, PinKind, Policy,
-    PrimaryPolicy, Report,
+    Cause, Command, Completeness, FenceProof, Millis, NodeId, Outcome, PinKind, Policy,
+    PrimaryPolicy,
 };
 
 const SOON: Millis = Millis(3_000);
@@ -15,11 +15,6 @@ fn begun(nodes: u64, policy: PrimaryPolicy) -> World {
     world.run_until(SOON, World::is_whole);
     world.run(Millis(300));
     world
-}
-
-fn says(world: &mut World, node: u64, attribute: &str) {
-    let pairs = [(attribute.to_owned(), "true".to_owned())];
-    world.store_mut(node).attributes = Attributes::new(pairs.into()).expect("it is short");
 }
 
 #[test]
@@ -185,7 +180,7 @@ fn what_a_primary_relies_on_cannot_change() {
 fn an_instance_that_outlives_its_agent_is_replaced_only_once_it_is_gone() {
     let mut world = begun(3, PrimaryPolicy::stateless());
     let primary = world.primary();
-    says(&mut world, primary, Report::NEEDS_AGENT);
+    world.store_mut(primary).facts.needs_agent = true;
     world.run(Millis(300));
     world.kill_agent(primary);
     world.run(Millis(15_000));

@@ -4,9 +4,8 @@
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, policy, service};
 use tenure_core::{
-    Attributes, Command, Completeness, Endpoint, Epoch, Health, Kind, Lifecycle, LossPolicy,
-    Millis, NodeId, NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, Report,
-    controller::Hold,
+    Command, Completeness, Endpoint, Epoch, Health, Kind, Lifecycle, LossPolicy, Millis, NodeId,
+    NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, Unfit, Unmanaged, controller::Hold,
 };
 
 #[track_caller]
@@ -160,10 +159,9 @@ fn grants_take_another_way_to_a_node_that_does_not_hear_the_leader() {
 #[test]
 fn each_destructive_act_stands_in_the_history_once() {
     let mut world = world(322);
-    // A restarted agent first reports no attribute, and then the same act again.
+    // A restarted agent first reports no act, and then the same act again.
     for act in [Some("one"), None, Some("one"), Some("two")] {
-        let act = act.map(|it| (Report::DESTROYED.to_owned(), it.to_owned()));
-        world.store_mut(3).attributes = Attributes::new(act.into_iter().collect()).unwrap();
+        world.store_mut(3).facts.destroyed = act.map(super::note);
         world.run(Millis(6_000));
     }
     let said = world.state.history().values().map(|it| it.what.to_string());
@@ -175,14 +173,16 @@ fn each_destructive_act_stands_in_the_history_once() {
 #[test]
 fn a_successor_that_lags_or_lacks_a_right_is_named() {
     let table = [
-        ("lag_seconds", "3600", "WARNING successor_lags"),
-        ("unfit", "rights", "WARNING unguarded"),
-        ("unfit", "writes", "WARNING unguarded"),
+        (Some(Millis(3_600_000)), None, "WARNING successor_lags"),
+        (None, Some(Unfit::Rights), "WARNING unguarded"),
+        (None, Some(Unfit::Writes), "WARNING unguarded"),
     ];
-    for (key, value, finding) in table {
+    for (apply_lag, unfit, finding) in table {
         let mut world = world(305);
-        let attributes = Attributes::new([(key.to_owned(), value.to_owned())].into()).unwrap();
-        (2..=3).for_each(|node| world.store_mut(node).attributes = attributes.clone());
+        for node in 2..=3 {
+            let facts = &mut world.store_mut(node).facts;
+            (facts.apply_lag, facts.unfit) = (apply_lag, unfit);
+        }
         comes_to_say(&mut world, finding);
         let outage = world.what_if_lost(1).remove(0).outage_ms;
         assert!(
@@ -198,7 +198,7 @@ fn a_restarted_primary_goes_on_in_a_new_epoch_with_a_receipt() {
     (2..=3).for_each(|node| world.power_off(node));
     world.run(Millis(2_000));
     world.store_mut(1).restart(usize::MAX);
-    world.run(Millis(2_000));
+    world.run(world.state.automation().agent_grace.plus(Millis(2_000)));
     let receipt = world.receipt();
     assert_eq!((world.epoch(), world.assignment().loss.0), (2, 1));
     assert_eq!(
@@ -371,8 +371,11 @@ fn one_wrong_value_stops_no_primary() {
 fn a_first_primary_must_be_healthy_and_not_the_empty_one() {
     let mut world = World::new(&Setup::new(311, LossPolicy::Never).unassigned());
     world.store_mut(1).health = Health::Failing;
-    world.store_mut(3).attributes =
-        Attributes::new([("empty".to_owned(), "false".to_owned())].into()).unwrap();
+    world.store_mut(3).facts.unmanaged = Some(Unmanaged {
+        has_data: true,
+        attached: 0,
+        follows: false,
+    });
     world.run(Millis(500));
     let mut start = |on| {
         let ask = world.failover(Some(on), false, false);

@@ -235,7 +235,7 @@ impl World {
                 };
                 text += &format!(
                     "n{node}: agent {} runs {} believes {:?} {:?} writable {} fenced {} follows {:?} \
-                     linked {} permits {:?} h{} {} acks {:?}\n",
+                     linked {} permits {:?} {:?} {} acks {:?}\n",
                     self.node(node).agent.is_some(),
                     self.runs(node),
                     self.believes(node, index),
@@ -245,7 +245,7 @@ impl World {
                     store.follows,
                     store.linked,
                     store.permits,
-                    store.history,
+                    store.position(self.now),
                     store.log.len(),
                     store.acks,
                 );

@@ -51,7 +51,7 @@ impl World {
             let store = self.node_mut(node).stores[service]
                 .as_mut()
                 .expect("the store exists");
-            store.linked = false;
+            store.unlink();
             return;
         };
         let nothing = self.chance(self.net.weather.lag);
@@ -69,15 +69,14 @@ impl World {
         };
         if !replica.linked {
             if !replica.barred {
-                replica.attach(primary);
+                replica.attach(self.now, primary);
             }
             return;
         }
         primary.acks.insert(node, replica.log.len());
         primary.acked_at.insert(node, self.now);
-        if !nothing && primary.log.len() > replica.log.len() {
-            let have = replica.log.len();
-            replica.log.extend_from_slice(&primary.log[have..]);
+        if !nothing {
+            replica.receive(self.now, primary);
         }
     }
 

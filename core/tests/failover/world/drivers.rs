@@ -1,7 +1,7 @@
 //! Model drivers: they observe the stores and run the agents' actions.
 
 use super::{Event, Place, World, checks::Fence};
-use crate::failover::store::{Process, Store, compare};
+use crate::failover::store::{Flavor, Process, Store, compare};
 use std::rc::Rc;
 use tenure_core::{
     Endpoint, Millis, Moment, NodeId, Note, ServiceName,
@@ -44,7 +44,7 @@ impl World {
     pub fn kill_store_of(&mut self, node: u64, service: usize) {
         if let Some(store) = &mut self.node_mut(node).stores[service] {
             store.process = Process::Gone;
-            store.linked = false;
+            store.unlink();
             store.cut_off();
         }
         let session = self.node(node).session;
@@ -85,8 +85,19 @@ impl World {
         if it.latest_by[service] != it.session {
             it.latest[service] = 0;
         }
+        let (now, history) = (self.now, self.next_history);
+        self.next_history += 1;
+        let is_plain = self
+            .store_of(node, service)
+            .is_none_or(|it| it.flavor == Flavor::Plain);
+        let has_append_only_file = !is_plain && self.dice.percent(40);
+        let loads_for = Millis(if is_plain { 0 } else { self.dice.below(200) });
         if let Some(store) = &mut self.node_mut(node).stores[service] {
             store.restart(lost);
+            store.loads_until = now.after(loads_for);
+            if has_append_only_file {
+                store.forget_history(history);
+            }
         }
     }
 
@@ -96,7 +107,7 @@ impl World {
             if let Some(store) = &mut other.stores[service]
                 && store.follows == Some(NodeId(primary))
             {
-                store.linked = false;
+                store.unlink();
             }
         }
     }
@@ -105,7 +116,9 @@ impl World {
     pub fn bar_agent(&mut self, node: u64) {
         let now = self.now;
         let store = self.store_mut(node);
-        store.unseen = Some(store.observe(now));
+        if store.process == Process::Running && store.unseen.is_none() {
+            store.unseen = Some(store.observe(now));
+        }
     }
 
     pub fn let_agent_in(&mut self, node: u64) {
@@ -148,6 +161,7 @@ impl World {
                 if seen.run != 0 {
                     store.shown = seen.run;
                 }
+                self.shapes.insert(seen.shape());
                 let service = self.services[service].clone();
                 self.tell_agent(node, Input::Observed { service, seen });
             }
@@ -322,6 +336,10 @@ impl World {
             | Action::Measure => self.store_at(node, service).act(now, what, next),
         };
         self.tell_act(node, what, answered.as_ref());
+        if matches!((what, &answered), (Action::Fence { .. }, Some(Err(_)))) {
+            let epoch = self.store_at(node, service).epoch;
+            self.prober.unfenced.insert((node, service, epoch));
+        }
         if matches!(what, Action::Promote { .. }) && matches!(answered, Some(Ok(_))) {
             self.check_promoted(node, service);
             self.check_bound(node, service);
@@ -357,6 +375,7 @@ impl World {
         match store.process {
             Process::Frozen => return None,
             Process::Gone => return Some(Err("no process".to_owned())),
+            Process::Running if store.unseen.is_some() => return Some(Err("no login".to_owned())),
             Process::Running => {}
         }
         let rejoin = theirs
@@ -382,7 +401,7 @@ impl World {
                 && other.follows == Some(NodeId(primary))
                 && !known(node)
             {
-                other.linked = false;
+                other.unlink();
             }
         }
     }

@@ -32,10 +32,10 @@ use prober::Prober;
 use queue::{Event, Queue};
 use restores::Ghost;
 use servers::Server;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
     Millis, Moment, ServiceName, State, Timestamp,
-    agent::Input,
+    agent::{Input, Shape},
     controller::{Hold, Moved},
 };
 use told::Told;
@@ -66,6 +66,8 @@ pub struct World {
     pub noting: bool,
     /// How often each event occurred. These are the events that the random faults should cause.
     pub counts: BTreeMap<String, u64>,
+    /// The kinds of observation that the stores have given.
+    pub shapes: BTreeSet<Shape>,
     pub watching: Watching,
     /// By how many milliseconds the wall clock was set forward.
     pub wall_ahead: u64,
@@ -112,6 +114,7 @@ impl World {
             notes: Vec::new(),
             noting: true,
             counts: BTreeMap::new(),
+            shapes: BTreeSet::new(),
             watching: Watching::default(),
             wall_ahead: 0,
             quorum_at: Moment(0),

@@ -112,6 +112,10 @@ impl World {
         (it.agent, it.session, it.wakes_at) = (Some(agent), session, Moment(0));
         it.leaving = false;
         it.kept.get_or_insert_default();
+        it.stores
+            .iter_mut()
+            .flatten()
+            .for_each(Store::forget_observations);
         self.forget_orders(node);
         let again = true;
         let look = Event::Observe {

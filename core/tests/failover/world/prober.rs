@@ -205,6 +205,10 @@ impl World {
     pub fn check_forecast(&mut self) {
         let mut copy = self.clone();
         (copy.net.weather, copy.noting) = Default::default();
+        // The forecast assumes that linked replicas receive the writes in flight.
+        for node in copy.node_ids() {
+            copy.store_mut(node).lag = Millis(0);
+        }
         copy.run(copy.settles_within());
         let (primary, epoch) = (copy.primary(), copy.epoch());
         if !copy.is_said_to_survive() || copy.checks.clocks_broken {

@@ -1,7 +1,7 @@
 //! The initial configuration of a world.
 
 use super::{World, nodes::Node};
-use crate::failover::store::Store;
+use crate::failover::store::{Flavor, Store};
 use tenure_core::{
     Attributes, Automation, Command, Endpoint, Epoch, Incarnation, LossPolicy, Millis, NodeId,
     NodeName, NodeRef, Note, Outcome, Policy, PrimaryPolicy, Revision, ServiceName, Zone,
@@ -33,6 +33,9 @@ pub struct Setup {
     /// Each service, and its nodes with their preferences; the first is its first primary.
     pub services: Vec<(ServiceName, Policy, Placed)>,
     pub automation: Automation,
+    /// The real store that the stores imitate, and how long a copy of all its data takes.
+    pub flavor: Flavor,
+    pub copy_time: Millis,
     /// How many replicas a client waits for.
     pub client_acks: usize,
     /// Whether the first node of each service is its primary to begin with.
@@ -54,6 +57,8 @@ impl Setup {
             zones: (1..=nodes).map(zone).collect(),
             services: vec![(service(), Policy::Primary(policy), on_all)],
             automation: Automation::default(),
+            flavor: Flavor::Plain,
+            copy_time: Millis(0),
             client_acks: usize::try_from(policy.write_acks).expect("in range"),
             assigned: true,
         }
@@ -101,7 +106,7 @@ impl World {
                 name: name.clone(),
                 policy: *policy,
             });
-            self.place(index, name, policy, nodes);
+            self.place(setup, index);
             if setup.assigned && matches!(policy, Policy::Primary(it) if !it.stateless) {
                 self.assign(name, nodes[0].0);
             }
@@ -111,7 +116,8 @@ impl World {
         }
     }
 
-    fn place(&mut self, index: usize, name: &ServiceName, policy: &Policy, nodes: &[(u64, u32)]) {
+    fn place(&mut self, setup: &Setup, index: usize) {
+        let (name, policy, nodes) = &setup.services[index];
         let is_primary = matches!(policy, Policy::Primary(_));
         for (node, preference) in nodes {
             self.must(Command::AddInstance {
@@ -120,16 +126,17 @@ impl World {
                 endpoint: Endpoint::new(&format!("n{node}:{}", index + 1)).expect("a valid value"),
                 preference: *preference,
             });
-            let store = if is_primary {
-                Store::replica(0)
-            } else {
-                Store::peer()
-            };
             let is_stateless = matches!(policy, Policy::Primary(it) if it.stateless);
-            self.node_mut(*node).stores[index] = Some(Store {
-                is_stateless,
-                ..store
-            });
+            let mut store = match (is_primary, is_stateless) {
+                (true, false) => Store::replica(setup.flavor),
+                (true, true) => Store::replica(Flavor::Plain),
+                (false, _) => Store::peer(),
+            };
+            (store.is_stateless, store.copy_time) = (is_stateless, setup.copy_time);
+            // A new Redis is a primary without data, which its agent has fenced.
+            store.writable = store.flavor == Flavor::Redis;
+            store.fenced = store.writable;
+            self.node_mut(*node).stores[index] = Some(store);
         }
     }
 

@@ -263,7 +263,8 @@ impl World {
     /// restores the account.
     pub fn bar(&mut self, node: u64) {
         let store = self.store_mut(node);
-        (store.barred, store.linked) = (true, false);
+        store.barred = true;
+        store.unlink();
     }
 
     pub fn admit_replicas(&mut self) {

@@ -3,7 +3,7 @@
 use super::World;
 use std::fmt::Write as _;
 use tenure_core::{
-    Command, Epoch, Moment, Outcome, Receipt, Role,
+    Command, Epoch, Moment, Outcome, Position, Receipt, Role,
     agent::{Action, ActionResult},
 };
 
@@ -86,7 +86,9 @@ impl World {
         let came = match result {
             None => "no answer".to_owned(),
             Some(Err(why)) => format!("fails: {why}"),
-            Some(Ok(ActionResult::At(Some(at)))) => format!("at {}:{}", at.history, at.offset),
+            Some(Ok(ActionResult::At(Position::Known {
+                history, offset, ..
+            }))) => format!("at {history}:{offset}"),
             Some(Ok(ActionResult::Follows(Some((rejoin, _))))) => {
                 format!("its own data are {rejoin}")
             }
@@ -95,7 +97,7 @@ impl World {
             }
             Some(Ok(
                 ActionResult::Done
-                | ActionResult::At(None)
+                | ActionResult::At(Position::Unknown | Position::Empty)
                 | ActionResult::Follows(None)
                 | ActionResult::Permits(_),
             )) => "done".to_owned(),
