@@ -87,12 +87,40 @@ pub(crate) async fn ask<R: Request>(
     answer.map_err(|failure| failure.error)
 }
 
+/// The answer to a request that may have been sent more than once.
+pub(crate) struct Resent<T> {
+    pub(crate) answer: T,
+    /// Whether an earlier attempt may have reached a server. The answer does not say what that attempt did.
+    pub(crate) sent_before: bool,
+}
+
+/// As [`ask`], for a change without a request id.
+pub(crate) async fn ask_without_id<R: Request>(
+    shared: &Arc<Shared>,
+    plan: &Plan,
+    request: R,
+) -> Result<Resent<R::Answer>, Error> {
+    let answer = attempts(shared, plan, |server| request.clone().send(&server)).await;
+    answer.map_err(|failure| failure.error)
+}
+
 /// Makes a call. `send` makes one attempt at the given server.
 pub(crate) async fn call<T, F>(
     shared: &Arc<Shared>,
     plan: &Plan,
-    mut send: impl FnMut(Arc<Server>) -> F,
+    send: impl FnMut(Arc<Server>) -> F,
 ) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, Status>>,
+{
+    attempts(shared, plan, send).await.map(|it| it.answer)
+}
+
+async fn attempts<T, F>(
+    shared: &Arc<Shared>,
+    plan: &Plan,
+    mut send: impl FnMut(Arc<Server>) -> F,
+) -> Result<Resent<T>, Failure>
 where
     F: Future<Output = Result<T, Status>>,
 {
@@ -103,7 +131,11 @@ where
         let classified = match tokio::time::timeout_at(until, send(server.clone())).await {
             Ok(Ok(answer)) => {
                 shared.answered(&server, matches!(plan.route, Route::Leader));
-                return Ok(answer);
+                let sent_before = run.may_have_arrived;
+                return Ok(Resent {
+                    answer,
+                    sent_before,
+                });
             }
             Ok(Err(status)) => classify(&status),
             Err(_) => run.no_answer(&server, until),

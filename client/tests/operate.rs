@@ -59,6 +59,7 @@ fn receipt(service: &str, epoch: u64) -> Receipt {
             evidence: vec![Evidence::OperatorAsked],
             considered: vec![],
             timeline: Timeline::default(),
+            old_primary: tenure_core::Position::Unknown,
         },
         stamp: Timestamp(5),
         acknowledged: false,
@@ -233,5 +234,28 @@ async fn automation_is_configured_and_paused() {
     assert!(
         matches!(&late, Err(Error::Rejected(reject)) if reject.code == RejectCode::Changed),
         "{late:?}"
+    );
+}
+
+/// A storage node that took this refusal for "no effect" would write the file a second time.
+#[tokio::test]
+async fn a_report_that_is_refused_after_its_answer_was_lost_has_an_unknown_outcome() {
+    let cluster = Cluster::start(3).await;
+    let copies = connect(&cluster).await.copies(redis());
+    let report = [tenure_core::copies::Reported {
+        item: "file".parse().unwrap(),
+        replaces: 1,
+        version: 2,
+        checksum: None,
+        size: 0,
+        holders: vec![NodeId(1)],
+        folders: Vec::new(),
+    }];
+    assert!(copies.report(&report).await.unwrap()[0].is_err());
+    cluster.lock().mishaps.push_back(fake::Mishap::LoseAnswer);
+    let outcome = copies.report(&report).await;
+    assert!(
+        matches!(outcome, Err(Error::OutcomeUnknown { .. })),
+        "{outcome:?}"
     );
 }

@@ -218,7 +218,9 @@ impl Copies {
     /// the reports.
     ///
     /// # Errors
-    /// As for [`Copies::place`]. A retry with the same report is safe.
+    /// As for [`Copies::place`]. A retry with the same report is safe. [`Error::OutcomeUnknown`] also if the client had
+    /// to send the reports again, and one was refused then: the first attempt may have been accepted before another writer
+    /// came. So a refusal always means that this call had no effect on that item.
     pub async fn report(
         &self,
         items: &[Reported],
@@ -228,8 +230,11 @@ impl Copies {
             items: items.iter().map(Into::into).collect(),
             actor: self.actor(),
         };
-        let answer = call::ask(&self.shared, &self.change(), request).await?;
-        let results = answer.items.into_iter().map(accepted).collect();
+        let sent = call::ask_without_id(&self.shared, &self.change(), request).await?;
+        let results: Vec<_> = sent.answer.items.into_iter().map(accepted).collect();
+        if sent.sent_before {
+            without_refusal(results.iter().filter_map(|it| it.as_ref().err()))?;
+        }
         same_number(results, items.len())
     }
 
@@ -274,7 +279,7 @@ impl Copies {
     /// are in the order of the items.
     ///
     /// # Errors
-    /// As for [`Copies::place`]. A retry is safe, but refuses an item that the first call has removed with
+    /// As for [`Copies::report`]. A retry is safe, but refuses an item that the first call has removed with
     /// `NoSuchItem`.
     pub async fn remove(
         &self,
@@ -289,13 +294,27 @@ impl Copies {
             items: items.iter().map(item).collect(),
             actor: self.actor(),
         };
-        let answer = call::ask(&self.shared, &self.change(), request).await?;
+        let sent = call::ask_without_id(&self.shared, &self.change(), request).await?;
         let result = |wire: v1::remove_items_response::Result| match wire.refusal {
             Some(refusal) => Err(refusal.into()),
             None => Ok(()),
         };
-        same_number(answer.items.into_iter().map(result).collect(), items.len())
+        let results: Vec<_> = sent.answer.items.into_iter().map(result).collect();
+        if sent.sent_before {
+            let refusals = results.iter().filter_map(|it| it.as_ref().err());
+            without_refusal(refusals.filter(|it| !matches!(it, ItemRefusal::NoSuchItem(_))))?;
+        }
+        same_number(results, items.len())
     }
+}
+
+/// Promise 6: the refusal of a request that was sent again says nothing about the first attempt. A writer that took it for
+/// "no effect" would write a second time.
+fn without_refusal<'a>(mut refusals: impl Iterator<Item = &'a ItemRefusal>) -> Result<(), Error> {
+    refusals.next().map_or(Ok(()), |refusal| {
+        let last = format!("the first answer was lost, and the request was refused when it was sent again: {refusal}");
+        Err(Error::OutcomeUnknown { last })
+    })
 }
 
 fn accepted(wire: v1::report_copies_response::Result) -> Result<Accepted, ItemRefusal> {

@@ -5,6 +5,7 @@
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
 mod admin;
+mod copies;
 mod discovery;
 pub mod script;
 pub mod session;
@@ -222,6 +223,7 @@ fn serve(at: usize, listener: TcpListener, shared: &Shared) -> JoinHandle<()> {
         let served = tonic::transport::Server::builder()
             .add_service(AdminServer::new(server.clone()))
             .add_service(DiscoveryServer::new(server.clone()))
+            .add_service(v1::copies_server::CopiesServer::new(server.clone()))
             .add_service(SessionServer::new(server))
             .serve_with_incoming(TcpListenerStream::new(listener))
             .await;

@@ -449,19 +449,10 @@ impl Front {
         condition: Condition,
     ) -> Result<(Held, usize), Error> {
         let (push, began) = (Bytes::from(serde_json::to_vec(&push)?), Instant::now());
-        let (mut pause, mut staged) = (Duration::from_millis(10), None);
+        let mut pause = Duration::from_millis(10);
         loop {
             let place = self.place(name).await?;
-            if let Err(why) = condition.check(name, Some(&place)) {
-                // A report that the client had to repeat may have been accepted at first.
-                return Err(match staged {
-                    Some(version) if version < place.located.version => Cause::Unavailable.of(
-                        format!("{why}; this write may have taken effect before that"),
-                    ),
-                    Some(_) | None => why,
-                });
-            }
-            staged = Some(place.next);
+            condition.check(name, Some(&place))?;
             let peers = Vec::from_iter(
                 peers
                     .iter()
@@ -472,6 +463,7 @@ impl Front {
             let ask = Ask::Item(name.clone(), Step::Stage(place.attempt(write)));
             let (done, why) = gather(self.ask_all(&peers, &ask, &push), need, within).await;
             match self.report(name, &place, done, why).await {
+                // Only a report that certainly had no effect is refused so. One whose answer was lost is `Unavailable`.
                 Err(why) if why.cause == Cause::Raced && began.elapsed() < RACE_FOR => {}
                 decided => return decided,
             }

@@ -32,6 +32,7 @@ use tenure_agent::driver;
 pub const FILES: driver::Kind = driver::Kind {
     name: "files",
     barriers: None,
+    needs_agent: false,
     make: |at, table| holder::make(Kind::Files, at, table),
 };
 
@@ -39,6 +40,7 @@ pub const FILES: driver::Kind = driver::Kind {
 pub const GIT: driver::Kind = driver::Kind {
     name: "git",
     barriers: None,
+    needs_agent: false,
     make: |at, table| holder::make(Kind::Git, at, table),
 };
 
