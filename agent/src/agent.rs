@@ -230,7 +230,7 @@ impl Startup {
             shared,
             link: Servers {
                 sessions: link,
-                published: self.config.published(),
+                configured: self.config.configured_facts(),
                 proxies: context.proxies.clone(),
                 pledges,
             },

@@ -109,7 +109,7 @@ async fn a_web_server_serves_while_its_status_says_so() {
         (Health::Starting, Presence::Running)
     );
     let seen = see_health(&mut *driver, Health::Healthy).await;
-    assert_eq!(seen.attributes.get("load"), Some("40"));
+    assert_eq!(seen.facts.load, Some(40));
     web.status.store(302, Ordering::Relaxed);
     assert_eq!(
         see_health(&mut *driver, Health::Healthy)
@@ -172,7 +172,7 @@ async fn a_check_program_reports_health_and_load() {
     let endpoint = Endpoint::new("127.0.0.1:1").unwrap();
     let mut driver = peer(&endpoint, &program);
     let seen = see_health(&mut *driver, Health::Healthy).await;
-    assert_eq!(seen.attributes.get("load"), Some("70"));
+    assert_eq!(seen.facts.load, Some(70));
     std::fs::write(&state, "4").unwrap();
     let seen = see_health(&mut *driver, Health::Failing).await;
     assert!(

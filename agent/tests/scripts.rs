@@ -144,8 +144,8 @@ async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
 async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
     let mut store = store(STORE, "");
     let at = |action_result| match action_result {
-        Ok(ActionResult::At(Some(position)) | ActionResult::Permits(Some(position))) => {
-            position.offset
+        Ok(ActionResult::At(position) | ActionResult::Permits(position)) => {
+            position.offset().expect("a known position")
         }
         other => panic!("{other:?}"),
     };
@@ -167,7 +167,7 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
         (seen.presence, seen.attributes.get("size")),
         (Presence::Running, Some("7"))
     );
-    assert!(seen.run != 0 && seen.position.is_some_and(|at| at.offset == 42));
+    assert!(seen.run != 0 && seen.position.offset() == Some(42));
 
     let members = BTreeMap::from([(NodeId(2), endpoint()), (NodeId(3), endpoint())]);
     assert_eq!(at(store.driver.act(Action::Permit { members }).await), 42);

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use serde::Serialize;
 use tenure_client::SessionState;
 use tenure_core::agent::Observed;
-use tenure_core::{Attributes, Health, Member, Moment, Position, Presence, ServiceName};
+use tenure_core::{
+    Attributes, Health, InstanceFacts, Member, Moment, Position, Presence, ServiceName,
+};
 
 use crate::proxy::Counters;
 use crate::shared_state::Inner;
@@ -55,10 +57,11 @@ pub(super) struct Service {
     role: &'static str,
     /// Whether a replica's link to its primary is up. None for other roles.
     linked: Option<bool>,
-    position: Option<Position>,
+    position: Position,
     stalled_ms: u64,
     note: String,
     attributes: Attributes,
+    facts: InstanceFacts,
     /// How long ago the agent observed the instance. None if it never did.
     seen_ms_ago: Option<u64>,
     /// Why the latest order failed. None if it succeeded.
@@ -84,6 +87,7 @@ pub(super) fn services(inner: &Inner, now: Moment) -> BTreeMap<ServiceName, Serv
             stalled_ms: observation.stalled.0,
             note: observation.note.as_str().to_owned(),
             attributes: observation.attributes.clone(),
+            facts: observation.facts.clone(),
             seen_ms_ago: (seen.at > Moment(0)).then(|| now.since(seen.at).0),
             failure: seen.failure.clone(),
         };

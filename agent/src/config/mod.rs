@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tenure_core::{Attributes, Endpoint, NodeName, Role, ServiceName, Zone};
+use tenure_core::{Attributes, BarrierKind, Endpoint, NodeName, Note, Role, ServiceName, Zone};
 
 use crate::driver::Barriers;
 
@@ -120,6 +120,14 @@ pub(crate) struct ServiceConfig {
     pub(crate) preference: Option<u32>,
     pub(crate) on_stop: OnStop,
     pub(crate) settings: toml::Table,
+}
+
+/// The fields of [`InstanceFacts`](tenure_core::InstanceFacts) that follow from the agent's file.
+#[derive(Debug)]
+pub(crate) struct ConfiguredFacts {
+    pub(crate) published: Option<Endpoint>,
+    pub(crate) barrier: BarrierKind,
+    pub(crate) needs_agent: bool,
 }
 
 /// Leaves out the settings, which may hold a password.
@@ -229,8 +237,10 @@ impl Config {
     ) -> Result<BTreeMap<&'static str, Barriers>, ConfigError> {
         const LOGIN: [&str; 3] = ["username", "password", "password_file"];
         let has_login = LOGIN.iter().any(|key| proxy.settings.contains_key(*key));
-        let is_taken_over =
-            |key: &str| ["tls", "renamed"].contains(&key) || (LOGIN.contains(&key) && !has_login);
+        let is_taken_over = |key: &str| {
+            ["tls", "renamed", "replication_username"].contains(&key)
+                || (LOGIN.contains(&key) && !has_login)
+        };
         let own = self.services.iter().find(|it| it.name == proxy.service);
         let mut barriers = BTreeMap::new();
         for kind in &self.kinds {
@@ -251,10 +261,22 @@ impl Config {
         Ok(barriers)
     }
 
-    /// The published address of each service that has one.
-    pub(crate) fn published(&self) -> BTreeMap<ServiceName, Endpoint> {
-        let published = |it: &ProxyConfig| Some((it.service.clone(), it.publish.clone()?));
-        self.proxies.iter().filter_map(published).collect()
+    /// What this file says about each instance.
+    pub(crate) fn configured_facts(&self) -> BTreeMap<ServiceName, ConfiguredFacts> {
+        let facts = |service: &ServiceConfig| {
+            let kind = self.kinds.iter().find(|it| it.name == service.driver);
+            let mut proxies = self.proxies.iter().filter(|it| it.service == service.name);
+            let facts = ConfiguredFacts {
+                published: proxies.find_map(|it| it.publish.clone()),
+                barrier: match kind.filter(|it| it.barriers.is_some()) {
+                    Some(kind) => BarrierKind::Driver(Note::truncated(kind.name)),
+                    None => BarrierKind::None,
+                },
+                needs_agent: kind.is_some_and(|it| it.needs_agent),
+            };
+            (service.name.clone(), facts)
+        };
+        self.services.iter().map(facts).collect()
     }
 
     /// The addresses at which the agent listens for TCP, each with its key.

@@ -15,6 +15,10 @@ const KEPT: usize = 32;
 /// How long the agent reports an act, in milliseconds. A server that has forgotten an old act would take it for new.
 const REPORTED_FOR: u64 = 600_000;
 
+/// What operators read about a lost journal.
+pub(super) const LOST: &str = "its agent could not read its journal, so the instance may lack writes, and counts in no \
+    failover: check or replace its data, then put the node into maintenance and activate it";
+
 /// What a step is about to destroy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Intent {
@@ -46,9 +50,14 @@ struct Entries<N> {
     begun: Vec<Intent>,
     /// When the latest of them began.
     begun_at: Option<Timestamp>,
+    /// Whether an earlier journal could not be read, and no operator has looked at the instance since.
+    is_lost: bool,
 }
 
-/// The file `SERVICE.journal`. A missing or damaged file counts as empty.
+/// The file `SERVICE.journal`. A missing file is that of a new instance.
+///
+/// A file that cannot be read may have said that the instance lacks writes, or that the agent was replacing its data. So
+/// the instance's position is unknown from then on, and the agent destroys nothing, until an operator has looked at it.
 #[derive(Debug)]
 pub struct Journal<N> {
     entries: Entries<N>,
@@ -60,7 +69,8 @@ impl<N: Notes> Journal<N> {
     #[must_use]
     pub fn of(instance: &InstanceAt) -> Self {
         let file = StateFile::new(&instance.folder, &instance.service, "journal");
-        let entries = file.latest().cloned().unwrap_or_default();
+        let mut entries: Entries<N> = file.latest().cloned().unwrap_or_default();
+        entries.is_lost |= file.was_unreadable();
         Self { entries, file }
     }
 
@@ -106,13 +116,30 @@ impl<N: Notes> Journal<N> {
         (now().0.abs_diff(at.0) < REPORTED_FOR).then(|| format!("{what} at {at}, because {why}"))
     }
 
-    /// Forgets how often each act was done, because an operator has looked at the instance.
+    /// Forgets how often each act was done, and a lost journal, because an operator has looked at the instance.
     pub(super) fn forgive(&mut self) {
         self.change(|it| it.begun.clear());
+        self.start_anew();
+    }
+
+    /// Whether an earlier journal could not be read.
+    pub(super) fn is_lost(&self) -> bool {
+        self.entries.is_lost
+    }
+
+    /// Accepts that nothing is known of the time before a lost journal.
+    pub(super) fn start_anew(&mut self) {
+        self.change(|it| it.is_lost = false);
     }
 
     /// Writes an intent to disk. Returns false if it only repeats the open one.
     pub(super) async fn begin(&mut self, intent: &Intent) -> Result<bool, DriverError> {
+        if self.is_lost() {
+            return Err(DriverError::Held(format!(
+                "{} is needed, but {LOST}",
+                intent.what
+            )));
+        }
         let is_same = |it: &Intent| it.what == intent.what && it.why == intent.why;
         let is_new = !self.open().is_some_and(is_same);
         if is_new && self.entries.begun.iter().filter(|it| is_same(it)).count() >= TIMES_MAX {

@@ -170,10 +170,10 @@ pub struct Kind {
     pub make: Make,
     /// Checks a proxy's table `settings`. None for a store that answers a write only when its replicas have it.
     pub barriers: Option<MakeBarriers>,
+    /// Whether only its own agent can stop an instance. The leader then replaces a primary whose agent is silent only if
+    /// the instance does not answer either.
+    pub needs_agent: bool,
 }
-
-/// The attribute by which an instance tells proxies that its answers need barriers. Its value is a [`Kind::name`].
-pub const BARRIER: &str = "barrier";
 
 /// The type of [`Kind::make`].
 pub type Make = fn(InstanceAt, toml::Table) -> Result<Box<dyn Driver>, ConfigError>;
@@ -189,6 +189,7 @@ pub const BUILT_IN: [Kind; 2] = [
     Kind {
         name: "command",
         barriers: None,
+        needs_agent: true,
         make: |at, table| {
             Ok(Box::new(reconcile::Reconciler::new(
                 command::Command::parse(at, table)?,
@@ -198,6 +199,7 @@ pub const BUILT_IN: [Kind; 2] = [
     Kind {
         name: "peer",
         barriers: None,
+        needs_agent: false,
         make: |at, table| Ok(Box::new(peer::Peer::parse(at, table)?)),
     },
 ];

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::agent::{Action, ActionResult, Observation};
-use tenure_core::{Endpoint, Epoch, Millis, NodeId, Note, Position, Report};
+use tenure_core::{Endpoint, Epoch, Millis, NodeId, Note, Position};
 use tokio::time::{Instant, sleep};
 
 pub use super::journal::{Intent, Journal, Notes};
-use super::store::{Supervisor, add_attributes, warn};
+use super::store::{Supervisor, warn};
 use super::{CopyDriver, Driver, DriverError, DriverFuture, Inspection, PresenceWatch, ProbeTimes};
 
 /// An action ends after this many steps, because its steps have no effect then.
@@ -200,7 +200,7 @@ pub trait Store: Send + 'static {
     fn fence(
         &mut self,
         orderly: bool,
-    ) -> impl Future<Output = Result<Option<Position>, DriverError>> + Send;
+    ) -> impl Future<Output = Result<Position, DriverError>> + Send;
 
     /// Whether another instance answers.
     ///
@@ -303,7 +303,7 @@ impl<S: Store> Reconciler<S> {
             Some(supervisor) => supervisor.admit(action).await?,
             None => action,
         };
-        let result = match action.clone() {
+        let mut result = match action.clone() {
             Action::Fence { orderly } => {
                 let fenced = self.store.fence(orderly).await;
                 ActionResult::At(fenced.map_err(DriverError::after_a_step)?)
@@ -332,6 +332,16 @@ impl<S: Store> Reconciler<S> {
         };
         if let Some(supervisor) = self.store.supervisor() {
             supervisor.action_succeeded(&action);
+        }
+        let journal = self.store.journal();
+        // Only a primary gets this action. Its data are the reference, whatever the journal has said.
+        if matches!(action, Action::Permit { .. }) {
+            journal.start_anew();
+        }
+        if let ActionResult::At(position) = &mut result
+            && journal.is_lost()
+        {
+            *position = Position::Unknown;
         }
         Ok(result)
     }
@@ -465,8 +475,12 @@ impl<S: Store> Driver for Reconciler<S> {
     fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(async {
             let mut seen = self.observe_and_repair().await.unwrap_or_else(|seen| *seen);
-            let act = self.store.journal().recent().map(|it| Note::truncated(&it));
-            add_attributes(&mut seen, act.map(|it| (Report::DESTROYED, it.to_string())));
+            let journal = self.store.journal();
+            seen.facts.destroyed = journal.recent().map(|it| Note::truncated(&it));
+            if journal.is_lost() {
+                (seen.position, seen.facts.never_primary) = (Position::Unknown, true);
+                warn(&mut seen, Some(super::journal::LOST.to_owned()));
+            }
             seen
         })
     }

@@ -25,6 +25,10 @@ pub(crate) struct InstanceMessage {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the large variant is the frequent one, and a box would allocate for each"
+)]
 pub(crate) enum InstanceEvent {
     /// The driver's latest observation.
     TimedObservation(Observation),
@@ -60,6 +64,9 @@ impl TaskContext {
     }
 
     async fn tell_seen(&mut self, seen: Observation) {
+        if seen.shape() != self.seen.shape() {
+            tracing::debug!(shape = %seen.shape(), service = %self.service, "the instance has changed");
+        }
         self.seen = seen;
         self.tell(InstanceEvent::TimedObservation(self.seen.clone()))
             .await;

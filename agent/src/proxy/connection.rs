@@ -32,6 +32,9 @@ const AGAIN_AFTER: Duration = Duration::from_millis(100);
 const STALLED_AFTER: Duration = Duration::from_secs(3);
 const WARNS_FOR: Duration = Duration::from_secs(10);
 
+const NO_BARRIER: &str = "no agent has said which store the primary is, so a durable proxy cannot know what its answers \
+    must wait for: start the primary's agent, or set durable = false";
+
 /// The counters of one proxy since the agent started. `/status` shows them.
 #[derive(Debug, Serialize)]
 pub(crate) struct Counters {
@@ -214,6 +217,10 @@ impl Proxy {
                 )
             };
             let Some(target) = target else {
+                if routes.borrow().lacks_barrier {
+                    *obstacle = Some(NO_BARRIER.to_owned());
+                    self.counters.note_stall(NO_BARRIER.to_owned());
+                }
                 obstacle.get_or_insert_with(|| format!("no {} serves", self.config.role));
                 tokio::select! {
                     Ok(()) = routes.changed() => {}

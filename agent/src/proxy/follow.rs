@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tenure_client::Client;
-use tenure_core::{Filter, NodeName, RecordKind, Role, ServiceName};
+use tenure_core::{BarrierKind, Digest, Filter, NodeName, RecordKind, Role, ServiceName};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -19,7 +19,7 @@ const SAVED_AFTER: Duration = Duration::from_secs(1);
 /// The pause after the servers have refused the watch.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The version of the saved routes.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 
 pub(super) struct Follower {
     service: ServiceName,
@@ -36,12 +36,17 @@ impl Follower {
         proxy: &ProxyConfig,
         publish: watch::Sender<Routes>,
     ) -> Self {
-        let name = format!("{}.{}.json", proxy.service, proxy.role);
+        let may_be_durable = proxy.durable && proxy.role == Role::Primary;
+        // A durable proxy must never load what a plain one has saved, not even one that listened at the same address before.
+        let kind = if may_be_durable { "durable" } else { "plain" };
+        let mut address = Digest::new();
+        address.update(proxy.listen.as_bytes());
+        let name = format!("{}.{}.{kind}.{address}.json", proxy.service, proxy.role);
         Self {
             service: proxy.service.clone(),
             role: proxy.role,
             node: config.node.clone(),
-            may_be_durable: proxy.durable && proxy.role == Role::Primary,
+            may_be_durable,
             file: config.state_dir.join("proxies").join(name),
             publish,
         }
@@ -111,25 +116,28 @@ impl Follower {
     }
 
     fn routes(&self, view: &View<'_>) -> Routes {
-        let mut routes = view.routes(self.role, &self.node);
+        let routes = view.routes(self.role, &self.node);
         let acks = view.replicas_needed();
-        // An agent that has just started reports no attributes. That must not let answers pass.
-        let known = self.publish.borrow().durability.clone();
-        let driver = view
-            .barrier()
-            .map(str::to_owned)
-            .or(known.map(|it| it.driver));
-        if let Some(driver) = driver.filter(|_| self.may_be_durable && acks > 0) {
-            // A new connection waits for a barrier instead, which shows sooner that the primary is ready.
-            routes.is_early = false;
-            let instances = view.instances().map(|it| it.endpoint.clone()).collect();
-            routes.durability = Some(Durability {
-                driver,
-                acks,
-                instances,
-            });
+        if !self.may_be_durable || acks == 0 {
+            return routes;
         }
-        routes
+        match view.barrier() {
+            BarrierKind::None => routes,
+            BarrierKind::Unknown => Routes {
+                lacks_barrier: !routes.groups.is_empty(),
+                ..Routes::default()
+            },
+            BarrierKind::Driver(driver) => Routes {
+                // A new connection waits for a barrier instead, which shows sooner that the primary is ready.
+                is_early: false,
+                durability: Some(Durability {
+                    driver: driver.to_string(),
+                    acks,
+                    instances: view.members().map(|it| it.endpoint.clone()).collect(),
+                }),
+                ..routes
+            },
+        }
     }
 
     /// Saves the routes. Otherwise an agent that restarts while all servers are down would cut its clients off.
@@ -142,7 +150,6 @@ impl Follower {
             let bytes = tokio::fs::read(&self.file).await.unwrap_or_default();
             match serde_json::from_slice(&bytes) {
                 Ok((VERSION, groups, durability)) if !routes.borrow().has_changed() => {
-                    let durability = Option::filter(durability, |_| self.may_be_durable);
                     self.publish.send_replace(Routes {
                         durability,
                         ..Routes::to(groups)
@@ -163,11 +170,103 @@ impl Follower {
     }
 }
 
-/// The file is only a hint, so it needs no sync. The reader ignores a damaged one.
+/// Syncs the file, because a power cut must not bring back routes from before the proxy became durable. The reader
+/// ignores a damaged file.
 fn save(file: &Path, routes: &Routes) -> std::io::Result<()> {
     crate::driver::store::create_private_folder(file.parent().unwrap_or(file))?;
-    std::fs::write(
-        file,
-        serde_json::to_vec(&(VERSION, &routes.groups, &routes.durability))?,
-    )
+    let bytes = serde_json::to_vec(&(VERSION, &routes.groups, &routes.durability))?;
+    tenure_proto::durable::write(file, &bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use tenure_core::{
+        Assignment, Endpoint, Epoch, Incarnation, Instance, LossPolicy, Member, NodeId, Note,
+        Policy, PrimaryPolicy, Record, Report, Revision, Service,
+    };
+
+    use super::*;
+
+    /// A plain proxy and a durable one for the same service.
+    fn followers() -> [Follower; 2] {
+        let text = "cluster = 'c'\nservers = ['s:1']\nnode = 'n'\nstate_dir = '/state'\n\
+            [[proxies]]\nlisten = '127.0.0.1:1'\nservice = 'db'\nrole = 'primary'\ndurable = false\n\
+            [[proxies]]\nlisten = '127.0.0.1:2'\nservice = 'db'\nrole = 'primary'\ndurable = true\n";
+        let config = Config::parse(Path::new("agent.toml"), text).unwrap();
+        [0, 1].map(|at| Follower::new(&config, &config.proxies[at], watch::Sender::default()))
+    }
+
+    /// The routes of a service whose primary is on node 1. Node 2 is in sync, and node 3 was dropped.
+    fn routes(follower: &Follower, barrier: &BarrierKind) -> Routes {
+        let (service, first) = (&follower.service, Revision(1));
+        let instance = |node| {
+            let mut report = Report::default();
+            report.facts.barrier = barrier.clone();
+            Record::Instance(Arc::new(Instance {
+                service: service.clone(),
+                node: NodeId(node),
+                endpoint: Endpoint::new(&format!("n{node}:1")).unwrap(),
+                preference: 100,
+                report,
+                reported_in: Incarnation(1),
+                created: first,
+                modified: first,
+            }))
+        };
+        let policy = PrimaryPolicy {
+            loss: LossPolicy::Never,
+            write_acks: 1,
+            ..PrimaryPolicy::default()
+        };
+        let all = [
+            Record::Service(Arc::new(Service {
+                name: service.clone(),
+                policy: Policy::Primary(policy),
+                created: first,
+                modified: first,
+            })),
+            Record::Assignment(Arc::new(Assignment {
+                primary: Some(Member {
+                    node: NodeId(1),
+                    incarnation: Incarnation(1),
+                }),
+                epoch: Epoch(1),
+                in_sync: [NodeId(1), NodeId(2)].into(),
+                ..Assignment::vacant(service.clone(), first)
+            })),
+        ];
+        let all = all.into_iter().chain((1..=3).map(instance));
+        let records: BTreeMap<_, _> = all.map(|it| (it.key(), it)).collect();
+        follower.routes(&View {
+            records: &records,
+            service,
+        })
+    }
+
+    #[test]
+    fn two_proxies_of_one_service_save_their_routes_apart() {
+        let [plain, durable] = followers();
+        assert_ne!(plain.file, durable.file);
+    }
+
+    #[test]
+    fn a_durable_proxy_that_does_not_know_its_barrier_has_no_target() {
+        let [plain, durable] = followers();
+        assert_eq!(routes(&plain, &BarrierKind::Unknown).groups.len(), 1);
+        assert!(routes(&durable, &BarrierKind::Unknown).groups.is_empty());
+    }
+
+    #[test]
+    fn only_members_confirm_a_barrier() {
+        let [_, durable] = followers();
+        let routes = routes(&durable, &BarrierKind::Driver(Note::truncated("redis")));
+        let instances = routes.durability.unwrap().instances;
+        assert_eq!(
+            instances.iter().map(Endpoint::as_str).collect::<Vec<_>>(),
+            ["n1:1", "n2:1"]
+        );
+    }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
-    Assignment, Endpoint, Epoch, Era, Instance, Key, Lifecycle, LossPolicy, Node, NodeName,
-    PinKind, Policy, Record, Role, ServiceName,
+    Assignment, BarrierKind, Endpoint, Epoch, Era, Instance, Key, Lifecycle, LossPolicy, Node,
+    NodeName, PinKind, Policy, Record, Role, ServiceName,
 };
 
 /// Where a proxy's connections go.
@@ -21,6 +21,8 @@ pub(super) struct Routes {
     pub(super) is_early: bool,
     /// None if answers pass at once.
     pub(super) durability: Option<Durability>,
+    /// Whether the proxy has no targets because it does not know which barrier their answers need.
+    pub(super) lacks_barrier: bool,
 }
 
 /// What an answer of the primary waits for.
@@ -90,10 +92,29 @@ impl View<'_> {
         })
     }
 
-    /// The driver whose barriers the instances need.
-    pub(super) fn barrier(&self) -> Option<&str> {
-        let mut all = self.instances();
-        all.find_map(|it| it.report.attributes.get(crate::driver::BARRIER))
+    /// The barrier that the primary's answers need.
+    pub(super) fn barrier(&self) -> &BarrierKind {
+        let primary = self.assignment().and_then(|it| it.primary);
+        let mut barrier = &BarrierKind::Unknown;
+        for instance in self.instances() {
+            let reported = &instance.report.facts.barrier;
+            if matches!(reported, BarrierKind::Driver(_)) {
+                return reported;
+            }
+            if primary.is_some_and(|it| it.node == instance.node) {
+                barrier = reported;
+            }
+        }
+        barrier
+    }
+
+    /// The instances whose answers a failover would need. Only they may confirm a write.
+    pub(super) fn members(&self) -> impl Iterator<Item = &Instance> {
+        let is_member = |node| {
+            self.assignment()
+                .is_some_and(|it| it.in_sync.contains(&node) || it.syncing.contains(&node))
+        };
+        self.instances().filter(move |it| is_member(it.node))
     }
 
     /// How many replicas must follow before the primary takes writes.

@@ -13,11 +13,12 @@ use std::sync::Arc;
 use tenure_client::Sessions;
 use tenure_client::pledge::{IncomingPledge, PledgeListener};
 use tenure_core::agent::{Input, Output};
-use tenure_core::{Endpoint, Grant, Heartbeat, Millis, Moment, Report, ServiceName, Settings};
+use tenure_core::{
+    AgentFacts, Endpoint, Grant, Heartbeat, Millis, Moment, Note, ServiceName, Settings,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::clock::{self, Alarm};
-use crate::driver::store::extend;
 use crate::instance::{InstanceEvent, InstanceMessage};
 use crate::shared_state::SharedState;
 
@@ -43,48 +44,38 @@ pub(crate) trait Link: Send {
 /// The sessions with all servers, and what the agent adds to its drivers' reports.
 pub(crate) struct Servers {
     pub(crate) sessions: Sessions,
-    /// The published address of each service that has one.
-    pub(crate) published: BTreeMap<ServiceName, Endpoint>,
+    pub(crate) configured: BTreeMap<ServiceName, crate::config::ConfiguredFacts>,
     pub(crate) proxies: Vec<Arc<crate::proxy::Counters>>,
     /// The address at which other agents ask for pledges.
     pub(crate) pledges: Option<Endpoint>,
 }
 
 impl Link for Servers {
-    /// Even the first heartbeat names the published address. Otherwise a restart would send clients past the proxy.
+    /// Every heartbeat has the configured facts, also one before the first observation. Otherwise a restart would send
+    /// clients past the published proxy, or let the leader replace a primary that only its agent can stop.
     fn beat(&self, mut beat: Heartbeat) {
         for status in &mut beat.statuses {
-            if let Some(address) = self.published.get(&status.service) {
-                extend(
-                    &mut status.report.attributes,
-                    [(Report::PUBLISHED, address.to_string())],
-                );
+            let facts = &mut status.report.facts;
+            if let Some(configured) = self.configured.get(&status.service) {
+                facts.published.clone_from(&configured.published);
+                facts.barrier.clone_from(&configured.barrier);
+                facts.needs_agent = configured.needs_agent;
             }
             let mut proxies = self
                 .proxies
                 .iter()
                 .filter(|it| it.service == status.service);
             if let Some(warning) = proxies.find_map(|it| it.warning()) {
-                extend(&mut status.report.attributes, [("warning", warning)]);
+                facts.warning = Some(Note::truncated(&warning));
             }
         }
         // One instance carries this for the node. With thousands, all of them would swell each heartbeat.
         if let Some(first) = beat.statuses.first_mut() {
-            let build = [
-                (Report::AGENT_VERSION, env!("CARGO_PKG_VERSION").to_owned()),
-                (
-                    Report::AGENT_LEVEL,
-                    Settings::FEATURE_LEVEL_SUPPORTED.to_string(),
-                ),
-            ];
-            let pledges = self
-                .pledges
-                .iter()
-                .map(|it| (Report::AGENT_PLEDGES, it.to_string()));
-            extend(
-                &mut first.report.attributes,
-                build.into_iter().chain(pledges),
-            );
+            first.report.facts.agent = Some(AgentFacts {
+                version: Note::truncated(env!("CARGO_PKG_VERSION")),
+                feature_level: Settings::FEATURE_LEVEL_SUPPORTED,
+                pledges: self.pledges.clone(),
+            });
         }
         self.sessions.heartbeat(beat);
     }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use tenure_core::agent::{Observation, Observed};
 use tenure_core::copies::Checksum;
 use tenure_core::{
-    Attributes, Health, Millis, Note, Position, Presence, Rejoin, StoredCopy, Writes,
+    Ancestor, Attributes, Health, HistoryId, InstanceFacts, Millis, Note, Position, Presence,
+    Rejoin, StoredCopy, Writes,
 };
 
 use super::super::{Capacity, DriverError};
@@ -32,13 +33,20 @@ fn known(verb: &str) -> &'static [&'static str] {
             "linked",
             "history",
             "offset",
+            "empty",
+            "parent",
+            "parent_until",
+            "version",
+            "load",
             "stalled_ms",
             "run",
             "pid",
             "note",
         ],
         "follow" => &["rejoin", "tail"],
-        "fence" | "detach" | "quiesce" | "permit" | "measure" => &["history", "offset"],
+        "fence" | "detach" | "quiesce" | "permit" | "measure" => {
+            &["history", "offset", "empty", "parent", "parent_until"]
+        }
         "probe" => &["sees"],
         "fetch" | "drop" | "verify" => &["missing", "version", "checksum", "size"],
         "room" => &["folder", "data", "free", "total", "load"],
@@ -115,16 +123,31 @@ impl Answer {
         value.ok_or_else(|| self.unreadable(format!("{key} is missing")))
     }
 
-    pub(super) fn position(&self) -> Result<Option<Position>, DriverError> {
-        match (self.get("history"), self.number("offset")?) {
+    pub(super) fn position(&self) -> Result<Position, DriverError> {
+        let is_empty = self.word("empty", [("yes", true), ("no", false)])? == Some(true);
+        let parent = self.point("parent", "parent_until")?;
+        let parent = parent.map(|(history, until)| Ancestor { history, until });
+        match (self.point("history", "offset")?, is_empty) {
+            (Some(_), true) => Err(self.unreadable("empty=yes is given with a history".to_owned())),
+            (Some((history, offset)), false) => Ok(Position::descended(history, offset, parent)),
+            (None, _) if parent.is_some() => {
+                Err(self.unreadable("parent is given without history".to_owned()))
+            }
+            (None, true) => Ok(Position::Empty),
+            (None, false) => Ok(Position::Unknown),
+        }
+    }
+
+    /// A history and an offset in it, by their keys. The answer must have both or neither.
+    fn point(&self, history: &str, offset: &str) -> Result<Option<(HistoryId, u64)>, DriverError> {
+        match (self.get(history), self.number(offset)?) {
             (None, None) => Ok(None),
-            (Some(history), Some(offset)) => Ok(Some(Position {
-                history: Note::new(history)
-                    .map_err(|error| self.unreadable(format!("history: {error}")))?,
-                offset,
-            })),
-            (Some(_), None) => Err(self.unreadable("history is given without offset".to_owned())),
-            (None, Some(_)) => Err(self.unreadable("offset is given without history".to_owned())),
+            (Some(name), Some(number)) => match HistoryId::new(name) {
+                Ok(name) => Ok(Some((name, number))),
+                Err(error) => Err(self.unreadable(format!("{history}: {error}"))),
+            },
+            (Some(_), None) => Err(self.unreadable(format!("{history} is given without {offset}"))),
+            (None, Some(_)) => Err(self.unreadable(format!("{offset} is given without {history}"))),
         }
     }
 
@@ -248,6 +271,11 @@ impl Answer {
             },
             note: Note::truncated(self.get("note").unwrap_or_default()),
             attributes: self.attributes()?,
+            facts: InstanceFacts {
+                version: self.get("version").map(Note::truncated),
+                load: self.number("load")?,
+                ..InstanceFacts::default()
+            },
         };
         Ok((seen, self.number("pid")?))
     }
@@ -316,6 +344,16 @@ mod tests {
             ),
             ("measure", "offset=1", "offset is given without history"),
             ("measure", "history=a", "history is given without offset"),
+            (
+                "measure",
+                "history=a\noffset=0\nempty=yes",
+                "empty=yes is given with a history",
+            ),
+            (
+                "measure",
+                "parent=a\nparent_until=0",
+                "parent is given without history",
+            ),
             ("probe", "", "sees is missing"),
             ("probe", "sees=maybe", "sees=maybe is not one of: yes, no"),
             (
@@ -341,7 +379,7 @@ mod tests {
     #[test]
     fn all_fields_of_an_observation_are_read() {
         let text = "role=following\nlinked=yes\nhistory=h\noffset=7\nrun=abc\npid=42\nnote=a=b\n\
-                    attribute.load=30\nhealth=degraded\nstalled_ms=5\n";
+                    parent=g\nparent_until=5\nload=20\nattribute.load=30\nhealth=degraded\nstalled_ms=5\n";
         let (seen, pid) = Answer::read("observe", text)
             .unwrap()
             .observation()
@@ -349,7 +387,9 @@ mod tests {
         assert_eq!(pid, Some(42));
         assert_eq!(seen.role, Observed::Following { linked: true });
         assert_eq!((seen.health, seen.stalled), (Health::Degraded, Millis(5)));
-        assert_eq!(seen.position.unwrap().offset, 7);
+        assert_eq!(seen.position.offset(), Some(7));
+        assert_eq!(seen.position.ancestry()[0].until, 5);
+        assert_eq!(seen.facts.load, Some(20));
         assert_eq!(seen.note.as_str(), "a=b");
         assert_eq!(seen.attributes.get("load"), Some("30"));
         assert_eq!(seen.run, run_number("abc"));

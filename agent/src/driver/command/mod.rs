@@ -10,7 +10,7 @@ mod settings;
 use std::sync::Arc;
 
 use tenure_core::agent::{ActionResult, Observation, Observed};
-use tenure_core::{Attributes, Endpoint, Health, Millis, Note, Position, Presence, Report};
+use tenure_core::{Endpoint, Health, Note, Position, Presence};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ use super::pid::LocalProcess;
 use super::presence::PresenceSender;
 use super::reconcile::{Attempt, Goal, Journal, Next, Repair, Store};
 use super::run::{CommandSpec, run};
-use super::store::{Supervisor, add_attributes};
+use super::store::Supervisor;
 use super::{ConfigError, CopyDriver, DriverError, InstanceAt, PresenceWatch};
 use answer::Answer;
 use settings::Settings;
@@ -163,17 +163,13 @@ impl Command {
             return seen.clone();
         }
         let answer = self.program.ask("observe", Vec::new()).await;
-        let mut seen = match answer.and_then(|answer| answer.observation()) {
+        let seen = match answer.and_then(|answer| answer.observation()) {
             Ok((seen, pid)) => {
                 self.watch(pid.filter(|_| seen.presence == Presence::Running));
                 seen
             }
             Err(error) => unanswered(&error),
         };
-        // Without this, the leader would replace a primary that runs on after its agent has died.
-        if !self.program.settings.copies {
-            add_attributes(&mut seen, [(Report::NEEDS_AGENT, "true".to_owned())]);
-        }
         self.presence.say(seen.presence);
         self.seen = Some((Instant::now(), seen.clone()));
         seen
@@ -199,15 +195,9 @@ impl Command {
 /// The observation after a failed program. The failure says nothing about the instance's process.
 fn unanswered(error: &DriverError) -> Observation {
     Observation {
-        presence: Presence::Unknown,
-        run: 0,
         health: Health::Failing,
-        role: Observed::Nothing,
-        position: None,
-        stalled: Millis(0),
-        writes: tenure_core::Writes::Unknown,
         note: Note::truncated(&error.to_string()),
-        attributes: Attributes::default(),
+        ..Observation::nothing()
     }
 }
 
@@ -258,7 +248,7 @@ impl Store for Command {
 
     fn ended(&mut self, _: &Goal, _: Result<&Facts, &DriverError>) {}
 
-    async fn fence(&mut self, orderly: bool) -> Result<Option<Position>, DriverError> {
+    async fn fence(&mut self, orderly: bool) -> Result<Position, DriverError> {
         self.seen = None;
         let facts = vec![("TENURE_ORDERLY", u8::from(orderly).to_string())];
         let position = self.program.ask("fence", facts).await?.position()?;

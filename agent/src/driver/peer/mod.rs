@@ -4,7 +4,7 @@ mod check;
 mod settings;
 
 use tenure_core::agent::{Action, ActionResult, Observation, Observed};
-use tenure_core::{Attributes, Health, Millis, Note, Presence};
+use tenure_core::{Attributes, Health, InstanceFacts, Millis, Note, Position, Presence};
 use tokio::time::Instant;
 
 use super::presence::PresenceSender;
@@ -111,20 +111,24 @@ impl Peer {
     }
 
     fn observation(&self) -> Observation {
-        let load = self.latest.load.map(|load| {
-            let load = in_steps(load).to_string();
-            ("load".to_owned(), load)
-        });
         Observation {
             presence: self.latest.presence.unwrap_or(Presence::Unknown),
             run: 0,
             health: self.hysteresis.health(),
             role: Observed::Peer,
-            position: None,
+            position: Position::Unknown,
             stalled: Millis(0),
             writes: tenure_core::Writes::Unknown,
             note: Note::truncated(self.latest.failure.as_deref().unwrap_or_default()),
-            attributes: Attributes::new(load.into_iter().collect()).unwrap_or_default(),
+            attributes: Attributes::default(),
+            facts: InstanceFacts {
+                load: self
+                    .latest
+                    .load
+                    .map(in_steps)
+                    .map(|it| u32::try_from(it).unwrap_or(u32::MAX)),
+                ..InstanceFacts::default()
+            },
         }
     }
 }

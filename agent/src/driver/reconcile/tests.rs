@@ -79,8 +79,8 @@ impl Store for Counter {
         }
     }
 
-    async fn fence(&mut self, _: bool) -> Result<Option<Position>, DriverError> {
-        Ok(None)
+    async fn fence(&mut self, _: bool) -> Result<Position, DriverError> {
+        Ok(Position::Unknown)
     }
 
     async fn sees(&mut self, _: &Endpoint) -> Result<bool, DriverError> {
@@ -186,7 +186,7 @@ async fn a_destruction_waits_for_the_end_of_maintenance_and_a_restarted_agent_re
     let folder = tempfile::tempdir().unwrap();
     let reported = async || {
         let seen = counter(&folder, 3).observe().await;
-        seen.attributes.get(Report::DESTROYED).map(str::to_owned)
+        seen.facts.destroyed.map(|it| it.to_string())
     };
     let mut driver = counter(&folder, 0);
     driver.set_maintenance(true);
@@ -195,4 +195,27 @@ async fn a_destruction_waits_for_the_end_of_maintenance_and_a_restarted_agent_re
     driver.set_maintenance(false);
     driver.act(PROMOTE).await.unwrap();
     assert!(reported().await.unwrap().starts_with("a reset at 20"));
+}
+
+#[tokio::test]
+async fn an_unreadable_journal_makes_the_instance_unknown_until_an_operator_has_looked() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("s.journal"), "{ half a jour").unwrap();
+    let mut driver = counter(&folder, 0);
+    assert!(matches!(
+        driver.act(PROMOTE).await,
+        Err(DriverError::Held(_))
+    ));
+    assert_eq!(driver.store.value, 0, "nothing was destroyed");
+    assert!(driver.observe().await.facts.never_primary);
+
+    // A readable journal has replaced the damaged one by now. That must not count as good news.
+    driver.store.journal.close();
+    driver.store.journal.flush().await.unwrap();
+    let mut restarted = counter(&folder, 3);
+    assert!(restarted.observe().await.facts.never_primary);
+
+    restarted.set_maintenance(true);
+    restarted.set_maintenance(false);
+    assert!(!restarted.observe().await.facts.never_primary);
 }

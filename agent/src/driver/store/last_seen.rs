@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenure_core::agent::{Action, Observation, Observed};
-use tenure_core::{Health, Note, Presence, ServiceName};
+use tenure_core::{Health, Note, Position, Presence, ServiceName};
 use tokio::time::Instant;
 
 use super::super::pid::{self, Work};
@@ -129,8 +129,14 @@ impl LastSeen {
         // After an agent restart the role is unknown here. The core remembers it for this process.
         let known = self.known.latest().filter(|_| exits == 0)?;
         let lives = pid::work(&known.process).is_some();
-        lives
-            .then(|| Observation::unseen(known.run, Observed::Nothing, None, Note::truncated(&why)))
+        lives.then(|| {
+            Observation::unseen(
+                known.run,
+                Observed::Nothing,
+                Position::Unknown,
+                Note::truncated(&why),
+            )
+        })
     }
 
     /// Whether the instance does not answer because its process is busy, for example with one long command. A
@@ -162,26 +168,6 @@ pub fn warn(seen: &mut Observation, warning: Option<String>) {
     seen.note = Note::truncated(&said.join("; "));
     if seen.health == Health::Healthy {
         seen.health = Health::Degraded;
-    }
-}
-
-/// Adds attributes to an observation. It keeps only its own if the total would be too large.
-pub fn add_attributes(
-    seen: &mut Observation,
-    more: impl IntoIterator<Item = (&'static str, String)>,
-) {
-    extend(&mut seen.attributes, more);
-}
-
-pub(crate) fn extend(
-    attributes: &mut tenure_core::Attributes,
-    more: impl IntoIterator<Item = (&'static str, String)>,
-) {
-    let known = attributes.iter();
-    let known = known.map(|(key, it)| (key.to_owned(), it.to_owned()));
-    let more = more.into_iter().map(|(key, it)| (key.to_owned(), it));
-    if let Ok(all) = tenure_core::Attributes::new(known.chain(more).collect()) {
-        *attributes = all;
     }
 }
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use tenure_core::Health;
 use tenure_core::agent::Observation;
+use tenure_core::{Health, Note, Unfit};
 use tokio::time::Instant;
 
 use super::super::DriverError;
@@ -61,8 +61,9 @@ impl Readiness {
             warn(seen, Some(TAKEN.to_owned()));
             seen.health = Health::Failing;
         }
-        let unfit = self.unfit.as_ref().map(|_| ("unfit", "rights".to_owned()));
-        let logins = self.logins.clone().map(|it| ("logins", it));
-        super::add_attributes(seen, unfit.into_iter().chain(logins));
+        if self.unfit.is_some() {
+            seen.facts.unfit = Some(Unfit::Rights);
+        }
+        seen.facts.logins = self.logins.as_deref().map(Note::truncated);
     }
 }

@@ -27,7 +27,8 @@ pub struct Recovery<P> {
 }
 
 impl<P> Recovery<P> {
-    /// `run` is the run that an earlier agent process reported last, or 0.
+    /// `run` is the latest [`Self::complete_run`] of an earlier agent process, or 0. So a recovery that the restart of the
+    /// agent has interrupted begins again.
     pub fn after(run: u64) -> Self {
         Self {
             reported: run,
@@ -69,13 +70,17 @@ impl<P> Recovery<P> {
         matches!(self.goal, Goal::Unknown)
     }
 
-    /// Whether a linked replica still lacks its goal. Ends the recovery otherwise.
+    /// Whether a linked replica still lacks its goal. Ends the recovery once it has reached the goal.
     pub fn is_behind(&mut self, has: impl Fn(&P) -> bool) -> bool {
-        let is_behind = matches!(&self.goal, Goal::At(goal) if !has(goal));
-        if !is_behind {
+        if matches!(&self.goal, Goal::At(goal) if has(goal)) {
             self.end();
         }
-        is_behind
+        matches!(self.goal, Goal::At(_))
+    }
+
+    /// The run of the latest observation, unless it is still recovering. The driver must save it for [`Self::after`].
+    pub fn complete_run(&self) -> Option<u64> {
+        matches!(self.goal, Goal::Nothing).then_some(self.reported)
     }
 
     /// Ends the recovery. A new primary lacks nothing, because its data are the reference.
@@ -103,5 +108,18 @@ mod tests {
         assert!(!recovery.is_behind(|goal| 20 >= *goal));
         recovery.aim_at(30);
         assert!(!recovery.is_behind(|goal| 20 >= *goal), "it has recovered");
+    }
+
+    #[test]
+    fn a_recovery_outlasts_a_restart_of_the_agent() {
+        let mut recovery = Recovery::<u64>::after(0);
+        recovery.report(1);
+        let saved = recovery.complete_run().unwrap();
+        recovery.report(2);
+        assert_eq!(recovery.complete_run(), None);
+
+        let mut restarted = Recovery::<u64>::after(saved);
+        restarted.report(2);
+        assert!(!restarted.is_behind(|_| true) && restarted.lacks_goal());
     }
 }

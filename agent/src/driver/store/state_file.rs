@@ -10,7 +10,7 @@ use crate::driver::DriverError;
 use crate::lock;
 
 /// The format version. A change of the fields of any kept state needs a new one.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 
 /// The JSON of a file.
 #[derive(Serialize, Deserialize)]
@@ -19,10 +19,28 @@ struct Versioned<M> {
     state: M,
 }
 
-/// None if the file is missing, is not valid, or has another version.
-fn read<M: DeserializeOwned>(path: &Path) -> Option<M> {
-    let found: Versioned<M> = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
-    (found.version == VERSION).then_some(found.state)
+/// Why a file that exists cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum Unreadable {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("it has version {0}, and this program reads version {VERSION}")]
+    Version(u32),
+}
+
+/// None if there is no such file.
+fn read<M: DeserializeOwned>(path: &Path) -> Result<Option<M>, Unreadable> {
+    let bytes = match std::fs::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        bytes => bytes?,
+    };
+    let found: Versioned<serde_json::Value> = serde_json::from_slice(&bytes)?;
+    if found.version != VERSION {
+        return Err(Unreadable::Version(found.version));
+    }
+    Ok(Some(serde_json::from_value(found.state)?))
 }
 
 /// Replaces the file durably. Otherwise a crash of the machine could bring back an older role.
@@ -36,6 +54,7 @@ fn write(state: &impl Serialize, path: &Path) -> std::io::Result<()> {
 pub struct StateFile<M> {
     path: PathBuf,
     latest: Option<M>,
+    was_unreadable: bool,
     unwritten: Arc<Mutex<Option<M>>>,
     /// Held during a write.
     writing: Arc<Mutex<()>>,
@@ -45,12 +64,22 @@ impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> State
     /// Reads the file `SERVICE.ENDING`.
     pub fn new(folder: &Path, service: &ServiceName, ending: &str) -> Self {
         let path = folder.join(format!("{service}.{ending}"));
+        let found = read(&path);
+        if let Err(error) = &found {
+            tracing::warn!(path = %path.display(), %error, "cannot read what an earlier agent has saved");
+        }
         Self {
-            latest: read(&path),
+            was_unreadable: found.is_err(),
+            latest: found.unwrap_or(None),
             path,
             unwritten: Arc::default(),
             writing: Arc::default(),
         }
+    }
+
+    /// Whether the file existed, but could not be read.
+    pub fn was_unreadable(&self) -> bool {
+        self.was_unreadable
     }
 
     pub fn latest(&self) -> Option<&M> {
@@ -110,20 +139,23 @@ mod tests {
     }
 
     #[test]
-    fn saved_state_is_read_back_and_garbage_is_ignored() {
+    fn saved_state_is_read_back_and_garbage_is_noticed() {
         let folder = tempfile::tempdir().unwrap();
         let service = ServiceName::new("s").unwrap();
-        let latest = || StateFile::<String>::new(folder.path(), &service, "word").latest;
-        assert_eq!(latest(), None);
+        let latest = || {
+            let file = StateFile::<String>::new(folder.path(), &service, "word");
+            (file.latest, file.was_unreadable)
+        };
+        assert_eq!(latest(), (None, false));
         let path = folder.path().join("s.word");
         write(&"a".to_owned(), &path).unwrap();
-        assert_eq!(latest(), Some("a".to_owned()));
+        assert_eq!(latest(), (Some("a".to_owned()), false));
         let whole = std::fs::read(&path).unwrap();
-        assert_eq!(whole, br#"{"version":1,"state":"a"}"#);
+        assert_eq!(whole, br#"{"version":2,"state":"a"}"#);
         let truncated = (0..whole.len()).map(|end| &whole[..end]);
-        for garbage in truncated.chain([&[0xff, 0xfe][..], br#"{"version":2,"state":"a"}"#]) {
+        for garbage in truncated.chain([&[0xff, 0xfe][..], br#"{"version":1,"state":"a"}"#]) {
             std::fs::write(&path, garbage).unwrap();
-            assert_eq!(latest(), None, "{garbage:?}");
+            assert_eq!(latest(), (None, true), "{garbage:?}");
         }
     }
 }

@@ -51,7 +51,7 @@ pub struct Supervisor {
     /// Whether the instance took writes at the latest observation that it answered.
     pub writable: bool,
     /// Its position then.
-    pub position: Option<Position>,
+    pub position: Position,
 }
 
 impl Supervisor {
@@ -82,7 +82,7 @@ impl Supervisor {
             fence_due: false,
             quiesced_until: None,
             writable: false,
-            position: None,
+            position: Position::Unknown,
         }
     }
 
@@ -144,7 +144,7 @@ impl Supervisor {
     pub fn note_exit(&mut self) {
         self.presence.say(Presence::Exited);
         self.probe().turn(None);
-        (self.writable, self.position) = (false, None);
+        (self.writable, self.position) = (false, Position::Unknown);
     }
 
     /// Runs the start program if a start is due. The new process must take no writes before a promotion.

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tenure_core::agent::{Action, ActionResult, Observation, Observed, PersistentService};
-use tenure_core::{Health, NodeId, Note, Position, Presence};
+use tenure_core::{Health, NodeId, Position, Presence};
 
 use super::rig::{BOOT, service};
 use crate::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
@@ -36,10 +36,10 @@ impl Store {
                     run: 1,
                     health: Health::Healthy,
                     role: Observed::Fenced,
-                    position: Some(Position {
-                        history: Note::new("h").unwrap(),
-                        offset: 7,
-                    }),
+                    position: Position::at(
+                        tenure_core::HistoryId::new("h").expect("a short name"),
+                        7,
+                    ),
                     ..Observation::nothing()
                 },
                 actions: Vec::new(),
