@@ -4,7 +4,6 @@
 //! its memory or its disk is full, and reads go on. Each start and each promotion gives Redis a new replication id. So the
 //! same id before and after proves one reign.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,9 +18,9 @@ use tenure_core::Endpoint;
 use tokio::time::{sleep, timeout};
 
 use super::FENCED;
+use super::acknowledgers::Acknowledgers;
 use super::answer::Answers;
 use super::connection::{Connection, Connector, Renamed, ask};
-use super::info::Attached;
 use super::members::Client;
 use super::pause;
 use super::settings::login;
@@ -43,7 +42,7 @@ const CONNECT_WITHIN: Duration = Duration::from_millis(500);
 /// A subscriber sends nothing, so it would never notice that a partition has ended its connection.
 const SUBSCRIBED_FOR: Duration = Duration::from_secs(60);
 const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// The places of the answers. That of `INFO` follows the last wait.
+/// The places of the answers. Those of `INFO` and of the listing follow the last wait.
 const FENCE: usize = 0;
 const MESSAGE: usize = 1;
 const WAIT: usize = 2;
@@ -58,13 +57,14 @@ struct RawSettings {
     tls: Option<TlsSettings>,
     renamed: Renamed,
     wait_aof: bool,
+    replication_username: Option<String>,
 }
 
 pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, ConfigError> {
     let raw: RawSettings = typed(table)?;
     let login = Arc::new(login("", raw.username, raw.password, raw.password_file)?);
     let (tls, wait_aof) = (raw.tls.map(Tls::load).transpose()?, raw.wait_aof);
-    let renamed = raw.renamed;
+    let (renamed, shared_user) = (raw.renamed, raw.replication_username);
     Ok(Arc::new(move |primary: &Endpoint| {
         Box::new(Message {
             connector: Connector::at(primary, login.clone(), tls.clone(), CONNECT_WITHIN)
@@ -73,7 +73,7 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, ConfigError> {
             command: "SPUBLISH",
             wait_aof,
             history: None,
-            strangers: 0,
+            acknowledgers: Acknowledgers::new(shared_user.clone()),
             naming: Every::default(),
         })
     }))
@@ -87,8 +87,7 @@ struct Message {
     wait_aof: bool,
     /// The replication id at the first confirmed barrier.
     history: Option<String>,
-    /// How many replicas that are no instances have acknowledged the latest barrier.
-    strangers: u32,
+    acknowledgers: Acknowledgers,
     naming: Every,
 }
 
@@ -102,14 +101,14 @@ impl Barrier for Message {
             let mut pipe = Pipeline::new();
             pipe.cmd("CONFIG").arg("GET").arg("min-replicas-to-write");
             pipe.cmd(self.command).arg(CHANNEL).arg("");
-            // A stranger that is faster than the instances would end each wait.
-            let awaited = acks.saturating_add(self.strangers);
+            let awaited = self.acknowledgers.awaited(acks);
             pipe.cmd("WAIT").arg(awaited).arg(WAIT_MS);
             // A replica acknowledges before it syncs. Only a second request for acknowledgements shows the sync at once.
             if self.wait_aof {
                 pipe.cmd("WAITAOF").arg(1).arg(awaited).arg(WAIT_MS);
             }
             pipe.cmd("INFO").arg("replication");
+            self.acknowledgers.add_listing(&mut pipe);
             if self.naming.is_due(NAME_EVERY) {
                 pipe.cmd("CLIENT").arg("SETNAME").arg(NAME);
             }
@@ -169,21 +168,29 @@ impl Message {
         else {
             return Err(not_yet("it has not synced its append-only file"));
         };
-        // `WAIT` counts every replica. Those that it has counted have the highest offsets.
-        let instances = BTreeSet::from_iter(instances.iter().map(host_and_port));
-        let rank = |it: &Attached| Reverse((it.offset, instances.contains(&it.address())));
-        let mut ranked = Vec::from_iter(now.attached.iter().map(rank));
-        ranked.sort_unstable();
-        // `INFO` does not show who has synced. So every stranger is taken to be among them.
-        if self.wait_aof {
-            ranked.sort_by_key(|it| it.0.1);
-        }
-        ranked.truncate(usize::try_from(have).unwrap_or(0));
-        let count = |wanted| ranked.iter().map(|it| u32::from(it.0.1 == wanted)).sum();
-        let have: u32 = count(true);
-        self.strangers = count(false);
+        let (have, listing) = (
+            u32::try_from(have).unwrap_or(0),
+            answers.text(wait + 2).map_err(not_yet)?,
+        );
+        let is_instance = |address: &str| {
+            let mut addresses = instances.iter().map(host_and_port);
+            addresses.any(|(host, port)| address == format!("{host}:{port}"))
+        };
+        let have = self
+            .acknowledgers
+            .members_among(have, &listing, &now.attached, is_instance);
+        let have = have.ok_or_else(|| not_yet("its replicas have changed"))?;
         if have < acks {
-            return Err(not_yet(format!("{have} of {acks} replica(s) confirm")));
+            let outsiders = match self.acknowledgers.outsiders() {
+                0 => String::new(),
+                count => format!(
+                    "; {count} more did not log in with a member's account (if the agents have a replication_username, \
+                     proxies.settings needs it too)"
+                ),
+            };
+            return Err(not_yet(format!(
+                "{have} of {acks} replica(s) confirm{outsiders}"
+            )));
         }
         self.history.get_or_insert(now.track.history);
         Ok(())

@@ -9,11 +9,13 @@ use tenure_agent::driver::DriverError;
 use tenure_agent::driver::reconcile::Goal;
 use tenure_agent::driver::store::{OnDiverged, Verdict, host_and_port};
 use tenure_core::agent::Observed;
-use tenure_core::{Endpoint, Epoch, Position};
+use tenure_core::{Endpoint, Epoch, Position, TestWrite};
 
 use super::account::{PREFIX, account_of};
 use super::answer::{Answers, another_run, commands, text};
-use super::info::{Memory, Persistence, Process, Replication, is_failing_over, keys, rejected};
+use super::info::{
+    HistoryPosition, Memory, Persistence, Process, Replication, is_failing_over, keys, rejected,
+};
 use super::members::{Attachments, Members, clients};
 use super::old_clients::OldClients;
 use super::pause::Pause;
@@ -88,10 +90,12 @@ pub(crate) struct Notes {
     pub(crate) fork: Option<Fork>,
     pub(crate) verdict: Verdict,
     /// [`Status::rejected`] for the present data. `CONFIG RESETSTAT` and a restart reset Redis's own count.
-    #[serde(default)]
     pub(crate) rejected: u64,
-    #[serde(default)]
     pub(crate) former: super::release::Former,
+    /// The highest id among the replicas' connections when the agent first listed them. An operator has set those up.
+    pub(crate) adopted_up_to: Option<u64>,
+    /// The latest run that has had every write which the instance had acknowledged.
+    pub(crate) complete_run: u64,
 }
 
 impl Notes {
@@ -123,6 +127,8 @@ pub(crate) struct Status {
     pub(crate) is_failing_over: bool,
     /// Whether the probe's key is among them. A replica without a link may refuse reads; then the key counts as data.
     pub(crate) is_probed: bool,
+    /// The value of the probe's key. None if there is none, or if the reading did not ask for it.
+    pub(crate) test_write: Option<TestWrite>,
     /// As `ROLE` shows it: `connect` while Redis waits to try again, `connected` when the link is up.
     pub(crate) link: String,
     pub(crate) config: BTreeMap<&'static str, String>,
@@ -141,7 +147,7 @@ impl Status {
         pipe
     }
 
-    /// Reads the answers to [`Self::asking`], and that to an `EXISTS` of the probe's key if it follows.
+    /// Reads the answers to [`Self::asking`], and that to an `EXISTS` or a `GET` of the probe's key if it follows.
     pub(crate) fn read(answers: &Answers) -> Result<Self, DriverError> {
         let (process, replication) = (Process::read(&answers.text(0)?), answers.replication(1)?);
         let mut config = BTreeMap::new();
@@ -166,6 +172,11 @@ impl Status {
             rejected: rejected(&answers.text(5)?),
             is_failing_over: is_failing_over(&answers.text(1)?),
             is_probed: answers.get(role + 1).is_ok_and(|it| *it == Value::Int(1)),
+            test_write: answers
+                .get(role + 1)
+                .ok()
+                .and_then(text)
+                .and_then(|it| super::probe::test_write(&it)),
             link: link.and_then(text).unwrap_or_default(),
             config,
         })
@@ -268,7 +279,30 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    pub(crate) fn position(&self) -> Option<Position> {
+    pub(crate) fn position(&self) -> Position {
+        let (own, replication) = (&self.own, &self.own.replication);
+        if own.persistence.loading {
+            return Position::Unknown;
+        }
+        let has_history = replication.track.offset > 1 || replication.backlog_from.is_some();
+        if own.keys == 0 && !has_history && self.role() != Observed::Writable {
+            return Position::Empty;
+        }
+        match self.replicated_position() {
+            // An append-only file has no replication id. After a restart its data begin a history of their own.
+            Position::Unknown if replication.is_at_start && own.keys > 0 => {
+                let track = HistoryPosition {
+                    offset: 0,
+                    ..replication.track.clone()
+                };
+                track.position()
+            }
+            position @ (Position::Unknown | Position::Empty | Position::Known { .. }) => position,
+        }
+    }
+
+    /// The position by the state of replication alone.
+    pub(crate) fn replicated_position(&self) -> Position {
         self.own
             .replication
             .position(self.notes.as_primary().is_some())
@@ -352,7 +386,21 @@ impl Redis {
     /// Puts the notes beside a reading. Counts a loss if the replica lacks writes that it had received.
     pub(crate) fn facts(&mut self, own: Status) -> Facts {
         let notes = self.journal.notes();
-        if notes.followed.is_some() && notes.as_primary().is_none() {
+        if let Some(followed) = notes
+            .followed
+            .as_ref()
+            .filter(|_| notes.as_primary().is_none())
+        {
+            let upstream = own
+                .replication
+                .upstream
+                .as_ref()
+                .filter(|it| !it.is_nowhere());
+            if upstream
+                .is_some_and(|it| (it.host.clone(), it.port) != host_and_port(&followed.primary))
+            {
+                self.received.note_other_upstream();
+            }
             self.received.note(&own.replication);
         }
         let received = self.received.without_offset();
@@ -447,6 +495,10 @@ impl Redis {
         if !facts.notes.follows(epoch, primary) {
             return self.read_primary(primary).await.map(Some);
         }
+        if self.recovery.lacks_goal() {
+            let theirs = self.read_primary(primary).await?;
+            self.recovery.aim_at(theirs.replication.track.offset);
+        }
         let is_down = facts
             .own
             .replication
@@ -500,10 +552,14 @@ impl Redis {
         }
         let answers = self.lines.send(&pipe).await?;
         let users = has_accounts.then(|| answers.texts(2).map_err(super::account::without_right));
+        let connections = clients(&answers.text(1)?);
+        let newest = connections.last().map_or(0, |it| it.id);
+        self.journal
+            .note(|notes| notes.adopted_up_to = notes.adopted_up_to.or(Some(newest)));
         Ok(Some(Attachments {
             members,
             attached: answers.replication(0)?.attached,
-            connections: clients(&answers.text(1)?),
+            connections,
             users: users.transpose()?,
         }))
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::{Note, Position};
+use tenure_core::{Ancestor, HistoryId, Position};
 
 use super::NOWHERE;
 
@@ -92,13 +92,26 @@ pub(crate) struct HistoryPosition {
     pub(crate) before: Option<(String, u64)>,
 }
 
+impl HistoryPosition {
+    pub(crate) fn position(&self) -> Position {
+        let parent = self.before.as_ref().and_then(|(history, until)| {
+            let history = HistoryId::new(history).ok()?;
+            Some(Ancestor {
+                history,
+                until: *until,
+            })
+        });
+        HistoryId::new(&self.history).map_or(Position::Unknown, |history| {
+            Position::descended(history, self.offset, parent)
+        })
+    }
+}
+
 /// A replica as its primary sees it: under the address that the replica announces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Attached {
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// The offset that the replica has acknowledged.
-    pub(crate) offset: u64,
     /// Whether the replica waits for the primary to save its data for a full resync.
     pub(crate) waits: bool,
 }
@@ -144,6 +157,8 @@ pub(crate) struct Replication {
     pub(crate) attached: Vec<Attached>,
     /// The oldest offset in the backlog. A replica that lacks older data needs a full resync.
     pub(crate) backlog_from: Option<u64>,
+    /// Whether the data are still those with which the present history began: `master_repl_offset` is 0.
+    pub(crate) is_at_start: bool,
 }
 
 impl Replication {
@@ -183,24 +198,22 @@ impl Replication {
             backlog_from: fields
                 .number("repl_backlog_first_byte_offset")
                 .filter(|_| fields.is("repl_backlog_active", "1")),
+            is_at_start: fields.is("master_repl_offset", "0"),
         })
     }
 
-    /// The instance's position. None for a replica that has not received anything from a primary yet. A
+    /// The instance's position. Unknown for a replica that has not received anything from a primary yet. A
     /// former primary (`was_primary`) that follows nowhere keeps its own history, so it always has a
     /// position.
-    pub(crate) fn position(&self, was_primary: bool) -> Option<Position> {
+    pub(crate) fn position(&self, was_primary: bool) -> Position {
         let without = self.upstream.as_ref().is_some_and(|it| !it.linked);
         // A replica of a new primary may be in sync at offset 0. Without a position it could never take over. Only a
         // finished sync gives a replica a backlog.
         let is_synced = self.track.offset == 0 && self.backlog_from.is_some();
         if without && self.track.offset <= 1 && !was_primary && !is_synced {
-            return None;
+            return Position::Unknown;
         }
-        Some(Position {
-            history: Note::new(&self.track.history).ok()?,
-            offset: self.track.offset,
-        })
+        self.track.position()
     }
 }
 
@@ -210,7 +223,6 @@ fn attached(line: &str) -> Option<Attached> {
     Some(Attached {
         host: fields.text("ip")?.to_owned(),
         port: fields.number("port")?.try_into().ok()?,
-        offset: fields.number("offset").unwrap_or(0),
         waits: fields.is("state", "wait_bgsave"),
     })
 }
@@ -281,7 +293,7 @@ mod tests {
                  slave_repl_offset:{offset}\nrepl_backlog_active:{backlog}\nrepl_backlog_first_byte_offset:{backlog}"
             );
             let found = Replication::read(&text).unwrap().position(false);
-            assert_eq!(found.map(|it| it.offset), position);
+            assert_eq!(found.offset(), position);
         }
     }
 }

@@ -12,14 +12,15 @@
 //!   acknowledgement.
 //! * **Switchover.** Most applications end at an error, but connect again after a close. So writers stay paused at the
 //!   old primary until their connections end, and at the new one until it has its replicas (`pause.rs`).
-//! * **Position.** A position is a replication id and an offset. A detached replica keeps both, because it
-//!   becomes a replica of nowhere. `REPLICAOF NO ONE` would give it a new replication id.
+//! * **Position.** A position is a replication id, an offset, and the previous id. A detached replica keeps them, because
+//!   it becomes a replica of nowhere. `REPLICAOF NO ONE` would give it a new replication id.
 //! * **Addresses.** Each replica announces the address that the service has for it (`replica-announce-ip` and
 //!   `replica-announce-port`). So the primary's `INFO` tells the agent which replicas are attached.
 //! * **Accounts.** Each replica logs in at its primary with its own account. So the agent can lock out a
 //!   single replica. An account works for one run of the primary's process. The replica keeps the login only
 //!   until its link is up. So replicas attach to a restarted primary only after the agents at both ends have
 //!   checked it (`account.rs`, `plan.rs`).
+//! * **Acknowledgements.** Barriers and test writes count a replica by its account alone (`acknowledgers.rs`).
 //! * **Configuration file.** The driver writes the fence into Redis's configuration file, unless
 //!   `on_restart = "leave"`. An instance that is started without its agent then takes no writes.
 //! * **Restart.** Each Redis process has a random run id. A new run id means that the instance was restarted
@@ -33,6 +34,7 @@
 //! the right there.
 
 mod account;
+mod acknowledgers;
 mod answer;
 mod barrier;
 mod checks;
@@ -56,8 +58,7 @@ mod plan;
 mod probe;
 mod received;
 mod release;
-#[cfg(test)]
-mod released;
+
 mod relink;
 mod report;
 mod resync;
@@ -71,12 +72,8 @@ use std::sync::{Arc, atomic::AtomicU32};
 use std::time::Duration;
 
 use tenure_agent::driver::reconcile::{Attempt, Goal, Journal, Next, Reconciler, Repair, Store};
-use tenure_agent::driver::store::{
-    Deposing, Recovery, Supervisor, TailSaver, Writer, add_attributes,
-};
-use tenure_agent::driver::{
-    BARRIER, ConfigError, DriverError, Inspection, InstanceAt, Kind, PresenceWatch,
-};
+use tenure_agent::driver::store::{Deposing, Recovery, Supervisor, TailSaver, Writer};
+use tenure_agent::driver::{ConfigError, DriverError, Inspection, InstanceAt, Kind, PresenceWatch};
 use tenure_core::agent::Observation;
 use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
@@ -94,6 +91,7 @@ use settings::Settings;
 pub const KIND: Kind = Kind {
     name: "redis",
     barriers: Some(barrier::barriers),
+    needs_agent: false,
     make: |instance, table| Ok(Box::new(Reconciler::new(Redis::parse(instance, table)?))),
 };
 
@@ -144,8 +142,12 @@ impl Redis {
         let probe_acks = Arc::new(AtomicU32::new(
             notes.as_primary().map_or(0, |(_, acks)| acks),
         ));
-        let writer =
-            probe::KeyWriter::new(connector.clone(), &instance.service, probe_acks.clone());
+        let writer = probe::KeyWriter::new(
+            connector.clone(),
+            &instance.service,
+            &settings,
+            probe_acks.clone(),
+        );
         let (endpoint, process) = (settings.endpoint.clone(), settings.process.clone());
         let mut supervisor = Supervisor::new(
             &instance,
@@ -162,7 +164,7 @@ impl Redis {
             members: None,
             probe_acks,
             received: notes.received.clone(),
-            recovery: Recovery::after(notes.received.run_number(notes.run.as_deref())),
+            recovery: Recovery::after(notes.complete_run),
             saving: TailSaver::new("writes"),
             resync: resync::Resync::default(),
             restart: config_rewrite::RestartFence::new(settings.on_restart),
@@ -175,12 +177,6 @@ impl Redis {
             settings,
         })
     }
-}
-
-/// Every observation says it. A proxy that missed it would pass unreplicated answers on.
-fn with_barrier(mut seen: Observation) -> Observation {
-    add_attributes(&mut seen, [(BARRIER, KIND.name.to_owned())]);
-    seen
 }
 
 impl Store for Redis {
@@ -234,7 +230,7 @@ impl Store for Redis {
         }
     }
 
-    async fn fence(&mut self, orderly: bool) -> Result<Option<Position>, DriverError> {
+    async fn fence(&mut self, orderly: bool) -> Result<Position, DriverError> {
         self.fence_or_kill(orderly).await
     }
 
@@ -249,9 +245,7 @@ impl Store for Redis {
     }
 
     async fn look(&mut self, _: bool) -> Result<Facts, Box<Observation>> {
-        self.look_at()
-            .await
-            .map_err(|seen| Box::new(with_barrier(*seen)))
+        self.look_at().await
     }
 
     fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
@@ -259,7 +253,7 @@ impl Store for Redis {
     }
 
     async fn report(&mut self, facts: Facts, in_maintenance: bool) -> Observation {
-        with_barrier(self.observation(&facts, in_maintenance).await)
+        self.observation(&facts, in_maintenance).await
     }
 
     async fn release(&mut self) -> Result<Vec<String>, DriverError> {
@@ -279,7 +273,7 @@ impl Store for Redis {
     async fn test_write(&mut self, at: &Endpoint, epoch: Epoch, acks: u32) -> Option<bool> {
         let (connector, acks) = (self.lines.connector.to(at), Arc::new(acks.into()));
         Some(
-            probe::KeyWriter::new(connector, &self.instance.service, acks)
+            probe::KeyWriter::new(connector, &self.instance.service, &self.settings, acks)
                 .write_once(epoch)
                 .await,
         )

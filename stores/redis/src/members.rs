@@ -22,7 +22,7 @@ pub(crate) type Members = BTreeSet<(String, u16)>;
 pub(crate) struct Client {
     pub(crate) id: u64,
     pub(crate) host: String,
-    user: String,
+    pub(crate) user: String,
     pub(crate) name: String,
     /// Its latest command, in lower case.
     pub(crate) command: String,
@@ -73,9 +73,16 @@ impl Admission {
 }
 
 impl Attachments {
-    /// `run` is the primary's run id. In the first epoch, replicas that an operator has attached keep their links until
-    /// their agents give them accounts of their own.
-    pub(crate) fn admission(&self, run: &str, is_first_epoch: bool) -> Admission {
+    /// `run` is the primary's run id, and `shared_user` the one user of all replicas if there is one.
+    ///
+    /// The connections up to `adopted_up_to` are those of replicas that an operator has attached. They stay until their
+    /// agents give them accounts of their own. No later connection is trusted for the address that it shows.
+    pub(crate) fn admission(
+        &self,
+        run: &str,
+        shared_user: Option<&str>,
+        adopted_up_to: u64,
+    ) -> Admission {
         let foreign = self
             .attached
             .iter()
@@ -88,6 +95,15 @@ impl Attachments {
         };
         let Some(users) = &self.users else {
             it.kill = whom_to_kill(&self.attached, &self.connections, &self.members);
+            for connection in &self.connections {
+                let is_trusted =
+                    shared_user == Some(&connection.user) || connection.id <= adopted_up_to;
+                if !is_trusted && !it.kill.contains(&connection.id) {
+                    it.kill.push(connection.id);
+                    it.strangers
+                        .insert(format!("a replica of user {}", connection.user));
+                }
+            }
             return it;
         };
         it.accounts = self
@@ -109,11 +125,9 @@ impl Attachments {
         let has_members_alone = it.strangers.is_empty()
             && it.stale.is_empty()
             && addresses.len() == self.connections.len();
-        if is_first_epoch && has_members_alone {
-            return it;
-        }
         for connection in &self.connections {
-            if !it.accounts.contains(&connection.user) {
+            let is_adopted = has_members_alone && connection.id <= adopted_up_to;
+            if !is_adopted && !it.accounts.contains(&connection.user) {
                 it.kill.push(connection.id);
                 it.strangers
                     .insert(match connection.user.starts_with(PREFIX) {
@@ -186,7 +200,6 @@ mod tests {
         let one = |(host, port): &(&str, u16)| Attached {
             host: (*host).to_owned(),
             port: *port,
-            offset: 0,
             waits: false,
         };
         all.iter().map(one).collect()

@@ -102,12 +102,10 @@ fn admission(facts: &Facts) -> Option<Admission> {
         .notes
         .as_primary()
         .is_some_and(|(epoch, _)| epoch == Epoch(1));
-    Some(
-        facts
-            .attachments
-            .as_ref()?
-            .admission(&facts.own.process.run, is_first_epoch),
-    )
+    let adopted_up_to = facts.notes.adopted_up_to.filter(|_| is_first_epoch);
+    let (run, shared_user) = (&facts.own.process.run, facts.terms.shared_user.as_deref());
+    let attachments = facts.attachments.as_ref()?;
+    Some(attachments.admission(run, shared_user, adopted_up_to.unwrap_or(0)))
 }
 
 fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
@@ -202,7 +200,7 @@ fn before_attach(
     let attach = |rejoin, said| Next::Step(attaching(rejoin, said));
     let (own, track) = (&facts.own.replication.track, &theirs.replication.track);
     let noted = noted_fork(facts, epoch);
-    let found = facts.position().and_then(|_| compare(own, track));
+    let found = compare(own, track).filter(|_| facts.replicated_position().history().is_some());
     let fork = match (noted, found) {
         (Some(noted), _) => noted.clone(),
         (None, Some(found)) if own.offset <= found.fork => {

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use redis::Value;
-use tenure_core::{Epoch, ServiceName};
+use tenure_core::{Epoch, ServiceName, TestWrite};
 
-use super::answer::refusal;
+use super::acknowledgers::Acknowledgers;
+use super::answer::{Answers, refusal};
 use super::connection::{Connection, Connector, StoreError, TOO_MANY};
+use super::settings::Settings;
 use tenure_agent::driver::millis;
 use tenure_agent::driver::store::{CONFIRMED_WITHIN, Outcome, Writer};
 
@@ -25,20 +27,82 @@ const ANSWER_SPARE: Duration = Duration::from_millis(300);
 pub(crate) struct KeyWriter {
     connector: Connector,
     key: String,
-    count: u64,
+    /// The number of the latest write.
+    number: u64,
+    acknowledgers: Acknowledgers,
     /// How many replicas must confirm a write. The driver sets it at each promotion.
     acks: Arc<AtomicU32>,
 }
 
 impl KeyWriter {
-    pub(crate) fn new(connector: Connector, service: &ServiceName, acks: Arc<AtomicU32>) -> Self {
+    pub(crate) fn new(
+        connector: Connector,
+        service: &ServiceName,
+        settings: &Settings,
+        acks: Arc<AtomicU32>,
+    ) -> Self {
         Self {
             connector,
             key: format!("{KEY_PREFIX}{service}"),
-            count: 0,
+            number: 0,
+            acknowledgers: Acknowledgers::new(settings.replication.username.clone()),
             acks,
         }
     }
+}
+
+impl KeyWriter {
+    /// None if the wait was for other replicas than are attached now.
+    async fn wait_for_members(&mut self, conn: &mut Connection, acks: u32) -> Option<Outcome> {
+        let awaited = self.acknowledgers.awaited(acks);
+        let mut pipe = redis::Pipeline::new();
+        pipe.cmd("WAIT")
+            .arg(awaited)
+            .arg(millis(CONFIRMED_WITHIN).0);
+        pipe.cmd("INFO").arg("replication");
+        self.acknowledgers.add_listing(&mut pipe);
+        let answers = match conn.ask(&pipe, CONFIRMED_WITHIN + ANSWER_SPARE).await {
+            Ok(values) => Answers::new(&pipe, values),
+            Err(trouble) => {
+                return Some(Outcome::Untested(format!(
+                    "WAIT is not answered: {trouble}"
+                )));
+            }
+        };
+        let (confirmed, replication, listing) =
+            match (answers.get(0), answers.replication(1), answers.text(2)) {
+                (Ok(Value::Int(confirmed)), Ok(replication), Ok(listing)) => {
+                    (u32::try_from(*confirmed).unwrap_or(0), replication, listing)
+                }
+                (Err(error), ..) | (_, Err(error), _) | (.., Err(error)) => {
+                    return Some(Outcome::Untested(error.to_string()));
+                }
+                (Ok(_), ..) => {
+                    return Some(Outcome::Untested(
+                        "the answer to WAIT is no number".to_owned(),
+                    ));
+                }
+            };
+        // The agent deletes the account of an instance that is no member.
+        let members =
+            self.acknowledgers
+                .members_among(confirmed, &listing, &replication.attached, |_| true)?;
+        if members >= acks {
+            return Some(Outcome::Written);
+        }
+        let has_waited_in_vain = confirmed < awaited;
+        has_waited_in_vain
+            .then(|| Outcome::HeldBack(format!("{members} of {acks} replica(s) confirm a write")))
+    }
+}
+
+/// Reads the value of the probe's key.
+pub(crate) fn test_write(value: &str) -> Option<TestWrite> {
+    let (epoch, number) = value.split_once(':')?;
+    Some(TestWrite {
+        epoch: Epoch(epoch.parse().ok()?),
+        number: number.parse().ok()?,
+    })
 }
 
 impl Writer for KeyWriter {
@@ -54,9 +118,13 @@ impl Writer for KeyWriter {
     }
 
     async fn write(&mut self, mut conn: Connection, epoch: Epoch) -> (Outcome, Option<Connection>) {
-        self.count = self.count.wrapping_add(1);
+        // With the clock, the numbers keep growing after a restart of the agent.
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        self.number = millis(now).0.max(self.number.saturating_add(1));
         let mut pipe = redis::Pipeline::new();
-        let value = format!("{epoch}:{}", self.count);
+        let value = format!("{epoch}:{}", self.number);
         pipe.cmd("SET").arg(&self.key).arg(value);
         match conn.ask(&pipe, Duration::MAX).await {
             Ok(answers) => (classify(answers.first()), Some(conn)),
@@ -78,20 +146,13 @@ impl Writer for KeyWriter {
         if acks == 0 {
             return Outcome::Written;
         }
-        let mut pipe = redis::Pipeline::new();
-        pipe.cmd("WAIT").arg(acks).arg(millis(CONFIRMED_WITHIN).0);
-        let answers = conn.ask(&pipe, CONFIRMED_WITHIN + ANSWER_SPARE).await;
-        match answers.as_deref() {
-            Ok([Value::Int(have)]) if *have >= acks.into() => Outcome::Written,
-            Ok([Value::Int(have)]) => {
-                Outcome::HeldBack(format!("{have} of {acks} replica(s) confirm a write"))
+        // The first attempt may only find out that the replicas have changed.
+        for _ in 0..2 {
+            if let Some(outcome) = self.wait_for_members(conn, acks).await {
+                return outcome;
             }
-            Ok([Value::ServerError(error)]) => {
-                Outcome::Untested(format!("WAIT is refused: {}", refusal(error)))
-            }
-            Ok(_) => Outcome::Untested("the answer to WAIT is no number".to_owned()),
-            Err(trouble) => Outcome::Untested(format!("WAIT is not answered: {trouble}")),
         }
+        Outcome::Untested("its replicas keep changing".to_owned())
     }
 
     fn is_open(conn: &Connection) -> bool {

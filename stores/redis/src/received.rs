@@ -27,7 +27,7 @@ impl Received {
         let holds = |(history, offset): &(String, u64)| {
             let same = track.history == *history && track.offset >= *offset;
             let continued = before.is_some_and(|(of, upto)| of == history && upto >= offset);
-            own.position(false).is_some() && (same || continued)
+            own.position(false).history().is_some() && (same || continued)
         };
         let counts = match &self.at {
             Some(at) if !holds(at) => {
@@ -38,6 +38,14 @@ impl Received {
             None => linked,
         };
         self.at = counts.then(|| (track.history.clone(), track.offset));
+    }
+
+    /// Counts a loss if somebody has pointed the replica elsewhere while no agent ran. A full resync from a replica that
+    /// lags keeps the history, and the journal has no offset that would show the step back.
+    pub(crate) fn note_other_upstream(&mut self) {
+        if self.at.take_if(|(_, offset)| *offset == 0).is_some() {
+            self.losses = self.losses.wrapping_add(1);
+        }
     }
 
     /// Forgets the previous reading. The writes of an earlier primary or process prove nothing any more.
@@ -91,6 +99,15 @@ mod tests {
             received.note(&reading);
             assert_eq!(received.losses, losses, "{reading:?}");
         }
+    }
+
+    #[test]
+    fn a_restarted_agent_does_not_trust_a_replica_that_follows_somebody_else() {
+        let mut received = Received::default();
+        received.note(&replica("up", "a", 100, ""));
+        let mut restarted = received.without_offset();
+        restarted.note_other_upstream();
+        assert_eq!(restarted.losses, 1);
     }
 
     #[test]

@@ -1,12 +1,15 @@
 //! Observes an instance in one round trip, and says what the core must know of it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tenure_agent::driver::DriverError;
 use tenure_agent::driver::pid::{LocalProcess, has_run_for};
 use tenure_agent::driver::store::{Denial, StoreError, warn};
 use tenure_core::agent::{Observation, Observed};
-use tenure_core::{Attributes, Epoch, Health, Millis, Note, Presence, Report};
+use tenure_core::{
+    Attributes, Epoch, Health, InstanceFacts, MemoryLimit, Millis, Note, Presence, Unfit, Unmanaged,
+};
 
 use super::Redis;
 use super::checks::Checks;
@@ -15,6 +18,7 @@ use super::facts::{Facts, Role, Status};
 use super::info::{Attached, Process};
 use super::members::Members;
 use super::pause::Pause;
+use super::probe::KEY_PREFIX;
 
 /// How often the agent checks the account of each connection while all members are attached. Redis walks
 /// through all its clients for each check.
@@ -27,12 +31,13 @@ pub(crate) const MEMORY_FULL: &str =
 impl Redis {
     pub(crate) async fn look_at(&mut self) -> Result<Facts, Box<Observation>> {
         self.supervisor.probe();
-        let seen = match self
-            .lines
-            .ask(&Status::asking())
-            .await
-            .map(|it| Status::read(&it))
-        {
+        let mut pipe = Status::asking();
+        // The leader needs the test write only in a failover, and no candidate takes writes then.
+        if self.supervisor.managed && !self.supervisor.writable {
+            pipe.cmd("GET")
+                .arg(format!("{KEY_PREFIX}{}", self.instance.service));
+        }
+        let seen = match self.lines.ask(&pipe).await.map(|it| Status::read(&it)) {
             Ok(Ok(own)) => return Ok(self.answered(own).await),
             Ok(Err(error)) => self.unread(&error).await,
             Err(trouble) => self.unseen(trouble).await,
@@ -52,8 +57,11 @@ impl Redis {
             (self.members, self.paused, self.deposing) = (None, None, None);
             self.received.forget();
             self.saving.forget();
-            self.journal
-                .note(|notes| (notes.run, notes.fork) = (Some(own.process.run.clone()), None));
+            self.journal.note(|notes| {
+                (notes.run, notes.fork) = (Some(own.process.run.clone()), None);
+                // The new process numbers its connections from the start.
+                notes.adopted_up_to = notes.adopted_up_to.map(|_| 0);
+            });
         }
         if is_another || self.checks.process.is_none() {
             // An earlier agent may have ended during a promotion. The new history of a primary is no loss.
@@ -179,7 +187,7 @@ impl Redis {
         if takes_writes && !in_maintenance {
             self.relink_members(facts);
         }
-        let mut attributes = attributes(facts);
+        let (mut reported, mut attributes) = (instance_facts(facts), BTreeMap::new());
         let mut remarks = Vec::new();
         if takes_writes && facts.is_managed {
             remarks.extend(self.checks.direct_clients(&mut self.lines).await);
@@ -195,16 +203,16 @@ impl Redis {
                     own.get("min-replicas-max-lag") != "0",
                 )
                 .await;
-            attributes.push(("restart", restart.name().to_owned()));
+            attributes.insert("restart".to_owned(), restart.name().to_owned());
             remarks.extend(self.restart.warning(restart, &own.process.file));
-            attributes.extend(remarks.last().map(|it| ("warning", it.clone())));
+            reported.warning = remarks.last().map(|it| Note::truncated(it));
         }
-        add_bars(facts, &mut attributes, &mut remarks);
+        add_bars(facts, &mut reported, &mut remarks);
         let mut seen = self.health(facts, remarks);
-        let attributes = attributes
-            .into_iter()
-            .map(|(key, value)| (key.to_owned(), value));
-        seen.attributes = Attributes::new(attributes.collect()).unwrap_or_default();
+        if let Some(run) = self.recovery.complete_run() {
+            self.journal.note(|notes| notes.complete_run = run);
+        }
+        (seen.facts, seen.attributes) = (reported, Attributes::new(attributes).unwrap_or_default());
         if let Some(busy) = self.supervisor.saw(&seen, self.checks.process.flatten()) {
             // The probe's write has waited for the same command.
             self.supervisor.probe().forgive();
@@ -229,7 +237,7 @@ impl Redis {
         seen
     }
 
-    /// The observation without its attributes. `remarks` do not make the instance degraded.
+    /// The observation without its facts and attributes. `remarks` do not make the instance degraded.
     fn health(&mut self, facts: &Facts, remarks: Vec<String>) -> Observation {
         let (own, verdict) = (&facts.own, self.supervisor.probe().verdict());
         let upstream = own.replication.upstream.as_ref();
@@ -272,13 +280,13 @@ impl Redis {
             stalled: verdict.stalled,
             writes: verdict.writes,
             note: Note::truncated(&[troubles, remarks].concat().join("; ")),
-            attributes: Attributes::default(),
+            ..Observation::nothing()
         }
     }
 }
 
 /// Adds the reasons for which the instance is never promoted.
-fn add_bars(facts: &Facts, attributes: &mut Vec<(&str, String)>, remarks: &mut Vec<String>) {
+fn add_bars(facts: &Facts, reported: &mut InstanceFacts, remarks: &mut Vec<String>) {
     let own = &facts.own;
     let has_rejected = facts.notes.rejected > 0;
     if has_rejected {
@@ -287,43 +295,39 @@ fn add_bars(facts: &Facts, attributes: &mut Vec<(&str, String)>, remarks: &mut V
                  that its log names, and start it without data",
             facts.notes.rejected
         );
-        attributes.push(("warning", said.clone()));
+        reported.warning = Some(Note::truncated(&said));
         remarks.push(said);
     }
-    if has_rejected || own.get("replica-priority") == "0" {
-        attributes.push(("preference", "0".to_owned()));
-    }
+    reported.never_primary = has_rejected || own.get("replica-priority") == "0";
     if own.get("replica-priority") == "0" {
         remarks.push("replica-priority is 0, so it is never promoted".to_owned());
     }
 }
 
-fn attributes(facts: &Facts) -> Vec<(&'static str, String)> {
+fn instance_facts(facts: &Facts) -> InstanceFacts {
     let own = &facts.own;
-    let mut attributes = vec![("version", own.process.version.clone())];
-    // A Redis that never had a replica stays at offset 0, whatever it holds. So the leader needs this to refuse an
-    // empty first primary.
-    attributes.extend((!facts.is_managed).then(|| ("empty", (own.keys == 0).to_string())));
-    if !facts.is_managed {
-        attributes.push((Report::ATTACHED, own.replication.attached.len().to_string()));
-        attributes.extend(
-            own.is_linked()
-                .then(|| (Report::FOLLOWS, "true".to_owned())),
-        );
+    let is_at_limit = own.memory.is_at_limit() && own.is_linked();
+    let would_refuse_writes = own.persistence.failing || own.memory.is_full();
+    InstanceFacts {
+        version: Some(Note::truncated(&own.process.version)),
+        // Among equally complete and preferred replicas, the leader chooses the lowest load.
+        load: match (would_refuse_writes, is_at_limit) {
+            (true, _) => Some(100),
+            (false, true) => Some(50),
+            (false, false) => None,
+        },
+        unfit: would_refuse_writes.then_some(Unfit::Writes),
+        memory: (own.memory.limit > 0).then_some(MemoryLimit {
+            bytes: own.memory.limit,
+            is_reached: is_at_limit,
+        }),
+        test_write: own.test_write,
+        unmanaged: (!facts.is_managed).then(|| Unmanaged {
+            // A Redis that never had a replica stays at offset 0, whatever it holds.
+            has_data: own.keys > 0 || own.persistence.loading,
+            attached: u32::try_from(own.replication.attached.len()).unwrap_or(u32::MAX),
+            follows: own.is_linked(),
+        }),
+        ..InstanceFacts::default()
     }
-    // By these the leader sees that a replica would evict keys that its primary keeps.
-    attributes
-        .extend((own.memory.limit > 0).then(|| ("memory_limit", own.memory.limit.to_string())));
-    if own.memory.is_at_limit() && own.is_linked() {
-        attributes.extend([
-            ("at_memory_limit", "true".to_owned()),
-            ("load", "50".to_owned()),
-        ]);
-    }
-    // Report a high load if Redis would refuse writes, so that the leader promotes another replica. Among equally
-    // complete and preferred replicas, the leader chooses the lowest load.
-    if own.persistence.failing || own.memory.is_full() {
-        attributes.extend([("load", "100".to_owned()), ("unfit", "writes".to_owned())]);
-    }
-    attributes
 }

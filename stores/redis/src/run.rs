@@ -91,6 +91,7 @@ impl Redis {
                         role,
                         received,
                         former: notes.former.clone(),
+                        adopted_up_to: notes.adopted_up_to,
                         ..Notes::default()
                     }
                 });
@@ -342,10 +343,7 @@ impl Redis {
         pipe
     }
 
-    pub(crate) async fn fence_or_kill(
-        &mut self,
-        orderly: bool,
-    ) -> Result<Option<Position>, DriverError> {
+    pub(crate) async fn fence_or_kill(&mut self, orderly: bool) -> Result<Position, DriverError> {
         self.supervisor.probe().turn(None);
         // After this, the former primary may get its role back.
         (self.members, self.deposing, self.paused) = (None, None, None);
@@ -360,13 +358,14 @@ impl Redis {
         match told {
             Ok(own) => {
                 self.paused = orderly.then(|| (Pause::Still, Instant::now()));
-                Ok(own.and_then(|it| it.position(self.journal.notes().as_primary().is_some())))
+                let was_primary = self.journal.notes().as_primary().is_some();
+                Ok(own.map_or(Position::Unknown, |it| it.position(was_primary)))
             }
             Err(failed) => self
                 .supervisor
                 .last_resort(failed, false)
                 .await
-                .map(|()| None),
+                .map(|()| Position::Unknown),
         }
     }
 

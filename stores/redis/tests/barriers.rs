@@ -4,6 +4,7 @@ use tenure_agent::driver::Unconfirmed;
 use tenure_core::Millis;
 use tenure_core::agent::Action;
 
+use super::server::Server;
 use super::setup::{FENCE, Group, ORDERLY, PLAIN, endpoint, following, lead, position, see_linked};
 
 #[tokio::test]
@@ -21,7 +22,10 @@ async fn only_the_reign_of_the_first_barrier_confirms_more() {
     assert_eq!(first.confirm(1, all).await, Ok(()));
     assert_eq!(at_replica.confirm(1, all).await, not_yet("it is a replica"));
     let no_instance = first.confirm(1, &all[..1]).await;
-    assert_eq!(no_instance, not_yet("0 of 1 replica(s) confirm"));
+    assert!(
+        matches!(&no_instance, Err(Unconfirmed::NotYet(why)) if why.starts_with("0 of 1 replica(s) confirm")),
+        "{no_instance:?}"
+    );
 
     // The replica has acknowledged all writes before. That must not count.
     servers[1].freeze();
@@ -73,4 +77,38 @@ async fn the_rights_in_the_documentation_are_enough_for_a_proxy() {
         _ = barrier.pause_announced() => {}
         () = pauses => panic!("the proxy hears of no pause"),
     }
+}
+
+/// A Redis that replicates through a proxy shows the address of that proxy's machine, which may be a member's.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn an_outsider_that_shows_the_address_of_a_member_confirms_nothing() {
+    let Group {
+        servers,
+        drivers: _drivers,
+    } = Group::start(2, PLAIN).await;
+    let all = Vec::from_iter(servers.iter().map(endpoint));
+    let (primary, member) = (servers[0].endpoint(), servers[1].endpoint());
+    let (host, port) = primary.split_once(':').unwrap();
+    let (_, announced) = member.split_once(':').unwrap();
+    let outsider = Server::with(&[
+        "--replicaof",
+        host,
+        port,
+        "--replica-announce-port",
+        announced,
+    ]);
+    let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
+    let mut barrier = barriers(&all[0]);
+    let mut observer = super::setup::driver(&outsider, PLAIN);
+    see_linked(&mut *observer).await;
+    assert_eq!(barrier.confirm(1, &all).await, Ok(()));
+
+    servers[1].freeze();
+    let confirmed = barrier.confirm(1, &all).await;
+    servers[1].thaw();
+    assert!(
+        matches!(confirmed, Err(Unconfirmed::NotYet(_))),
+        "{confirmed:?}"
+    );
 }

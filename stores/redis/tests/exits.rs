@@ -261,7 +261,9 @@ async fn fencing_an_exited_process_succeeds() {
     let action_result = driver.act(FENCE).await;
     assert_eq!(
         action_result,
-        Ok(tenure_core::agent::ActionResult::At(None))
+        Ok(tenure_core::agent::ActionResult::At(
+            tenure_core::Position::Unknown
+        ))
     );
 }
 

@@ -210,7 +210,10 @@ async fn an_unresponsive_instance_is_killed_only_if_allowed() {
     } = Group::start(1, &deadly).await;
     drivers[0].observe().await;
     servers[0].freeze();
-    assert_eq!(drivers[0].act(FENCE).await, Ok(ActionResult::At(None)));
+    assert_eq!(
+        drivers[0].act(FENCE).await,
+        Ok(ActionResult::At(tenure_core::Position::Unknown))
+    );
     assert!(servers[0].ends_within(BOUND));
 }
 
@@ -230,7 +233,10 @@ async fn the_stop_command_is_tried_before_a_kill() {
     driver.observe().await;
     servers[0].freeze();
     // The process is the test's child: its port is closed as soon as it is killed.
-    assert_eq!(driver.act(FENCE).await, Ok(ActionResult::At(None)));
+    assert_eq!(
+        driver.act(FENCE).await,
+        Ok(ActionResult::At(tenure_core::Position::Unknown))
+    );
     assert!(servers[0].path().join("stopped").exists());
 }
 

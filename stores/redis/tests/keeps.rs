@@ -227,7 +227,7 @@ async fn a_password_that_the_agent_lacks_is_named() {
             .is("OK")
     );
     see(agent.as_mut(), "the password", |seen| {
-        seen.attributes.get("unfit") == Some("rights")
+        seen.facts.unfit == Some(tenure_core::Unfit::Rights)
     })
     .await;
 }
@@ -252,14 +252,14 @@ async fn a_command_that_was_renamed_is_named() {
 async fn a_replica_priority_of_zero_reaches_the_leader() {
     let server = Server::start();
     let mut agent = driver(&server, PLAIN);
-    assert_eq!(agent.observe().await.attributes.get("preference"), None);
+    assert!(!agent.observe().await.facts.never_primary);
     assert!(
         server
             .client()
             .ask(&["CONFIG", "SET", "replica-priority", "0"])
             .is("OK")
     );
-    let is_barred = |seen: &Observation| seen.attributes.get("preference") == Some("0");
+    let is_barred = |seen: &Observation| seen.facts.never_primary;
     see(agent.as_mut(), "the priority", is_barred).await;
 }
 
@@ -282,7 +282,7 @@ async fn a_replica_that_rejects_a_write_is_never_promoted() {
     } = Group::of(vec![Server::start(), few], PLAIN).await;
     let mut client = servers[0].client();
     assert!(client.ask(&["SELECT", "8"]).is("OK") && client.ask(&["SET", "k", "1"]).is("OK"));
-    let is_barred = |seen: &Observation| seen.attributes.get("preference") == Some("0");
+    let is_barred = |seen: &Observation| seen.facts.never_primary;
     see(drivers[1].as_mut(), "the rejection", is_barred).await;
     assert_eq!(setting(&servers[1], "replica-ignore-maxmemory"), "yes");
     assert!(servers[1].client().ask(&["CONFIG", "RESETSTAT"]).is("OK"));

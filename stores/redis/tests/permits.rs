@@ -26,7 +26,7 @@ async fn permitting_members_keeps_them_attached_and_returns_the_position() {
     } = Group::start(3, PLAIN).await;
     for _ in 0..2 {
         let at = position(drivers[0].act(permission(&servers)).await);
-        assert!(at.offset <= servers[0].client().offset());
+        assert!(at.offset().unwrap() <= servers[0].client().offset());
     }
     let lost = |index: usize| lost(&servers[0], &servers[index]);
     assert_eq!((lost(1), lost(2)), (0, 0));
@@ -48,7 +48,7 @@ async fn a_former_member_is_kept_out_and_acknowledges_nothing() {
     } = Group::start(3, PLAIN).await;
     let action_result = drivers[0].act(permission([&servers[2]])).await;
     assert!(
-        matches!(action_result, Ok(ActionResult::Permits(Some(_)))),
+        matches!(action_result, Ok(ActionResult::Permits(_))),
         "{action_result:?}"
     );
     // The replica retries. So does its agent, which has no new directive.
@@ -84,7 +84,7 @@ async fn a_stranger_comes(
 ) -> Observation {
     let permitted = drivers[0].act(permission(servers)).await;
     assert!(
-        matches!(permitted, Ok(ActionResult::Permits(Some(_)))),
+        matches!(permitted, Ok(ActionResult::Permits(_))),
         "{permitted:?}"
     );
     let port = servers[0].port.to_string();

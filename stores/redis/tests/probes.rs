@@ -38,10 +38,7 @@ async fn a_frozen_process_counts_as_running_and_stalled_until_it_thaws() {
         seen.note.as_str().contains("no answer within 50 ms"),
         "{seen:?}"
     );
-    assert!(
-        seen.position.is_some_and(|at| at.offset >= before.offset),
-        "its last position"
-    );
+    assert!(seen.position.covers(&before), "its last position");
     servers[0].thaw();
     let seen = see(&mut *drivers[0], "progress", |seen| {
         seen.role == Observed::Writable && seen.stalled == Millis(0)
@@ -84,7 +81,7 @@ async fn a_disk_that_fails_stops_writes_and_is_seen() {
         seen.note.as_str().contains("after a disk error"),
         "{seen:?}"
     );
-    assert_eq!(seen.attributes.get("load"), Some("100"));
+    assert_eq!(seen.facts.load, Some(100));
     let home = server.path().display().to_string();
     assert!(client.ask(&["CONFIG", "SET", "dir", &home]).is("OK"));
     client.ask(&["BGSAVE"]);
@@ -155,13 +152,13 @@ async fn a_replica_that_would_refuse_writes_reports_a_high_load() {
         mut drivers,
     } = Group::start(2, PLAIN).await;
     for (limit, load, health) in [
-        ("1", Some("100"), Health::Degraded),
+        ("1", Some(100), Health::Degraded),
         ("0", None, Health::Healthy),
     ] {
         let set = ["CONFIG", "SET", "maxmemory", limit];
         assert!(servers[1].client().ask(&set).is("OK"));
         let seen = drivers[1].observe().await;
-        assert_eq!(seen.attributes.get("load"), load, "{seen:?}");
+        assert_eq!(seen.facts.load, load, "{seen:?}");
         assert_eq!(seen.health, health, "{seen:?}");
     }
 }

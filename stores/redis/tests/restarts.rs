@@ -242,7 +242,7 @@ async fn an_unwritable_configuration_file_is_reported() {
     std::fs::remove_dir_all(&folder).unwrap();
     let mut own = driver(&server, PLAIN);
     promote(&mut *own, 1).await;
-    let warned = |seen: &Observation| seen.attributes.get("warning").is_some();
+    let warned = |seen: &Observation| seen.facts.warning.is_some();
     let seen = see(&mut *own, "the warning", warned).await;
     let said = seen.note.as_str();
     assert!(

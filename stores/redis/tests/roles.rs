@@ -22,7 +22,7 @@ async fn an_instance_that_got_no_action_is_left_alone() {
         (Presence::Running, Health::Healthy)
     );
     assert_eq!(
-        seen.attributes.get("version"),
+        seen.facts.version.as_ref().map(|it| it.as_str()),
         Some(server.client().info("redis_version").as_str())
     );
     let mut client = server.client();
@@ -195,7 +195,7 @@ async fn detaching_a_primary_leaves_it_as_it_is() {
         mut drivers,
     } = group;
     let at = position(drivers[0].act(Action::Detach).await);
-    assert_eq!(at.offset, servers[0].client().offset());
+    assert_eq!(at.offset(), Some(servers[0].client().offset()));
     assert_eq!(servers[0].client().info("role"), "master");
 }
 

@@ -72,7 +72,7 @@ pub fn following(epoch: u64, primary: &Server) -> Action {
 
 pub fn position(action_result: Result<ActionResult, DriverError>) -> Position {
     match action_result {
-        Ok(ActionResult::At(Some(position)) | ActionResult::Permits(Some(position))) => position,
+        Ok(ActionResult::At(position) | ActionResult::Permits(position)) => position,
         other => panic!("expected a position, found {other:?}"),
     }
 }

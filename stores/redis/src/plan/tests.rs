@@ -25,6 +25,7 @@ fn at(history: &str, offset: u64, before: Option<(&str, u64)>) -> Replication {
         track,
         attached: Vec::new(),
         backlog_from: Some(1),
+        is_at_start: false,
     }
 }
 
@@ -51,6 +52,7 @@ fn facts() -> Facts {
             is_probed: true,
             link: String::new(),
             config: config.map(|(name, value)| (name, value.to_owned())).into(),
+            test_write: None,
         },
         primary: Some(Primary {
             run: "p".to_owned(),
@@ -209,7 +211,6 @@ fn attached(facts: &mut Facts, host: &str, user: &str, users: &[&str]) {
         attached: vec![Attached {
             host: host.to_owned(),
             port: 1,
-            offset: 0,
             waits: false,
         }],
         connections: clients(&format!("id=7 addr={host}:9 user={user}")),
@@ -232,8 +233,10 @@ fn only_members_stay_attached() {
         ("missing: [\"one:1\"]", |it| attached(it, "one", ONE, &[])),
         ("stale: [\"tenure-replica@two:1/r\"], kill: [7]", |it| attached(it, "two", TWO, &[ONE, TWO])),
         // An operator's replication goes on during an adoption, but not later.
-        ("Reached", |it| attached(it, "one", "by-hand", &[ONE])),
-        ("kill: [7]", |it| { attached(it, "one", "by-hand", &[ONE]); it.notes.role = Some(Role::Primary { epoch: Epoch(2), acks: 1 }); }),
+        ("Reached", |it| { attached(it, "one", "by-hand", &[ONE]); it.notes.adopted_up_to = Some(7); }),
+        // A connection that is newer than the adoption is not trusted for the address that it shows.
+        ("kill: [7]", |it| { attached(it, "one", "by-hand", &[ONE]); it.notes.adopted_up_to = Some(6); }),
+        ("kill: [7]", |it| { attached(it, "one", "by-hand", &[ONE]); it.notes.adopted_up_to = Some(7); it.notes.role = Some(Role::Primary { epoch: Epoch(2), acks: 1 }); }),
     ]);
 }
 
