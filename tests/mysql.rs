@@ -11,6 +11,7 @@ mod adopt;
 mod alone;
 mod differences;
 mod elsewhere;
+mod full_copies;
 mod hands;
 mod interrupted;
 mod looks;

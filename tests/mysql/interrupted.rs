@@ -5,7 +5,7 @@ use std::task::Poll;
 
 use tenure_agent::driver::{Driver, InstanceAt};
 use tenure_core::agent::{Action, ActionResult};
-use tenure_core::{Endpoint, Millis, Position, Rejoin};
+use tenure_core::{Endpoint, Millis, Rejoin};
 use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
@@ -142,11 +142,8 @@ async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old
     let old = site.until("node 3 has applied all", async || {
         let received = site.replica_status(3, "Gtid_IO_Pos").await;
         let applied = shown(&site, 3, "VARIABLES LIKE 'gtid_slave_pos'").await;
-        driver
-            .observe()
-            .await
-            .position
-            .filter(|_| received == applied)
+        Some(driver.observe().await.position)
+            .filter(|it| it.offset().is_some() && received == applied)
     });
     let old = old.await;
     let delay = ["STOP SLAVE", "CHANGE MASTER TO MASTER_DELAY = 600"];
@@ -158,8 +155,8 @@ async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old
     let has_all = async || site.has_received_all(3, 2).await.then_some(());
     site.until("node 3 has the new epoch", has_all).await;
     let now = driver.observe().await.position;
-    let is_wrong = |it: &Position| it.history == old.history && it.offset > old.offset;
-    assert_eq!(now.filter(is_wrong), None);
+    let is_wrong = now.history() == old.history() && now.offset() > old.offset();
+    assert!(!is_wrong, "{now:?} after {old:?}");
     site.stop().await;
 }
 

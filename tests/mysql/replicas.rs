@@ -74,9 +74,7 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
         let considered = &receipt.account.considered;
         let at = |node: u64| {
             let found = considered.iter().find(|it| it.node.0 == node);
-            found
-                .and_then(|it| it.position.as_ref())
-                .map(|it| it.offset)
+            found.and_then(|it| it.position.offset())
         };
         // Received transactions count. So the late replica may be ahead of the one that has applied
         // everything.

@@ -11,7 +11,7 @@ use super::ack_waits::Deadlock;
 use super::connection::Statement;
 use super::errant::ErrantTransactions;
 use super::gtid::Gtids;
-use super::lineage;
+use super::lineage::Lineage;
 use super::scheduled_events::Events;
 use super::status::{Replica, Status};
 use super::stuck::Retry;
@@ -41,6 +41,8 @@ pub(crate) enum Doubt {
     Filtered(String),
     /// Somebody has reset the GTIDs, as `RESET MASTER` does. The server gives the same ones to other transactions.
     Shrunk,
+    /// The latest copy of all data is incomplete, for this reason.
+    BadCopy(String),
 }
 
 /// What a restarted agent must still know.
@@ -52,10 +54,19 @@ pub(crate) struct Notes {
     pub(crate) run: u64,
     pub(crate) role: Option<Role>,
     pub(crate) doubt: Option<Doubt>,
+    /// Transactions of the primary that the replica lacks, and that are in none of the primary's binary logs.
+    pub(crate) lacks_for_good: Option<String>,
+    /// Whether those appeared while the replica was linked, as at the start of an import. Only an operator knows when that
+    /// has ended, and says so with `STOP REPLICA`.
+    pub(crate) may_be_importing: bool,
+    /// Whether the agent has begun a copy of all data, and has not verified it yet.
+    pub(crate) is_copy_unverified: bool,
+    /// The latest run that has had every write which the instance had acknowledged.
+    pub(crate) complete_run: u64,
+
     /// GTIDs that this process had some seconds ago.
     pub(crate) had: String,
     pub(crate) verdict: Verdict,
-    #[serde(default)]
     pub(crate) former: super::release::Former,
 }
 
@@ -79,6 +90,8 @@ pub(crate) struct Source {
     pub(crate) primary: Endpoint,
     /// The epoch in the primary's data when the replica began to follow.
     pub(crate) epoch: u64,
+    /// The primary's epochs at that time.
+    pub(crate) lineage: Lineage,
     /// The primary's transactions at that time.
     pub(crate) from: Gtids,
     /// The primary's transactions when the agent last compared them with the replica's.
@@ -216,36 +229,52 @@ impl Facts {
             .is_some_and(|it| self.own.replication.all().has_hole(&it.compared))
     }
 
-    /// The position, with all received transactions: the instance applies them before it takes writes. None
+    /// The position, with all received transactions: the instance applies them before it takes writes. Unknown
     /// if the agent cannot tell to which epoch they belong.
-    pub(crate) fn position(&self) -> Option<Position> {
+    pub(crate) fn position(&self) -> Position {
         let own = &self.own;
         if own.replication.unapplied().is_none() {
             return self.applied_position();
         }
         // The instance began to follow only after its primary had written its epoch. So everything beyond
         // `from` belongs to that epoch.
-        let (source, all) = (
-            self.source.as_ref()?,
-            self.countable(&own.replication.all())?,
-        );
-        all.has_all_of(&source.from)
-            .then(|| lineage::position(source.epoch, &all))?
+        match (&self.source, self.countable(&own.replication.all())) {
+            (Some(source), Some(all)) if all.has_all_of(&source.from) => {
+                source.lineage.position(&all)
+            }
+            _ => Position::Unknown,
+        }
     }
 
     /// The position of a candidate that must serve at once: transactions that are not applied do not count.
-    pub(crate) fn applied_position(&self) -> Option<Position> {
-        self.own
-            .lineage
-            .position(&self.countable(&self.own.data().gtids)?)
+    pub(crate) fn applied_position(&self) -> Position {
+        let own = &self.own;
+        match self.countable(&own.data().gtids) {
+            None => Position::Unknown,
+            // A server with data of its own but no epoch, such as one before an adoption, has no position.
+            Some(_)
+                if own.lineage.epoch().is_none()
+                    && own.replication.all().is_empty()
+                    && self.notes.role == Some(Role::Replica) =>
+            {
+                Position::Empty
+            }
+            // After a copy, MariaDB has the data but no GTIDs yet.
+            Some(gtids) if gtids.is_empty() => Position::Unknown,
+            Some(gtids) => own.lineage.position(&gtids),
+        }
     }
 
     /// The transactions whose number says how much of the primary's history the instance has. None if no number does.
     fn countable(&self, gtids: &Gtids) -> Option<Gtids> {
         let is_doubted = match self.notes.doubt {
-            Some(Doubt::Filtered(_)) => !self.was_primary(),
+            Some(Doubt::Filtered(_) | Doubt::BadCopy(_)) => !self.was_primary(),
             Some(Doubt::Shrunk) => true,
-            None => self.has_hole(),
+            None => {
+                self.has_hole()
+                    || self.notes.lacks_for_good.is_some()
+                    || self.notes.is_copy_unverified
+            }
         };
         let counted = match (&self.source, gtids) {
             // An errant transaction must not make up for one that the replica lacks.

@@ -13,6 +13,7 @@ use super::dialect::{Dialect, at_least};
 use super::lines::{Lines, On};
 use super::settings::Settings;
 use super::status::Status;
+use super::tables::{Method, Tables};
 use super::{errant, manual};
 
 /// Longer than the agent waits. A busy moment is no reason to call a store unreachable.
@@ -107,9 +108,14 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
     };
     let unread =
         |why| Lack::critical(format!("it cannot be read: {why}; see docs/mysql.md")).into();
-    let mut found = read(&mut lines, dialect, other.is_none())
-        .await
-        .unwrap_or_else(unread);
+    let mut found = read(
+        &mut lines,
+        Method::of(settings, dialect),
+        dialect,
+        other.is_none(),
+    )
+    .await
+    .unwrap_or_else(unread);
     if other.is_none() && starts_read_only(process).await == Some(false) {
         found.lacks.push(Lack::warning(
             "after a restart it would take writes until its agent fences it: put `read-only = 1` into its configuration \
@@ -140,7 +146,25 @@ async fn no_account(connector: &Connector, user: &str, why: &str) -> Lack {
     .mended_by(statements)
 }
 
-async fn read(lines: &mut Lines, dialect: Dialect, is_own: bool) -> Result<Inspection, String> {
+/// Warns of tables that a copy of all data would leave empty.
+async fn of_tables(lines: &Lines, method: Method, own: &Status) -> Result<Option<Lack>, String> {
+    let tables = Tables::of(&lines.connector)
+        .await
+        .map_err(|why| why.to_string())?;
+    let left_behind = tables.left_behind_by(method, own.values.text("datadir").as_ref());
+    Ok(left_behind.map(|why| {
+        Lack::warning(format!(
+            "the agent could not copy all data to a replica, because {why}"
+        ))
+    }))
+}
+
+async fn read(
+    lines: &mut Lines,
+    method: Method,
+    dialect: Dialect,
+    is_own: bool,
+) -> Result<Inspection, String> {
     let said = ask(
         lines,
         "SELECT @@version AS version, CURRENT_USER() AS account; SHOW GRANTS",
@@ -200,6 +224,7 @@ async fn read(lines: &mut Lines, dialect: Dialect, is_own: bool) -> Result<Inspe
             ))),
         });
     }
+    found.lacks.extend(of_tables(lines, method, &own).await?);
     let mut checks = Checks::default();
     checks.read_log_filter(lines, &own).await;
     found

@@ -50,14 +50,14 @@ mod lines;
 mod manual;
 mod pause;
 mod plan;
+mod primary_gtids;
 mod probe;
 mod process;
 mod read;
 mod reclone;
 mod relay_log;
 mod release;
-#[cfg(test)]
-mod released;
+
 mod report;
 mod run;
 mod scheduled_events;
@@ -66,6 +66,7 @@ mod settings;
 mod status;
 mod stuck;
 mod swap;
+mod tables;
 mod tail;
 mod tls;
 
@@ -91,6 +92,7 @@ use settings::Settings;
 pub const KIND: Kind = Kind {
     name: "mysql",
     barriers: None,
+    needs_agent: false,
     make: |instance, table| Ok(Box::new(Reconciler::new(Mysql::parse(instance, table)?))),
 };
 
@@ -120,6 +122,7 @@ struct Mysql {
     /// Keeps the logs of an instance that has these transactions.
     keeping: TailSaver<Gtids, PathBuf>,
     copier: reclone::Copier,
+    primary_reader: primary_gtids::PrimaryReader,
     checks: checks::Checks,
 }
 
@@ -151,10 +154,11 @@ impl Mysql {
             successor: None,
             deposing: None,
             earlier: read::Earlier::default(),
-            recovery: Recovery::after(notes.run),
+            recovery: Recovery::after(notes.complete_run),
             saving: TailSaver::new("transactions"),
             keeping: TailSaver::new("logs"),
             copier: reclone::Copier::default(),
+            primary_reader: primary_gtids::PrimaryReader::default(),
             checks: checks::Checks::default(),
             journal,
         })
@@ -205,7 +209,7 @@ impl Store for Mysql {
         }
     }
 
-    async fn fence(&mut self, orderly: bool) -> Result<Option<Position>, DriverError> {
+    async fn fence(&mut self, orderly: bool) -> Result<Position, DriverError> {
         self.fence_or_kill(orderly).await
     }
 

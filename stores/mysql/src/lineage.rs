@@ -5,7 +5,7 @@
 //! successor. So a position names the latest epoch in the data, and the number of transactions
 //! ([`super::gtid`]). Two instances with the same epoch hold prefixes of what one primary wrote.
 
-use tenure_core::{Epoch, Note, Position};
+use tenure_core::{Ancestor, Epoch, HistoryId, Position};
 
 use super::connection::Row;
 use super::gtid::Gtids;
@@ -59,8 +59,17 @@ impl Lineage {
     }
 
     /// The position of an instance that has this lineage and these transactions.
-    pub(crate) fn position(&self, gtids: &Gtids) -> Option<Position> {
-        position(self.epoch()?, gtids)
+    pub(crate) fn position(&self, gtids: &Gtids) -> Position {
+        let history = |change: &Change| HistoryId::of_epoch(Epoch(change.epoch));
+        let Some(latest) = self.0.first() else {
+            return Position::Unknown;
+        };
+        let children_and_parents = self.0.iter().zip(&self.0[1..]);
+        let ancestry = children_and_parents.map(|(child, parent)| Ancestor {
+            history: history(parent),
+            until: child.began,
+        });
+        Position::descended(history(latest), gtids.count(), ancestry)
     }
 
     /// The changes of primary, the latest first.
@@ -77,14 +86,6 @@ impl Lineage {
     pub(crate) fn has(&self, epoch: u64) -> bool {
         self.0.iter().any(|change| change.epoch == epoch)
     }
-}
-
-/// A position in the history of an epoch.
-pub(crate) fn position(epoch: u64, gtids: &Gtids) -> Option<Position> {
-    Some(Position {
-        history: Note::new(&format!("epoch {epoch}")).ok()?,
-        offset: gtids.count(),
-    })
 }
 
 /// The first write of a new primary. A repeated promotion leaves the row of its epoch as it is.
@@ -139,8 +140,12 @@ pub(crate) mod tests {
     #[test]
     fn a_position_is_of_the_latest_epoch() {
         let own = holding(Dialect::MariaDb, &[(1, ""), (4, "0-1-3")], "0-2-9", "");
-        let at = own.lineage.position(&own.gtids).unwrap();
-        assert_eq!((at.history.as_str(), at.offset), ("epoch 4", 9));
-        assert_eq!(Lineage::default().position(&own.gtids), None);
+        let parent = Ancestor {
+            history: HistoryId::of_epoch(Epoch(1)),
+            until: 3,
+        };
+        let expected = Position::descended(HistoryId::of_epoch(Epoch(4)), 9, [parent]);
+        assert_eq!(own.lineage.position(&own.gtids), expected);
+        assert_eq!(Lineage::default().position(&own.gtids), Position::Unknown);
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tenure_agent::driver::reconcile::{Attempt, Goal, Intent, Next};
 use tenure_agent::driver::store::RejoinResult;
 use tenure_core::agent::ActionResult;
-use tenure_core::{Endpoint, Epoch};
+use tenure_core::{Endpoint, Epoch, Position};
 
 use super::comparison::Comparison;
 use super::connection::Statement;
@@ -127,7 +127,9 @@ pub(crate) fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> 
         Goal::Detached if own.replica().is_some_and(|it| it.has_receiver()) => {
             Next::Step(Step::StopReceiver)
         }
-        Goal::Detached if facts.position().is_none() && own.replication.unapplied().is_some() => {
+        Goal::Detached
+            if facts.position() == Position::Unknown && own.replication.unapplied().is_some() =>
+        {
             applying.unwrap_or_else(|| still_applying(facts))
         }
         Goal::Detached => at(facts.position()),

@@ -23,6 +23,7 @@ use super::relay_log::RelayLog;
 use super::scheduled_events::Events;
 use super::status::Status;
 use super::stuck::Stuck;
+use super::tables::{Method, Tables};
 use super::{Mysql, swap};
 
 /// How often the journal gets the instance's GTIDs.
@@ -36,7 +37,7 @@ const CACHES_LAST: Duration = Duration::from_secs(35);
 /// A replica that logged in before its account was locked may ask for the binary log a moment later.
 const ATTACHED: &str = "SELECT ID AS id, USER AS user, HOST AS host FROM information_schema.PROCESSLIST \
                         WHERE COMMAND LIKE 'Binlog Dump%' OR USER LIKE 'tenure-replica-%'";
-const SCHEMAS: &str = "SELECT SCHEMA_NAME AS name FROM information_schema.SCHEMATA \
+pub(crate) const SCHEMAS: &str = "SELECT SCHEMA_NAME AS name FROM information_schema.SCHEMATA \
                        WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
 /// What earlier readings of this server process have shown.
@@ -144,7 +145,13 @@ impl Mysql {
             Ok(true) => self.note_new_data(),
             Ok(false) | Err(DriverError::UnderWay { .. }) => {}
             // So the next attempt counts as a second one.
-            Err(_) => self.journal.close(),
+            Err(_) => {
+                self.journal.close();
+                // A program may have replaced a part of the data before it failed.
+                let is_untouched = self.settings.reclone.is_none();
+                self.journal
+                    .note(|notes| notes.is_copy_unverified &= !is_untouched);
+            }
         }
         copied
     }
@@ -165,7 +172,7 @@ impl Mysql {
         self.saving.forget();
         self.journal.close();
         self.journal.note(|notes| {
-            (notes.doubt, notes.had) = (None, String::new());
+            (notes.doubt, notes.lacks_for_good, notes.had) = (None, None, String::new());
             notes.next_run();
         });
     }
@@ -239,6 +246,17 @@ impl Mysql {
         epoch: Epoch,
         primary: &Endpoint,
     ) -> Result<(), DriverError> {
+        // MariaDB has no GTIDs right after a copy. A step sets them first.
+        if facts.notes.is_copy_unverified
+            && (!facts.own.replication.done.is_empty() || facts.own.lineage.epoch().is_none())
+        {
+            let fault = self.fault_of_copy(&facts.own, primary).await?;
+            self.journal.note(|notes| {
+                notes.is_copy_unverified = false;
+                notes.doubt = notes.doubt.take().or(fault.map(Doubt::BadCopy));
+            });
+            facts.notes = self.journal.notes().clone();
+        }
         let own = &facts.own;
         if own.replication.done.is_empty() {
             let rewind = self.journal.open().filter(|it| it.what == REWIND);
@@ -282,6 +300,29 @@ impl Mysql {
         Ok(())
     }
 
+    /// What is wrong with the data that a copy has just produced. None if nothing is.
+    async fn fault_of_copy(
+        &mut self,
+        own: &Status,
+        primary: &Endpoint,
+    ) -> Result<Option<String>, DriverError> {
+        let method = Method::of(&self.settings, own.dialect);
+        let copy = Tables::of(&self.lines.connector).await?;
+        // Somebody may have created such a table since the check before the copy.
+        if let Some(why) = copy.left_behind_by(method, Path::new(own.values.text("datadir"))) {
+            return Ok(Some(why));
+        }
+        let original = self.copier.original.as_ref();
+        // A program may restore an older backup. Replication then brings the tables that were created since.
+        let is_recent = original.is_some_and(|it| own.replication.done.has_all_of(&it.gtids));
+        if method == Method::Program && !is_recent {
+            return Ok(None);
+        }
+        let now = Tables::of(&self.lines.connector.to(primary)).await?;
+        let missing = now.missing_in(&copy, original.map_or(&now, |it| &it.tables));
+        Ok(missing.map(|tables| format!("the copy of all data lacks {tables}")))
+    }
+
     /// Forgets an earlier primary. Otherwise transactions of the new primary would count towards the earlier epoch, and
     /// a failover would pass over the replica that has most of them.
     pub(crate) fn forget_other_source(&mut self, epoch: Epoch, primary: &Endpoint) {
@@ -302,6 +343,7 @@ impl Mysql {
         self.earlier.source = data.lineage.epoch().map(|epoch| Source {
             primary: primary.clone(),
             epoch,
+            lineage: data.lineage.clone(),
             from: known.map_or(data.gtids.clone(), |it| it.from),
             strays: ErrantTransactions::beyond(&data, own.server_id()),
             compared: data.gtids.clone(),

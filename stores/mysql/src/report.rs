@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::add_attributes;
+
 use tenure_agent::driver::store::{StoreError, warn};
 use tenure_core::agent::{Observation, Observed};
-use tenure_core::{Attributes, Health, Note, Presence, Report};
+use tenure_core::{Attributes, Health, InstanceFacts, Millis, Note, Presence, Unmanaged};
 use tokio::time::Instant;
 
 use super::checks::{self, Checks};
@@ -44,9 +44,15 @@ impl Mysql {
         {
             tracing::warn!(%error, "cannot copy all data");
         }
-        let run = self.journal.notes().run;
+        let (run, theirs) = (
+            self.journal.notes().run,
+            self.primary_reader.finished().await,
+        );
         let seen = match self.read_status().await {
-            Ok(Ok(own)) => return Ok(self.answered(own, in_maintenance).await),
+            Ok(Ok(own)) => {
+                self.compare_with_primary(&own, theirs);
+                return Ok(self.answered(own, in_maintenance).await);
+            }
             Ok(Err(error)) => {
                 self.supervisor
                     .unanswered(run, Presence::Running, &error.to_string())
@@ -231,6 +237,9 @@ impl Mysql {
         (self.supervisor.writable, self.supervisor.position) =
             (!facts.own.read_only, facts.position());
         let mut seen = self.health(facts);
+        if let Some(run) = self.recovery.complete_run() {
+            self.journal.note(|notes| notes.complete_run = run);
+        }
         self.supervisor
             .saw(&seen, self.lines.watching.as_ref().and_then(|it| it.id));
         if seen.health.serves() {
@@ -266,18 +275,25 @@ impl Mysql {
     /// Adds what the leader must know of the replication that somebody has set up by hand.
     async fn before_adoption(&mut self, own: &Status, seen: &mut Observation) {
         let attached = self.lines.ask(On::Watching, own.dialect.replicas()).await;
-        add_attributes(
-            seen,
-            attached.map(|it| (Report::ATTACHED, it.concat().len().to_string())),
-        );
-        let Some(primary) = own
+        let schemas = self.lines.ask(On::Watching, super::read::SCHEMAS).await;
+        let primary = own
             .upstream()
             .filter(|it| it.receives())
-            .and_then(Replica::primary)
-        else {
+            .and_then(Replica::primary);
+        seen.facts.unmanaged = Some(Unmanaged {
+            has_data: !schemas.is_ok_and(|it| {
+                it.concat()
+                    .iter()
+                    .all(|it| it.text("name") == super::lineage::SCHEMA)
+            }),
+            attached: attached.map_or(u32::MAX, |it| {
+                u32::try_from(it.concat().len()).unwrap_or(u32::MAX)
+            }),
+            follows: primary.is_some(),
+        });
+        let Some(primary) = primary else {
             return;
         };
-        add_attributes(seen, [(Report::FOLLOWS, "true".to_owned())]);
         let theirs = self.lines.glance(&primary, own.dialect).await;
         if let Some(why) = theirs.and_then(|it| super::errant::before_adoption(own, &it)) {
             (seen.health, seen.note) = (Health::Failing, Note::truncated(&why));
@@ -359,13 +375,20 @@ impl Mysql {
             .earlier
             .done_when_observed
             .replace(own.replication.done.clone());
-        let act = match facts.notes.doubt {
-            Some(Doubt::Shrunk) => Some("reset its GTID set"),
-            Some(Doubt::Filtered(_)) | None => None,
-        };
-        if let Some(act) = act {
+        match &facts.notes.doubt {
+            Some(Doubt::Shrunk) => {
+                return Some(
+                    "somebody has reset its GTID set, so it needs a copy of all data".to_owned(),
+                );
+            }
+            Some(Doubt::BadCopy(why)) => return Some(why.clone()),
+            Some(Doubt::Filtered(_)) | None => {}
+        }
+        // The agent does not begin the copy by itself. One that is made during an import would lack the rest of it unnoticed.
+        if let Some(gtids) = &facts.notes.lacks_for_good {
             return Some(format!(
-                "somebody has {act}, so it needs a copy of all data"
+                "it cannot take over, because its primary has transactions that are in no binary log, as after loading a dump with \
+                 GTID_PURGED; once that has ended, run `STOP REPLICA` here, and the agent copies all data (it lacks {gtids})"
             ));
         }
         if facts.has_hole() {
@@ -468,27 +491,36 @@ impl Mysql {
             stalled: verdict.stalled,
             writes: verdict.writes,
             note: Note::truncated(&troubles.join("; ")),
-            attributes: attributes(facts, &warnings),
+            attributes: attributes(facts),
+            facts: instance_facts(facts, &warnings),
         }
     }
 }
 
-fn attributes(facts: &Facts, warnings: &[String]) -> Attributes {
-    let own = &facts.own.replication;
-    let mut all = vec![
-        ("version", facts.own.values.text("version").to_owned()),
-        ("gtid", own.all().to_string()),
-    ];
-    if let Some(replica) = facts.replica() {
+fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
+    let (own, replica) = (&facts.own, facts.replica());
+    let has_bad_copy =
+        facts.notes.is_copy_unverified || matches!(facts.notes.doubt, Some(Doubt::BadCopy(_)));
+    InstanceFacts {
+        version: Some(Note::truncated(own.values.text("version"))),
         // Among replicas that are equally complete, the leader prefers the one that can serve soonest.
-        all.extend(["lag_transactions", "load"].map(|key| (key, own.lag().to_string())));
-        all.extend(replica.behind_s.map(|it| ("lag_seconds", it.to_string())));
-        all.extend(replica.is_delayed.then(|| ("preference", "0".to_owned())));
+        load: replica.map(|_| u32::try_from(own.replication.lag()).unwrap_or(u32::MAX)),
+        apply_lag: replica
+            .and_then(|it| it.behind_s)
+            .map(|seconds| Millis(seconds.saturating_mul(1_000))),
+        never_primary: has_bad_copy || replica.is_some_and(|it| it.is_delayed),
+        warning: (!warnings.is_empty()).then(|| Note::truncated(&warnings.join("; "))),
+        ..InstanceFacts::default()
     }
-    // `tenure status` shows this attribute.
+}
+
+fn attributes(facts: &Facts) -> Attributes {
+    let own = &facts.own.replication;
+    let mut all = vec![("gtid", own.all().to_string())];
     all.extend(
-        (!warnings.is_empty())
-            .then(|| ("warning", Note::truncated(&warnings.join("; ")).to_string())),
+        facts
+            .replica()
+            .map(|_| ("lag_transactions", own.lag().to_string())),
     );
     let all = all
         .into_iter()

@@ -22,7 +22,9 @@ use super::lines::{NO_TABLE, On};
 use super::pause::Pause;
 use super::plan::Step;
 use super::process::Process;
+use super::reclone::Original;
 use super::status::{Replica, Status};
+use super::tables::{Method, Tables};
 use super::tail::{self, TailSpec};
 use super::{Mysql, depose, lineage, probe, swap, tls};
 
@@ -232,7 +234,9 @@ impl Mysql {
         }
         self.recovery.end();
         self.journal.note(|notes| {
-            (notes.role, notes.verdict) = (Some(Role::Primary(office)), Default::default())
+            (notes.role, notes.verdict) = (Some(Role::Primary(office)), Default::default());
+            // Its data are the reference from now on.
+            (notes.lacks_for_good, notes.is_copy_unverified) = (None, false);
         });
     }
 
@@ -474,7 +478,11 @@ impl Mysql {
             "{}.epoch-{epoch}.beyond-{beyond}.binlog",
             self.instance.service
         );
-        let key = (fork.clone(), alone.clone());
+        // A MySQL replica goes on applying, so its fork moves. A save that began again each time might never end.
+        let key = match dialect {
+            Dialect::MariaDb => (fork.clone(), alone.clone()),
+            Dialect::MySql => (Gtids::none(dialect), alone.clone()),
+        };
         let wanted = TailSpec {
             dialect,
             logs: self.logs().await?,
@@ -612,7 +620,16 @@ impl Mysql {
             service: self.instance.service.to_string(),
             progress: Arc::default(),
         };
-        if let Some(why) = job.impossible() {
+        let Some(Ok(theirs)) = &facts.primary else {
+            return Ok(());
+        };
+        let original = Original {
+            tables: Tables::of(&self.lines.connector.to(primary)).await?,
+            gtids: theirs.status.replication.done.clone(),
+        };
+        let method = Method::of(&self.settings, own.dialect);
+        let left_behind = || original.tables.left_behind_by(method, &job.datadir);
+        if let Some(why) = job.impossible().or_else(left_behind) {
             let saved: String = result.iter().map(|it| format!("{}; ", it.1)).collect();
             return Err(DriverError::Held(format!("{saved}{why}")));
         }
@@ -629,13 +646,13 @@ impl Mysql {
             (false, true) => drop(self.keep_logs(own).await?),
             (false, false) => self.keep_logs_if_readable(own).await?,
         }
-        self.copier.start(job)?;
+        self.copier.start(job, original)?;
         // The agent reports the result when the instance follows again, with its new data.
         self.journal.note(|notes| {
             result
                 .into_iter()
                 .for_each(|it| notes.verdict.note(it, true));
-            notes.role = Some(Role::Replica);
+            (notes.role, notes.is_copy_unverified) = (Some(Role::Replica), true);
             notes.next_run();
         });
         self.journal.flush().await
@@ -643,10 +660,7 @@ impl Mysql {
 
     /// Fences the instance, and checks its state afterwards. An orderly fence, during a switchover, keeps the
     /// replicas attached. Any other fence detaches them. No commit waits for their acknowledgement by then.
-    pub(crate) async fn fence_or_kill(
-        &mut self,
-        orderly: bool,
-    ) -> Result<Option<Position>, DriverError> {
+    pub(crate) async fn fence_or_kill(&mut self, orderly: bool) -> Result<Position, DriverError> {
         (self.members, self.deposing) = (None, None);
         let own = match self.fence_by_statement(orderly).await {
             Ok(own) => own,
@@ -661,7 +675,7 @@ impl Mysql {
         // Keep the probe running until here: it shows whether the instance is stuck.
         self.supervisor.probe().turn(None);
         let Some(own) = own else {
-            return Ok(None);
+            return Ok(Position::Unknown);
         };
         let position = self.facts(own).position();
         self.supervisor.fence_due = false;

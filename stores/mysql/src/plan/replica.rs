@@ -175,7 +175,7 @@ impl Choice<'_> {
                 .replica()
                 .is_some_and(|it| it.is_at(primary) && it.failed_with("purged"))
         {
-            return self.copy("the primary has purged binary logs that this instance needs");
+            return self.with_purged_logs();
         }
         let is_mysql = own.dialect == Dialect::MySql;
         match (facts.attached_to(primary), found) {
@@ -198,6 +198,17 @@ impl Choice<'_> {
         }
     }
 
+    fn with_purged_logs(&self) -> Next<Step> {
+        if !self.facts.notes.may_be_importing {
+            return self.copy("the primary has purged binary logs that this instance needs");
+        }
+        Next::Held(format!(
+            "{} has gained transactions that are in no binary log, and a copy during an import would lack the rest of it; \
+             once the import has ended, run `STOP REPLICA` at {}",
+            self.primary, self.facts.terms.endpoint
+        ))
+    }
+
     fn with_doubt(&self, doubt: &Doubt) -> Next<Step> {
         let (facts, primary) = (self.facts, self.primary);
         let never_waited = facts.notes.office().is_some_and(|it| it.acks == 0);
@@ -212,6 +223,7 @@ impl Choice<'_> {
                 facts.terms.endpoint
             )),
             Doubt::Shrunk => self.copy("somebody has reset its GTID set"),
+            Doubt::BadCopy(why) => self.copy(why),
         }
     }
 
@@ -292,11 +304,9 @@ impl Choice<'_> {
         let fork = found
             .as_ref()
             .map_or(Gtids::none(own.dialect), |it| it.fork.clone());
-        let Some((_, tail)) = facts
-            .tail
-            .as_ref()
-            .filter(|(saved, _)| saved.0 == fork && saved.1 == *alone)
-        else {
+        let Some((_, tail)) = facts.tail.as_ref().filter(|(saved, _)| {
+            (own.dialect == Dialect::MySql || saved.0 == fork) && saved.1 == *alone
+        }) else {
             return Next::Step(Step::SaveTail(self.epoch, found));
         };
         let errant = match &found {

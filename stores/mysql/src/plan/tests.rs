@@ -110,6 +110,7 @@ fn replica() -> Facts {
             from: gtids("A:1"),
             compared: gtids("A:1-10"),
             strays: ErrantTransactions::beyond(&theirs.data(), 2),
+            lineage: theirs.lineage.clone(),
         }),
         primary: Some(Ok(Primary {
             status: theirs,
@@ -343,8 +344,8 @@ fn towards_the_other_goals() {
         ("a hole", |it| {
             stop_receiver(it);
             (link(it).received, it.own.replication.done) = (gtids(""), gtids("A:1-4:6-10"));
-        }, "Reached(At(None"),
-        ("a set that has shrunk", |it| { stop_receiver(it); it.notes.doubt = Some(Doubt::Shrunk); }, "Reached(At(None"),
+        }, "Reached(At(Unknown"),
+        ("a set that has shrunk", |it| { stop_receiver(it); it.notes.doubt = Some(Doubt::Shrunk); }, "Reached(At(Unknown"),
     ];
     check(replica, &Goal::Detached, detached);
 }
