@@ -3,6 +3,7 @@
 
 mod access;
 mod agents;
+mod aimed;
 mod bad_input;
 mod calls;
 mod chaos;

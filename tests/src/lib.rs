@@ -26,6 +26,7 @@ pub mod process;
 pub mod redis;
 
 pub mod seeded;
+pub mod shapes;
 pub mod site;
 pub mod small_disk;
 pub mod store;

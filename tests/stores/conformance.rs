@@ -215,6 +215,7 @@ impl<S: Conforms> Trio<S> {
 
     /// Reaches a goal, and checks it after all delayed requests have arrived.
     async fn reach(&mut self, at: usize, action: Action) {
+        let before = self.nodes[at].store.truth().await.offset;
         let result = self.attempt(at, &action).await;
         let (node, trouble) = (&mut self.nodes[at], self.trouble);
         let retry = async || {
@@ -245,10 +246,15 @@ impl<S: Conforms> Trio<S> {
             Action::Measure | Action::Probe { .. } => true,
         };
         assert!(holds, "{action:?} after {trouble:?}: {truth:?}");
-        if let ActionResult::At(Some(position)) | ActionResult::Permits(Some(position)) = result {
+        if let ActionResult::At(position) | ActionResult::Permits(position) = result {
+            // A position that is too low is the dangerous one: a failover passes over the instance that has the writes.
+            let is_quiet = matches!(action, Action::Detach | Action::Fence { orderly: false });
+            let least = if is_quiet { truth.offset } else { before };
             assert!(
-                position.offset <= truth.offset,
-                "{action:?} after {trouble:?}: {position:?}, but {truth:?}"
+                position
+                    .offset()
+                    .is_some_and(|it| (least..=truth.offset).contains(&it)),
+                "{action:?} after {trouble:?}: {position:?}, but {truth:?}, and offset {before} before"
             );
         }
         if action == QUIESCE {

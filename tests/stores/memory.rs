@@ -204,11 +204,11 @@ impl Protocol for Append {
     }
 }
 
-fn position(store: &Running) -> Option<Position> {
-    Some(Position {
-        history: Note::new("one").expect("short"),
-        offset: store.data.len() as u64,
-    })
+fn position(store: &Running) -> Position {
+    Position::at(
+        tenure_core::HistoryId::new("one").expect("a short name"),
+        store.data.len() as u64,
+    )
 }
 
 impl Driver for Memory {

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -19,13 +20,15 @@ use tenure_core::{Attributes, Automation, Command, Epoch, NodeId, NodeRef, Recei
 use testkit::cluster::in_process::Servers;
 use testkit::cluster::{Access, Options, Timing};
 use testkit::failover::writer::Protocol;
-use testkit::mariadb::dialect::Dialect;
+use testkit::mariadb::{dialect::Dialect, server::Mariadb};
+use testkit::redis::Redis;
 use testkit::site::config::{AgentConfig, node_name};
 use testkit::site::operator;
 use testkit::store::Store;
 use testkit::wait::Wait;
 use tokio::time::timeout;
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::{fmt, prelude::*};
 
 use super::load::Load;
 
@@ -45,13 +48,36 @@ pub fn rounds(by_default: u64) -> u64 {
     testkit::seeded::number("TENURE_STORE_ROUNDS").unwrap_or(by_default)
 }
 
+/// The agents' log lines about the shapes of their stores' observations.
+static SHAPES: Mutex<Vec<u8>> = Mutex::new(Vec::new());
+
+struct ShapesWriter;
+
+impl std::io::Write for ShapesWriter {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        SHAPES.lock().expect("no writer panics").write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Shows the log with the output of the test. `TENURE_LOG=debug` shows more of it.
 pub fn log() {
     let level = std::env::var("TENURE_LOG").ok();
     let level = level.and_then(|text| text.parse().ok());
-    let _set_before = tracing_subscriber::fmt()
-        .with_max_level(level.unwrap_or(LevelFilter::WARN))
+    let shown = fmt::layer()
         .with_test_writer()
+        .with_filter(level.unwrap_or(LevelFilter::WARN));
+    let instances = Targets::new().with_target("tenure_agent::instance", LevelFilter::DEBUG);
+    let shapes = fmt::layer()
+        .with_ansi(false)
+        .with_writer(|| ShapesWriter)
+        .with_filter(instances);
+    let _set_before = tracing_subscriber::registry()
+        .with(shown)
+        .with(shapes)
         .try_init();
 }
 
@@ -627,6 +653,14 @@ impl<S: Kind> Site<S> {
         for server in self.servers.running.into_values() {
             let _ended = timeout(STOP_BOUND, server.shutdown()).await;
         }
+        let log = String::from_utf8_lossy(&SHAPES.lock().expect("no writer panics")).into_owned();
+        let of_real_stores = |line: &&str| {
+            [Redis::SERVICE, Mariadb::SERVICE]
+                .iter()
+                .any(|it| line.ends_with(it))
+        };
+        let lines: Vec<&str> = log.lines().filter(of_real_stores).collect();
+        testkit::shapes::check_log(&lines.join("\n")).unwrap_or_else(|error| panic!("{error}"));
     }
 }
 

@@ -90,6 +90,48 @@ impl Operators {
     }
 }
 
+/// Aim a second fault at the recovery from the first, on real stores with a lagging replica.
+#[derive(Debug, Args)]
+pub struct Aimed {
+    /// Second faults on each store; the full tier runs a few.
+    #[arg(long, default_value_t = 150)]
+    steps: u32,
+    /// Choose the faults as the run that printed this seed did.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Run on this store only
+    #[arg(long, value_name = "STORE")]
+    only: Option<Store>,
+}
+
+impl Aimed {
+    /// Runs `tests/aimed.rs` with `TENURE_AIMED_STEPS` and `TENURE_AIMED_SEED`.
+    ///
+    /// # Errors
+    /// When an acknowledged write is lost, or the service does not recover; the output names the seed.
+    pub fn run(&self) -> Result<(), Failure> {
+        tools::ensure(Need::Tests)?;
+        let tests = [
+            (Store::Redis, "on_redis"),
+            (Store::Mariadb, "on_mariadb"),
+            (Store::Mysql, "on_mysql"),
+        ];
+        for (store, test) in tests {
+            if self.only.is_some_and(|only| only != store) {
+                continue;
+            }
+            if store == Store::Mysql {
+                tools::ensure(Need::Mysql)?;
+            }
+            let command = tests_named(&format!("aimed::{test}"))
+                .env("TENURE_AIMED_STEPS", self.steps.to_string())
+                .env("TENURE_AIMED_SEED", seed(self.seed));
+            timed("aimed faults", || command.stage("aimed faults"))?;
+        }
+        Ok(())
+    }
+}
+
 /// Try the alert rules in a real Prometheus.
 #[derive(Debug, Args)]
 pub struct Alerts {

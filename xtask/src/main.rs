@@ -43,6 +43,8 @@ enum Stress {
     Chaos(long::Chaos),
     /// Run routine operator actions against real stores. No write may be lost, and no primary may move needlessly.
     Operators(long::Operators),
+    /// Aim a second fault at the recovery from the first, on real stores with a lagging replica.
+    Aimed(long::Aimed),
     /// Partition, kill and stall real processes in network namespaces.
     Trials(long::Trials),
     /// Lose, drain, remove and join storage nodes under load.
@@ -87,6 +89,7 @@ fn run(task: Task) -> Result<(), Failure> {
         Task::Stress(Stress::System(system)) => system.run(),
         Task::Stress(Stress::Chaos(chaos)) => chaos.run(),
         Task::Stress(Stress::Operators(operators)) => operators.run(),
+        Task::Stress(Stress::Aimed(aimed)) => aimed.run(),
         Task::Stress(Stress::Trials(trials)) => trials.run(),
         Task::Stress(Stress::Copies(copies)) => copies.run(),
         Task::Stress(Stress::PowerLoss(power_loss)) => power_loss.run(),

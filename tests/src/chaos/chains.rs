@@ -112,10 +112,7 @@ async fn look(shared: &Shared, client: &Client, account: &mut Account) {
     let Ok((_, instance)) = read else {
         return;
     };
-    let value = instance
-        .report
-        .position
-        .map_or(0, |position| position.offset);
+    let value = instance.report.position.offset().unwrap_or(0);
     if let Err(why) = account.take(instance.modified.0, value) {
         shared.violated(why);
     }

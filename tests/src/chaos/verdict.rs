@@ -83,11 +83,7 @@ fn check_chain(state: &State, chain: &mut chains::Account, broken: &mut Vec<Stri
         return;
     };
     let instance: Arc<Instance> = instance;
-    let value = instance
-        .report
-        .position
-        .as_ref()
-        .map_or(0, |position| position.offset);
+    let value = instance.report.position.offset().unwrap_or(0);
     if let Err(why) = chain.take(instance.modified.0, value) {
         broken.push(why);
     }

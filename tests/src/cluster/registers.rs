@@ -2,12 +2,11 @@
 //! its `modified` revision is the version.
 
 use tenure_core::{
-    Attributes, Command, Endpoint, Health, Incarnation, Member, NodeId, NodeName, NodeRef,
-    PeersPolicy, Policy, Position, RejectCode, Report, Revision, ServiceName,
+    Attributes, Command, Endpoint, Health, HistoryId, Incarnation, Member, NodeId, NodeName,
+    NodeRef, PeersPolicy, Policy, Position, RejectCode, Report, Revision, ServiceName,
 };
 use tenure_proto::v1::{self, execute_response::Created};
 
-use super::calls::note;
 use super::{CallError, Calls, Cluster, ClusterError};
 
 const HOPS_MAX: usize = 3;
@@ -40,10 +39,7 @@ impl Register {
     /// The command that writes `value` on condition of a version, or without one.
     #[must_use]
     pub fn command(&self, expected: Option<u64>, value: u64) -> Command {
-        let position = Position {
-            history: note("register"),
-            offset: value,
-        };
+        let position = Position::at(HistoryId::new("register").expect("a short name"), value);
         Command::ReportInstance {
             service: self.service.clone(),
             member: Member {
@@ -53,7 +49,7 @@ impl Register {
             expected: expected.map(Revision),
             report: Report {
                 health: Health::Healthy,
-                position: Some(position),
+                position,
                 ..Report::default()
             },
         }

@@ -3,6 +3,7 @@
 pub mod follower;
 pub mod moment;
 pub mod network;
+pub mod relay;
 pub mod trace;
 pub mod writer;
 pub mod writers;

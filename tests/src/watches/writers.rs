@@ -74,11 +74,7 @@ impl Acknowledged {
 #[must_use]
 pub fn value_of(record: Option<&Record>) -> Option<u64> {
     match record? {
-        Record::Instance(instance) => instance
-            .report
-            .position
-            .as_ref()
-            .map(|position| position.offset),
+        Record::Instance(instance) => instance.report.position.offset(),
         Record::Settings(_)
         | Record::Server(_)
         | Record::Node(_)

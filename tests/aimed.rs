@@ -1,0 +1,133 @@
+//! Aimed faults on real stores. One replica always lags, and each second fault fires on an event of the recovery from the
+//! first. Plain clients write through the proxies. No acknowledged write may be lost, and no receipt may say otherwise.
+//!
+//! `cargo xtask stress aimed` runs more rounds.
+#![allow(
+    clippy::print_stdout,
+    reason = "the runner shows the rounds on a failure"
+)]
+
+mod faults;
+mod oracle;
+mod stores;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use testkit::cluster::{Cluster, Options};
+use testkit::failover::network::Host;
+use testkit::failover::relay::Links;
+use testkit::failover::{follower::Follower, writers::Writers};
+use testkit::mariadb::{dialect::Dialect, server::Mariadb};
+use testkit::power_loss::chance::Chance;
+use testkit::redis::Redis;
+use testkit::seeded::Seeded;
+use testkit::shapes;
+use testkit::site::{NODES, processes::Site};
+use testkit::wait::Wait;
+
+use oracle::Oracle;
+use stores::{Relayed, Target};
+
+/// A full copy takes long on a busy machine.
+const WAIT: Wait = Wait::seconds(180).every_ms(50);
+/// The pause of each writer after an acknowledged write.
+const PACE: Duration = Duration::from_millis(25);
+
+/// A site under load, and what has happened to it.
+struct Run<S> {
+    site: Site<Relayed<S>>,
+    links: Links,
+    /// One writer at each node's proxy.
+    writers: Vec<Writers>,
+    chance: Chance,
+    oracle: Oracle,
+    counts: BTreeMap<String, u64>,
+}
+
+impl<S: Target> Run<S> {
+    async fn start(dialect: Dialect, seed: u64) -> Self {
+        let options = Options {
+            log: shapes::LOG_FILTER,
+            ..Options::servers(1).production_timing()
+        };
+        let cluster = Cluster::start(options).await.expect("a cluster");
+        let links = Links::default();
+        let stores = Relayed::<S>::start_all(dialect, cluster.dir(), &links).await;
+        let site = Site::start(cluster, &[Host::LOOPBACK; NODES], vec![stores], WAIT)
+            .await
+            .expect("a site");
+        let service = site.service();
+        let in_sync = WAIT.until("all instances in sync", async || {
+            site.in_sync(&service).await
+        });
+        let (primary, epoch) = in_sync.await.expect("the first primary");
+        site.nodes[primary].stores[0].store.admit_writers().await;
+        let writer = |node: usize| {
+            let proxy = Follower::fixed(site.nodes[node].stores[0].proxy);
+            Writers::start(S::THROUGH_PROXY, proxy, [format!("w{node}")], PACE).resting()
+        };
+        Self {
+            writers: (0..NODES).map(writer).collect(),
+            site,
+            links,
+            chance: Chance::new(seed),
+            oracle: Oracle::after(epoch),
+            counts: BTreeMap::new(),
+        }
+    }
+
+    fn count(&mut self, what: impl Into<String>, times: u64) {
+        *self.counts.entry(what.into()).or_default() += times;
+    }
+
+    fn acknowledged(&self) -> u64 {
+        self.writers.iter().map(Writers::count).sum()
+    }
+}
+
+async fn no_acknowledged_write_is_lost<S: Target>(dialect: Dialect, rounds_by_default: u32) {
+    let seeded = Seeded::from_env(
+        "TENURE_AIMED",
+        rounds_by_default,
+        "cargo xtask stress aimed",
+    );
+    let mut run = Run::<S>::start(dialect, seeded.seed).await;
+    let mut primary = run.recover().await;
+    let mut aimed = 0;
+    // Not every first fault leads to the event that the second one waits for.
+    for round in 1..=4 * seeded.steps {
+        print!("round {round}: ");
+        aimed += u32::from(run.two_faults(primary).await);
+        primary = run.recover().await;
+        if aimed == seeded.steps {
+            break;
+        }
+    }
+    run.check_all_writes().await;
+    run.count("acknowledged writes", run.acknowledged());
+    for (what, times) in &run.counts {
+        println!("{times:7} {what}");
+    }
+    assert_eq!(aimed, seeded.steps, "too few second faults met their event");
+    let logs: String = run.site.nodes.iter().map(|it| it.agent.log()).collect();
+    shapes::check_log(&logs).unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn on_redis() {
+    no_acknowledged_write_is_lost::<Redis>(Dialect::default(), 6).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn on_mariadb() {
+    no_acknowledged_write_is_lost::<Mariadb>(Dialect::MariaDb, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mysqld"]
+async fn on_mysql() {
+    no_acknowledged_write_is_lost::<Mariadb>(Dialect::MySql, 3).await;
+}

@@ -1,0 +1,267 @@
+//! Ends a round: starts what was killed, waits for the service, and reads the acknowledged writes back from each store.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use tenure_core::controller::{Hold, HoldCode};
+use tenure_core::{Command, Epoch, LossPolicy, Policy, PrimaryPolicy, Receipt};
+use testkit::failover::writer::Protocol;
+use testkit::site::{NODES, operator};
+use testkit::store::Store;
+use testkit::wait::Wait;
+
+use super::{Run, WAIT, stores::Target};
+
+/// How long the leader may take to decide on the second fault, before the killed processes return.
+const DECISION_WAIT: Wait = Wait::seconds(3).every_ms(50);
+/// A failover counts as blocked for good once it has lacked its proof for this long, with all stores running.
+const BLOCKED_AFTER: Duration = Duration::from_secs(1);
+
+/// A writer's index, and the number of one of its writes.
+type Write = (usize, u64);
+
+/// What the earlier rounds have established.
+pub struct Oracle {
+    /// The epoch at the end of the latest round.
+    pub epoch: Epoch,
+    /// How many acknowledgements of each writer were read back.
+    checked: [usize; NODES],
+    /// The writes that were lost after the operator had allowed it, with a receipt that says so.
+    admitted: BTreeSet<Write>,
+}
+
+impl Oracle {
+    pub fn after(epoch: Epoch) -> Self {
+        Self {
+            epoch,
+            checked: [0; NODES],
+            admitted: BTreeSet::new(),
+        }
+    }
+}
+
+impl<S: Target> Run<S> {
+    /// Brings the service back, and checks the writes since the previous round. Returns the primary's node.
+    pub async fn recover(&mut self) -> usize {
+        let before = self.acknowledged();
+        let is_decided = async || {
+            let is_blocked = self.hold().await.is_some_and(|it| !it.is_steady());
+            (is_blocked || self.acknowledged() > before + NODES as u64).then_some(())
+        };
+        DECISION_WAIT.find(is_decided).await;
+        for node in 0..NODES {
+            self.site.store(node).start().expect("the store starts");
+            self.site.nodes[node]
+                .agent
+                .start()
+                .expect("the agent starts");
+        }
+        let (primary, epoch) = match self.in_sync_unless_blocked().await {
+            Some(whole) => whole,
+            None => self.allow_loss().await,
+        };
+        let checked = self.oracle.checked;
+        self.oracle.checked =
+            std::array::from_fn(|writer| self.writers[writer].seen()[0].1.acks.len());
+        self.check_on_every_store(&self.writes_since(checked)).await;
+        for receipt in self.new_receipts().await {
+            self.count(
+                if receipt.account.completeness.is_lossless() {
+                    "receipts without loss"
+                } else {
+                    "receipts that admit a loss"
+                },
+                1,
+            );
+        }
+        self.oracle.epoch = epoch;
+        primary
+    }
+
+    pub async fn check_all_writes(&self) {
+        self.check_on_every_store(&self.writes_since([0; NODES]))
+            .await;
+    }
+
+    async fn hold(&self) -> Option<Hold> {
+        let (_, explanation) = self
+            .site
+            .client
+            .admin()
+            .explain(&self.site.service())
+            .await
+            .ok()?;
+        explanation.decision.err()
+    }
+
+    /// Waits until the primary serves with both replicas in sync. None if only an operator can end the outage.
+    async fn in_sync_unless_blocked(&self) -> Option<(usize, Epoch)> {
+        let (service, before) = (self.site.service(), self.acknowledged());
+        let mut blocked_since = None;
+        let settled = WAIT.until("the service to recover", async || {
+            let mut are_up = true;
+            for node in &self.site.nodes {
+                are_up &= node.stores[0].is_up().await;
+            }
+            let hold = self.hold().await;
+            if are_up
+                && hold
+                    .as_ref()
+                    .is_some_and(|it| it.kind() == HoldCode::NotProven)
+            {
+                let since: &mut Instant = blocked_since.get_or_insert_with(Instant::now);
+                return (since.elapsed() > BLOCKED_AFTER)
+                    .then_some(None)
+                    .ok_or(format!("{hold:?}"));
+            }
+            if hold != Some(Hold::Serving) || self.acknowledged() <= before + NODES as u64 {
+                blocked_since.take_if(|_| hold == Some(Hold::Serving));
+                return Err(operator::diagnosis(&self.site.client, &service).await);
+            }
+            self.site.in_sync(&service).await.map(Some)
+        });
+        settled.await.unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Checks that the faults have destroyed nothing, and lets the leader choose without a proof.
+    async fn allow_loss(&mut self) -> (usize, Epoch) {
+        let writes = self.writes_since(self.oracle.checked);
+        let complete = WAIT.until("a store with every acknowledged write", async || {
+            let mut lacks = Vec::new();
+            for node in 0..NODES {
+                lacks.push(self.missing(node, &writes).await.map(|it| it.len()));
+            }
+            lacks
+                .contains(&Ok(0))
+                .then_some(())
+                .ok_or(format!("the stores lack {lacks:?}"))
+        });
+        complete.await.unwrap_or_else(|error| panic!("{error}"));
+        println!(
+            "  blocked: {}",
+            self.hold()
+                .await
+                .map(|it| it.to_string())
+                .unwrap_or_default()
+        );
+        self.count("failovers blocked without a proof", 1);
+
+        self.set_loss(LossPolicy::Available).await;
+        let (service, before) = (self.site.service(), self.acknowledged());
+        let serves = WAIT.until("writes after loss was allowed", async || {
+            match self.acknowledged() > before + NODES as u64 {
+                true => self.site.in_sync(&service).await,
+                false => Err(operator::diagnosis(&self.site.client, &service).await),
+            }
+        });
+        let (primary, epoch) = serves.await.unwrap_or_else(|error| panic!("{error}"));
+        self.set_loss(LossPolicy::Never).await;
+
+        let writes = self.writes_since(self.oracle.checked);
+        let lost = WAIT.until("the primary's writes", async || {
+            self.missing(primary, &writes).await
+        });
+        let lost = lost.await.expect("the primary answers");
+        let receipts = self.new_receipts().await;
+        if !lost.is_empty()
+            && receipts
+                .iter()
+                .any(|it| !it.account.completeness.is_lossless())
+        {
+            println!("  {} writes lost: {:?}", lost.len(), receipts.first());
+            self.count(
+                "writes lost after the operator allowed it",
+                lost.len() as u64,
+            );
+            self.oracle.admitted.extend(lost);
+        }
+        (primary, epoch)
+    }
+
+    async fn set_loss(&self, loss: LossPolicy) {
+        let Policy::Primary(lossless) = operator::lossless_policy() else {
+            unreachable!("the service has a primary");
+        };
+        let (client, name) = (&self.site.client, self.site.service());
+        let set = WAIT.until("a new policy", async || {
+            let command = Command::UpdateService {
+                expected: operator::resolve(client, &name).await?.service.modified,
+                name: name.clone(),
+                policy: Policy::Primary(PrimaryPolicy { loss, ..lossless }),
+            };
+            client
+                .admin()
+                .execute(command)
+                .await
+                .map_err(|error| error.to_string())
+        });
+        set.await.expect("the leader answers");
+    }
+
+    /// The receipts of this round, the latest first.
+    async fn new_receipts(&self) -> Vec<Receipt> {
+        let receipts = self
+            .site
+            .client
+            .admin()
+            .receipts(Some(&self.site.service()), 32)
+            .await;
+        let (_, mut receipts) = receipts.expect("the receipts");
+        receipts.retain(|it| it.epoch > self.oracle.epoch);
+        receipts
+    }
+
+    /// The acknowledged writes, without the first `skipped` of each writer.
+    fn writes_since(&self, skipped: [usize; NODES]) -> BTreeSet<Write> {
+        let of_writer = |writer: usize| {
+            let numbers = self.writers[writer].seen()[0].1.numbers();
+            numbers
+                .into_iter()
+                .skip(skipped[writer])
+                .map(move |it| (writer, it))
+        };
+        &(0..NODES).flat_map(of_writer).collect() - &self.oracle.admitted
+    }
+
+    async fn missing(
+        &self,
+        node: usize,
+        writes: &BTreeSet<Write>,
+    ) -> Result<BTreeSet<Write>, String> {
+        let address = self.site.nodes[node].stores[0].store.address();
+        let mut missing = BTreeSet::new();
+        for writer in 0..NODES {
+            let numbers: Vec<u64> = writes
+                .iter()
+                .filter(|it| it.0 == writer)
+                .map(|it| it.1)
+                .collect();
+            let lacks = S::Protocol::missing(address, &format!("w{writer}"), &numbers).await;
+            missing.extend(
+                lacks
+                    .map_err(|error| error.to_string())?
+                    .into_iter()
+                    .map(|it| (writer, it)),
+            );
+        }
+        Ok(missing)
+    }
+
+    async fn check_on_every_store(&self, writes: &BTreeSet<Write>) {
+        for node in 0..NODES {
+            let has_all = Wait::seconds(60).until(
+                format!("every acknowledged write on node {node}"),
+                async || {
+                    let missing = self.missing(node, writes).await?;
+                    missing
+                        .is_empty()
+                        .then_some(())
+                        .ok_or(format!("{} are missing", missing.len()))
+                },
+            );
+            if let Err(error) = has_all.await {
+                panic!("{error}\n{:#?}", self.new_receipts().await);
+            }
+        }
+    }
+}
