@@ -41,6 +41,9 @@ impl World {
             }
         }
         for item in self.written() {
+            if self.counts_on_unseen_disk(&item) && !self.exists(&item) {
+                self.items.lost.insert(item.name.clone());
+            }
             if !self.items.lost.contains(&item.name)
                 && !self.exists(&item)
                 && !self.was_damaged(&item)
@@ -51,6 +54,17 @@ impl World {
         for what in found {
             self.broken(&what);
         }
+    }
+
+    /// Whether the ledger counts a copy on a disk that was replaced while its node is off. Until that node's lease ends,
+    /// nothing tells the leader so, and it may drop a surplus copy elsewhere.
+    fn counts_on_unseen_disk(&self, item: &Item) -> bool {
+        item.copies.iter().any(|(node, state)| {
+            let shelf = &self.items.shelves[usize::try_from(node.0).expect("in range") - 1];
+            let holder = self.ledger().and_then(|it| it.holder(*node));
+            let is_replaced = holder.is_some_and(|it| !it.is_lost() && it.folder() != shelf.folder);
+            *state == CopyState::InSync && is_replaced && self.node(node.0).kept.is_none()
+        })
     }
 
     /// Whether every item has exactly the wanted copies, and all dropped copies are deleted.
