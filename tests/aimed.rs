@@ -14,6 +14,7 @@ mod stores;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tenure_core::Epoch;
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 use testkit::failover::relay::Links;
@@ -42,6 +43,8 @@ struct Run<S> {
     writers: Vec<Writers>,
     chance: Chance,
     oracle: Oracle,
+    /// The epoch in which a disk was replaced last.
+    emptied_in: Option<Epoch>,
     counts: BTreeMap<String, u64>,
 }
 
@@ -73,6 +76,7 @@ impl<S: Target> Run<S> {
             links,
             chance: Chance::new(seed),
             oracle: Oracle::after(epoch),
+            emptied_in: None,
             counts: BTreeMap::new(),
         }
     }

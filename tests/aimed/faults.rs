@@ -68,6 +68,15 @@ impl<S: Target> Run<S> {
             First::CutAndKilled,
             First::DiskReplaced,
         ]);
+        // An agent refuses a third copy for the same reason in one epoch.
+        let epoch = self.oracle.epoch;
+        let is_repeated =
+            matches!(first, First::DiskReplaced) && self.emptied_in.replace(epoch) == Some(epoch);
+        let first = if is_repeated {
+            First::Switchover
+        } else {
+            first
+        };
         let event = match first {
             First::DiskReplaced => Event::Copy,
 
@@ -96,8 +105,8 @@ impl<S: Target> Run<S> {
             self.count("first faults without their event", 1);
             return false;
         };
-        let most = self.pick(&[40, 400]);
-        let delay = Duration::from_millis(self.chance.below(most));
+        // After 300 ms the leader has heard the new primary's position, and the lagging replica may still be far behind.
+        let delay = Duration::from_millis(self.pick(&[0, 300]) + self.chance.below(40));
         tokio::time::sleep(delay).await;
         self.second_fault(second, primary, lagging).await;
         self.count(format!("second faults at {event:?}"), 1);
@@ -109,8 +118,8 @@ impl<S: Target> Run<S> {
     async fn slow_down(&mut self, lagging: usize) {
         for node in 0..NODES {
             let (lag, delay) = match node == lagging {
-                true => (100 + self.chance.below(200), 0),
-                false => (0, self.pick(&[0, 600, 600])),
+                true => (self.pick(&[150, 300, 900, 900]), 0),
+                false => (0, self.pick(&[0, 900, 900])),
             };
             let link = &mut self.links.lock()[node];
             (link.lag, link.connect_delay) =

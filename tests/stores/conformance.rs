@@ -249,7 +249,9 @@ impl<S: Conforms> Trio<S> {
         if let ActionResult::At(position) | ActionResult::Permits(position) = result {
             // A position that is too low is the dangerous one: a failover passes over the instance that has the writes.
             let is_quiet = matches!(action, Action::Detach | Action::Fence { orderly: false });
-            let least = if is_quiet { truth.offset } else { before };
+            // MySQL logs this statement as a transaction of the replica, which is none of the service's writes.
+            let is_errant = matches!(trouble, Some(Trouble::ByHand(typed)) if typed.contains(&"FLUSH PRIVILEGES"));
+            let least = if is_quiet { truth.offset } else { before } - u64::from(is_errant);
             assert!(
                 position
                     .offset()

@@ -102,13 +102,15 @@ async fn an_outsider_that_shows_the_address_of_a_member_confirms_nothing() {
     let mut barrier = barriers(&all[0]);
     let mut observer = super::setup::driver(&outsider, PLAIN);
     see_linked(&mut *observer).await;
-    assert_eq!(barrier.confirm(1, &all).await, Ok(()));
-
+    // Without its member, nothing confirms, whether the barrier knows of the outsider already or not.
     servers[1].freeze();
-    let confirmed = barrier.confirm(1, &all).await;
+    for _ in 0..2 {
+        let confirmed = barrier.confirm(1, &all).await;
+        assert!(
+            matches!(confirmed, Err(Unconfirmed::NotYet(_))),
+            "{confirmed:?}"
+        );
+    }
     servers[1].thaw();
-    assert!(
-        matches!(confirmed, Err(Unconfirmed::NotYet(_))),
-        "{confirmed:?}"
-    );
+    assert_eq!(barrier.confirm(1, &all).await, Ok(()));
 }

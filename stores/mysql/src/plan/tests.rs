@@ -234,7 +234,8 @@ fn data_are_destroyed_only_with_proof() {
         }, "Reached(Follows"),
         ("the primary has lost its own", |it| it.own.replication.done = gtids("A:1-11"), "NotYet … keeps its data"),
         ("an errant transaction", |it| it.own.replication.done = gtids("A:1-10,B:1"), "Step(SaveTail"),
-        ("a tail of another fork", |it| { errant(it, 0, true); it.tail.as_mut().unwrap().0.0 = gtids("A:1"); }, "Step(SaveTail"),
+        ("a tail of other transactions", |it| { errant(it, 0, true); it.tail.as_mut().unwrap().0.1 = gtids("B:2"); }, "Step(SaveTail"),
+        ("the replica has gone on since", |it| { errant(it, 0, true); it.tail.as_mut().unwrap().0.0 = gtids("A:1"); }, "Step(CommitEmpty"),
         ("a hole", |it| {
             (link(it).received, it.own.replication.done) = (gtids(""), gtids("A:1-4:6-10"));
         }, "Step(RestartReceiver"),
