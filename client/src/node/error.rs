@@ -2,7 +2,7 @@
 
 use crate::member::{JoinError, Problem};
 use crate::{Error, Refusal};
-use tenure_core::{NodeName, Note, RejectCode, ServiceName};
+use tenure_core::{NodeName, Note, RejectCode, ServiceName, access::Denied};
 
 /// Why a program cannot join, or is no node any more. Its sentence says what to do. A retry helps only after that.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -88,6 +88,15 @@ impl NodeError {
                 node: node.clone(),
                 reason: it.reason.clone(),
             }),
+            // The removal also ends the node's right to watch, and that may come before the record that says so.
+            Problem::Watch(Error::Refused { detail, .. })
+                if detail.ends_with(&Denied::Removed.to_string()) =>
+            {
+                Some(Self::Removed {
+                    node: node.clone(),
+                    reason: Note::truncated("`tenure history` has the reason"),
+                })
+            }
             Problem::Displaced { .. } => Some(Self::Taken(node.clone())),
             Problem::NoService(service) => Some(Self::NoService(service.clone())),
             Problem::Command(..) if has_joined => None,
