@@ -13,6 +13,7 @@ mod convert;
 pub mod copies;
 pub mod durable;
 mod error;
+pub mod file_lock;
 mod filter;
 #[cfg(feature = "tls")]
 pub mod identity;

@@ -7,13 +7,11 @@
 //! image/     state, snapshots and history
 //! ```
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-use rustix::fs::{FlockOperation, flock};
 
 use crate::error::{DiskError, OpenError};
 use crate::files::wait_for_free_file;
@@ -49,8 +47,7 @@ pub struct DataFolder {
     path: PathBuf,
     identity: Identity,
     folder_id: u128,
-    /// The folder itself, locked. Closing the handle releases the lock.
-    _lock: Arc<File>,
+    _lock: Arc<DirectoryLock>,
 }
 
 impl DataFolder {
@@ -149,15 +146,28 @@ pub(crate) fn parent(path: &Path) -> &Path {
     }
 }
 
+/// An exclusive lock on a directory, which ends when this value is dropped.
+#[derive(Debug)]
+pub(crate) struct DirectoryLock(File);
+
+impl Drop for DirectoryLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child that another thread has just forked has a copy of the descriptor until its
+        // `exec`. If this call fails, the lock ends with the last descriptor.
+        let _ = self.0.unlock();
+    }
+}
+
 /// Locks the folder itself, because that writes nothing.
-pub(crate) fn lock_folder(path: &Path) -> Result<File, OpenError> {
+#[expect(clippy::disallowed_methods, reason = "`DirectoryLock` unlocks")]
+pub(crate) fn lock_folder(path: &Path) -> Result<DirectoryLock, OpenError> {
     let dir = File::open(path).map_err(|e| DiskError::new("open folder", path, e))?;
-    match flock(&dir, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(dir),
-        Err(rustix::io::Errno::WOULDBLOCK) => Err(OpenError::InUse {
+    match dir.try_lock() {
+        Ok(()) => Ok(DirectoryLock(dir)),
+        Err(TryLockError::WouldBlock) => Err(OpenError::InUse {
             path: path.to_owned(),
         }),
-        Err(e) => Err(DiskError::new("lock folder", path, e.into()).into()),
+        Err(TryLockError::Error(e)) => Err(DiskError::new("lock folder", path, e).into()),
     }
 }
 
@@ -288,6 +298,21 @@ mod tests {
         assert!(matches!(refused, OpenError::InUse { .. }), "{refused}");
         drop(clone);
         DataFolder::open(temp.path(), mine()).expect("free again");
+    }
+
+    /// A child process has a copy of every descriptor between its `fork` and its `exec`.
+    #[test]
+    fn a_closed_folder_is_free_while_another_thread_starts_programs() {
+        let temp = tempfile::tempdir().expect("temp");
+        let starting = std::thread::spawn(|| {
+            for _ in 0..200 {
+                std::process::Command::new("true").status().expect("true");
+            }
+        });
+        while !starting.is_finished() {
+            drop(DataFolder::open(temp.path(), mine()).expect("free"));
+        }
+        starting.join().expect("no panic");
     }
 
     #[test]

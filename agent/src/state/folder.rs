@@ -1,11 +1,11 @@
 //! The agent's folder. Only one agent can use it at a time, and each write replaces a whole file.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, OpenOptions, Permissions, TryLockError};
 use std::io;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, flock};
+use tenure_proto::file_lock::FileLock;
 
 use super::StateError;
 
@@ -13,8 +13,7 @@ use super::StateError;
 #[derive(Debug)]
 pub(crate) struct Folder {
     path: PathBuf,
-    /// The lock file. Closing it releases the lock.
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl Folder {
@@ -34,15 +33,15 @@ impl Folder {
             .mode(0o600)
             .open(&lock)
             .map_err(|why| StateError::disk("open", &lock, why))?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Self {
+        match FileLock::acquire(file) {
+            Ok(locked) => Ok(Self {
                 path: path.to_owned(),
-                _lock: file,
+                _lock: locked,
             }),
-            Err(rustix::io::Errno::WOULDBLOCK) => Err(StateError::InUse {
+            Err(TryLockError::WouldBlock) => Err(StateError::InUse {
                 path: path.to_owned(),
             }),
-            Err(why) => Err(StateError::disk("lock", &lock, why)),
+            Err(TryLockError::Error(why)) => Err(StateError::disk("lock", &lock, why)),
         }
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_core::access::Principal;
+use tenure_proto::file_lock::FileLock;
 use tenure_proto::identity::{LoginFile, PrivateKey};
 use tenure_proto::v1;
 use tokio::time::sleep;
@@ -138,7 +139,7 @@ fn with_new_trust(login: &Login, standing: &v1::StandingResponse) -> Option<Logi
 }
 
 /// Locks the login file. Two concurrent renewals could leave it with a key that the cluster has replaced.
-fn lock_file(file: &Path) -> io::Result<File> {
+fn lock_file(file: &Path) -> io::Result<FileLock> {
     let trouble = |why: &str| io::Error::other(format!("{} {why}", file.display()));
     let found = fs::symlink_metadata(file)?;
     if found.permissions().readonly() || found.is_symlink() {
@@ -151,7 +152,5 @@ fn lock_file(file: &Path) -> io::Result<File> {
         File::create_new(&lock).and_then(|new| fchown(&new, Some(found.uid()), None).map(|()| new))
     };
     let lock = File::open(&lock).or_else(create)?;
-    lock.try_lock()
-        .map_err(|_| trouble("is being renewed by another process"))?;
-    Ok(lock)
+    FileLock::acquire(lock).map_err(|_| trouble("is being renewed by another process"))
 }

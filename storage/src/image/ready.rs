@@ -39,6 +39,7 @@ pub fn prepare(folder: &Path) -> Result<(), DiskError> {
 
 /// Waits until the file is free. The folder is locked, so only an earlier database of this process can hold
 /// the file.
+#[expect(clippy::disallowed_methods, reason = "it unlocks at once")]
 fn wait_until_released(file: &File, path: &Path) -> Result<(), DiskError> {
     let started = Instant::now();
     loop {
@@ -73,6 +74,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "it locks as the database does")]
     fn opening_waits_for_a_locked_file() {
         let temp = tempfile::tempdir().expect("temp");
         let path = temp.path().join(FILE);

@@ -31,6 +31,7 @@ use tenure_core::{
     agent::{Action, ActionResult, Observation, Observed},
     copies::{CopyState, ItemName},
 };
+use tenure_proto::file_lock::FileLock;
 use tokio::{
     runtime::{Builder, Handle},
     task::JoinSet,
@@ -383,7 +384,7 @@ impl Holder {
     async fn start(
         self: &Arc<Self>,
         listen: &str,
-    ) -> Result<(File, tenure_proto::net::Incoming), Error> {
+    ) -> Result<(FileLock, tenure_proto::net::Incoming), Error> {
         // Only the first start makes the folder.
         let is_first =
             !self.shelf.folder.is_dir() && self.ledger().await.is_some_and(|it| it.0 == 0);
@@ -400,8 +401,8 @@ impl Holder {
                     shelf.folder.display()
                 ))
             };
-            folder.try_lock().map_err(taken)?;
-            shelf.tidy(true).map(|()| folder)
+            let locked = FileLock::acquire(folder).map_err(taken)?;
+            shelf.tidy(true).map(|()| locked)
         });
         Ok((
             folder.await?,
