@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -51,8 +50,11 @@ struct Store {
 
 fn write_program(folder: &Path, text: &str) -> PathBuf {
     let path = folder.join("store");
-    std::fs::write(&path, text).unwrap();
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let source = folder.join("store.txt");
+    std::fs::write(&source, text).unwrap();
+    // If this process wrote the program, a child of another test could inherit the open file, and `exec` would fail.
+    let mut install = std::process::Command::new("install");
+    assert!(install.arg(source).arg(&path).status().unwrap().success());
     path
 }
 

@@ -197,11 +197,13 @@ fn a_killed_demo_leaves_nothing_even_if_a_process_is_frozen() {
 
 #[test]
 fn a_store_that_does_not_start_ends_the_demo_with_its_log() {
-    use std::os::unix::fs::PermissionsExt;
     let path = tempfile::tempdir().expect("a folder");
-    let broken = path.path().join("redis-server");
-    std::fs::write(&broken, "#!/bin/sh\necho no luck\n").expect("a file");
-    std::fs::set_permissions(&broken, PermissionsExt::from_mode(0o755)).expect("a mode");
+    let source = path.path().join("script.txt");
+    std::fs::write(&source, "#!/bin/sh\necho no luck\n").expect("a file");
+    // If this process wrote the program, a child of another test could inherit the open file, and `exec` would fail.
+    let mut install = std::process::Command::new("install");
+    install.arg(source).arg(path.path().join("redis-server"));
+    assert!(install.status().expect("install runs").success());
     let mut demo = Demo::start(|it| it.env("PATH", path.path()).stderr(Stdio::piped()));
     let stderr = demo.child.stderr.take().expect("stderr is piped");
     let told = std::io::read_to_string(stderr).expect("a text");
