@@ -44,6 +44,8 @@ pub struct InstanceFacts {
     #[n(15)] pub resigned: bool,
     /// The node's agent. Only one instance of each node reports it.
     #[n(16)] pub agent: Option<AgentFacts>,
+    /// Whether an agent or the client library has made this report. An operator makes those of a manual service.
+    #[n(17)] pub from_agent: bool,
 }
 
 /// What would fail if an instance had to take over.

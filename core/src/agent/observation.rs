@@ -2,8 +2,8 @@
 
 use super::{Observation, Observed, instance::Instance};
 use crate::{
-    Epoch, Health, InstanceStatus, Millis, Moment, Position, Presence, PrimaryState, Report, Role,
-    ServiceName, Surveyed, Writes,
+    Epoch, Health, InstanceFacts, InstanceStatus, Millis, Moment, Position, Presence, PrimaryState,
+    Report, Role, ServiceName, Surveyed, Writes,
 };
 
 /// A driver that hangs makes no new observation. So the test write of an older one counts as unknown.
@@ -85,7 +85,10 @@ impl Instance {
                 },
                 note: self.sight.seen.note.clone(),
                 attributes: self.sight.seen.attributes.clone(),
-                facts: self.sight.seen.facts.clone(),
+                facts: InstanceFacts {
+                    from_agent: true,
+                    ..self.sight.seen.facts.clone()
+                },
             },
             presence: if self.has_lost_acked_data() {
                 Presence::Exited

@@ -5,9 +5,9 @@ use crate::access::{AccessKey, Principal};
 use crate::{
     Assignment, Attributes, Command, Detail, Endpoint, Envelope, Epoch, Era, Health, Incarnation,
     Instance, Key, Lifecycle, LogIndex, Member, Node, NodeId, NodeName, NodeRef, Note, Outcome,
-    Pause, Policy, Record, Reject, RejectCode, Revision, Roster, Scope, ServerId, ServerRecord,
-    ServerStatus, ServiceName, Settings, State, Subject, Timestamp, Topology, change::Change,
-    limits::NODES_MAX, topology,
+    Pause, Policy, Record, Reject, RejectCode, Report, Revision, Roster, Scope, ServerId,
+    ServerRecord, ServerStatus, ServiceName, Settings, State, Subject, Timestamp, Topology,
+    change::Change, limits::NODES_MAX, topology,
 };
 use std::sync::Arc;
 
@@ -98,7 +98,9 @@ fn doubts(state: &State, modified: Revision) -> Vec<Record> {
 fn is_manual(state: &State, name: &ServiceName) -> bool {
     let primary = state.assignment(name).and_then(|it| it.primary);
     let instance = primary.and_then(|it| state.instance(name, it.node));
-    !state.is_kept_by_agents(name) && instance.is_some_and(|it| it.report.health != Health::Unknown)
+    // An agent that has no role in this log may have got one in its lost part.
+    let is_by_operator = |it: &Report| it.health != Health::Unknown && !it.facts.from_agent;
+    !state.is_kept_by_agents(name) && instance.is_some_and(|it| is_by_operator(&it.report))
 }
 
 pub(super) fn adopt(

@@ -53,6 +53,7 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             needs_agent: facts.needs_agent,
             ended: facts.ended,
             resigned: facts.resigned,
+            from_agent: facts.from_agent,
             agent: field::optional("agent", facts.agent)?,
         })
     }
@@ -109,6 +110,7 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
             needs_agent: facts.needs_agent,
             ended: facts.ended,
             resigned: facts.resigned,
+            from_agent: facts.from_agent,
             agent: facts.agent.as_ref().map(|it| wire::Agent {
                 version: it.version.to_string(),
                 feature_level: it.feature_level,

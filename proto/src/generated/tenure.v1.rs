@@ -200,6 +200,9 @@ pub struct InstanceFacts {
     /// The node's agent. Only one instance of each node reports it.
     #[prost(message, optional, tag = "17")]
     pub agent: ::core::option::Option<instance_facts::Agent>,
+    /// An agent or the client library has made this report, and not an operator.
+    #[prost(bool, tag = "18")]
+    pub from_agent: bool,
 }
 /// Nested message and enum types in `InstanceFacts`.
 pub mod instance_facts {

@@ -76,6 +76,7 @@ pub fn report() -> Report {
             needs_agent: true,
             ended: true,
             resigned: true,
+            from_agent: true,
             agent: Some(AgentFacts {
                 version: note("0.2.0"),
                 feature_level: 1,

@@ -1,8 +1,8 @@
 //! The log is lost or set back.
 
 use super::{begun, done, seamless, world};
-use crate::failover::world::{Setup, World};
-use tenure_core::{Era, LossPolicy, Millis, State, controller::Hold};
+use crate::failover::world::{Setup, World, service};
+use tenure_core::{Era, LossPolicy, Millis, NodeId, State, controller::Hold};
 
 /// Moves the primary from n1 to n2. Returns the state from before.
 fn backup_before_a_switchover(world: &mut World) -> State {
@@ -28,6 +28,25 @@ fn recovers(mut world: World, era: Era) {
 fn a_primary_that_the_backup_does_not_know_keeps_its_role() {
     let mut world = world(401);
     let backup = backup_before_a_switchover(&mut world);
+    world.restore(backup);
+    recovers(world, Era(1));
+}
+
+/// No instance has a role in such a backup, and there is no receipt. That does not make it a service without agents.
+#[test]
+fn a_backup_from_before_the_first_role_leads_to_a_roll_call() {
+    let mut world = World::new(&Setup::new(409, LossPolicy::Never));
+    let mut backup = world.state.clone();
+    while !world.state.is_kept_by_agents(&service()) {
+        assert!(world.committed() < 100, "no instance has got a role");
+        backup = world.state.clone();
+        world.run(Millis(1));
+    }
+    let primary = backup.instance(&service(), NodeId(1));
+    assert!(primary.is_some_and(|it| it.report.health.serves()));
+    world.run_until(Millis(3_000), World::is_whole);
+    world.writing = true;
+    backup_before_a_switchover(&mut world);
     world.restore(backup);
     recovers(world, Era(1));
 }

@@ -125,6 +125,7 @@ pub(super) fn reports() -> Vec<Report> {
                     needs_agent: true,
                     ended: true,
                     resigned: true,
+                    from_agent: true,
                     agent: Some(AgentFacts {
                         version: note("0.2.0"),
                         feature_level: 1,
