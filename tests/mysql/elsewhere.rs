@@ -113,6 +113,37 @@ async fn an_operator_program_does_the_whole_copy() {
     site.finish(load).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_copy_that_lacks_a_table_is_noticed_although_the_agent_has_restarted() {
+    let mut site = Site::with_primary_elsewhere().await;
+    let table = [
+        "CREATE TABLE app.old (id INT) ENGINE = MyISAM",
+        "INSERT INTO app.old VALUES (1), (2)",
+    ];
+    site.tell(PRIMARY, &table).await;
+    let own = site.stores[&LATE].files.folder.clone();
+    let marker = own.join("copied-once");
+    // The first copy loses the table, and its program does not end before the agent does.
+    let script = format!(
+        "{}{}if [ ! -e {marker} ]; then\nrm \"$TENURE_DATADIR\"/app/old.*\ntouch {marker}\nexec sleep 600\nfi\n",
+        site.backup_there(),
+        copying(&own),
+        marker = marker.display()
+    );
+    let copies = site.program("reclone", &script);
+    site.told_how(format!("reclone = {copies}\n")).await;
+    site.whole().await;
+    site.comes_too_late().await;
+    site.until("the first copy", || async { marker.exists().then_some(()) })
+        .await;
+
+    site.restart_agents(&[LATE]).await;
+    site.shows(LATE, "SELECT COUNT(*) FROM app.old", "2").await;
+    site.whole().await;
+    site.stop().await;
+}
+
 /// A script that makes a backup, stops the server in `own`, and replaces its data.
 fn copying(own: &Path) -> String {
     format!(

@@ -61,6 +61,8 @@ pub(crate) struct Notes {
     pub(crate) may_be_importing: bool,
     /// Whether the agent has begun a copy of all data, and has not verified it yet.
     pub(crate) is_copy_unverified: bool,
+    /// The primary's GTIDs when that copy began.
+    pub(crate) copy_began_at: String,
     /// The latest run that has had every write which the instance had acknowledged.
     pub(crate) complete_run: u64,
 

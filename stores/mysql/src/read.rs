@@ -312,14 +312,14 @@ impl Mysql {
         if let Some(why) = copy.left_behind_by(method, Path::new(own.values.text("datadir"))) {
             return Ok(Some(why));
         }
-        let original = self.copier.original.as_ref();
         // A program may restore an older backup. Replication then brings the tables that were created since.
-        let is_recent = original.is_some_and(|it| own.replication.done.has_all_of(&it.gtids));
+        let began_at = Gtids::read(own.dialect, &self.journal.notes().copy_began_at);
+        let is_recent = began_at.is_none_or(|it| own.replication.done.has_all_of(&it));
         if method == Method::Program && !is_recent {
             return Ok(None);
         }
         let now = Tables::of(&self.lines.connector.to(primary)).await?;
-        let missing = now.missing_in(&copy, original.map_or(&now, |it| &it.tables));
+        let missing = now.missing_in(&copy, self.copier.original.as_ref().unwrap_or(&now));
         Ok(missing.map(|tables| format!("the copy of all data lacks {tables}")))
     }
 

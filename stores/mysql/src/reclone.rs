@@ -10,7 +10,6 @@ use tokio::time::{Instant, timeout};
 
 use super::DriverError;
 use super::copy::{Job, Progress};
-use super::gtid::Gtids;
 use super::tables::Tables;
 
 /// How long the agent waits after a failed copy before it starts the next one.
@@ -58,18 +57,11 @@ fn estimate(bytes: u64, about: u64, elapsed: Duration) -> String {
     format!(" of about {about}, about {seconds} s left")
 }
 
-/// What the primary had when the latest copy began.
-#[derive(Debug)]
-pub(crate) struct Original {
-    pub(crate) tables: Tables,
-    pub(crate) gtids: Gtids,
-}
-
 /// The running copy, and the latest one that failed.
 #[derive(Debug, Default)]
 pub(crate) struct Copier {
-    /// None before the first copy of this agent process.
-    pub(crate) original: Option<Original>,
+    /// The primary's tables when the latest copy began. None before the first copy of this agent process.
+    pub(crate) original: Option<Tables>,
     running: Option<Copying>,
     failed: Option<(String, Instant)>,
 }
@@ -79,7 +71,7 @@ impl Copier {
     ///
     /// # Errors
     /// [`DriverError::UnderWay`] between two attempts; a retry continues.
-    pub(crate) fn start(&mut self, job: Job, original: Original) -> Result<(), DriverError> {
+    pub(crate) fn start(&mut self, job: Job, original: Tables) -> Result<(), DriverError> {
         if let Some((why, _)) = self
             .failed
             .as_ref()

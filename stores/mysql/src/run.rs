@@ -22,7 +22,6 @@ use super::lines::{NO_TABLE, On};
 use super::pause::Pause;
 use super::plan::Step;
 use super::process::Process;
-use super::reclone::Original;
 use super::status::{Replica, Status};
 use super::tables::{Method, Tables};
 use super::tail::{self, TailSpec};
@@ -623,12 +622,9 @@ impl Mysql {
         let Some(Ok(theirs)) = &facts.primary else {
             return Ok(());
         };
-        let original = Original {
-            tables: Tables::of(&self.lines.connector.to(primary)).await?,
-            gtids: theirs.status.replication.done.clone(),
-        };
+        let original = Tables::of(&self.lines.connector.to(primary)).await?;
         let method = Method::of(&self.settings, own.dialect);
-        let left_behind = || original.tables.left_behind_by(method, &job.datadir);
+        let left_behind = || original.left_behind_by(method, &job.datadir);
         if let Some(why) = job.impossible().or_else(left_behind) {
             let saved: String = result.iter().map(|it| format!("{}; ", it.1)).collect();
             return Err(DriverError::Held(format!("{saved}{why}")));
@@ -653,6 +649,7 @@ impl Mysql {
                 .into_iter()
                 .for_each(|it| notes.verdict.note(it, true));
             (notes.role, notes.is_copy_unverified) = (Some(Role::Replica), true);
+            notes.copy_began_at = theirs.status.replication.done.to_string();
             notes.next_run();
         });
         self.journal.flush().await
