@@ -31,10 +31,10 @@ mod view;
 pub(super) use view::View;
 
 use super::{Context, Moved, OperatorRequest, effects::Effects};
-use crate::decision::{Hold, HoldCode, Notice};
+use crate::decision::{Hold, HoldCode, Notice, SwitchoverStep};
 use crate::{
-    Created, Directive, Done, Member, Millis, Moment, NodeId, Outcome, RejectCode, ServiceName,
-    Wanted,
+    Created, Directive, Done, Member, Millis, Moment, NodeId, Outcome, Position, RejectCode,
+    ServiceName, Wanted,
 };
 use change::{Change, Unconfirmed};
 use failover::Failover;
@@ -47,6 +47,8 @@ use verdict::Verdict;
 
 /// Delay before the leader retries after a hold.
 pub(super) const RETRY_AFTER: Millis = Millis(500);
+/// Delay before a drain pauses the writes of a primary again that could not tell its position.
+const PAUSE_AGAIN_AFTER: Millis = Millis(60_000);
 
 /// The leader's state for one service.
 #[derive(Debug, Clone, Default)]
@@ -200,13 +202,32 @@ impl ServiceState {
             Verdict::AgentGrace(hold) => self.held = Some((hold, view.now)),
             Verdict::Fine => {
                 self.membership.step(view, &mut self.observed, effects);
-                if may_retry {
+                if may_retry && !self.would_pause_in_vain(view) {
                     self.held = None;
                     return start::if_due(view, &self.observed, effects);
                 }
             }
         }
         Ok(Stage::Steady)
+    }
+
+    /// Whether the latest switchover has failed for want of the primary's position, and the position is still unknown.
+    /// A drain that tried again at once would keep the writes paused for most of the time.
+    fn would_pause_in_vain(&self, view: &View<'_>) -> bool {
+        let Some((
+            Hold::SwitchoverTimedOut {
+                step: SwitchoverStep::Quiesce,
+                ..
+            },
+            held_at,
+        )) = &self.held
+        else {
+            return false;
+        };
+        let position = view.primary_status().map(|it| &it.report.position);
+        start::must_hand_over(view)
+            && position == Some(&Position::Unknown)
+            && view.now.since(*held_at) < PAUSE_AGAIN_AFTER
     }
 
     /// Ends the change under way, and answers its operator. Keeps the reason for `explain`.

@@ -160,13 +160,18 @@ pub(super) fn if_due(
     })
 }
 
-/// Moves the primary away from a node that drains, is in maintenance, or is about to stop.
-fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Hold> {
+/// Whether the primary's node drains, is in maintenance, or is about to stop.
+pub(super) fn must_hand_over(view: &View<'_>) -> bool {
     let nodes = view.ctx.state.nodes();
     let node = view.primary_node().and_then(|node| nodes.get(&node));
     let draining =
         node.is_some_and(|it| matches!(it.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance));
-    if draining || view.primary().is_some_and(|known| known.beat.leaving) {
+    draining || view.primary().is_some_and(|known| known.beat.leaving)
+}
+
+/// Moves the primary away from a node that must hand its role over.
+fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Hold> {
+    if must_hand_over(view) {
         restraint::log_is_current(view)?;
         return Switchover::begin(view, None, Cause::Drain, None, effects).map(Stage::Switchover);
     }

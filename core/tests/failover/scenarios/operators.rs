@@ -106,6 +106,24 @@ fn a_node_in_drain_or_maintenance_hands_over_and_gets_no_role() {
     }
 }
 
+#[test]
+fn a_drain_that_cannot_succeed_does_not_pause_the_writes_again_and_again() {
+    let mut world = world(22);
+    world.store_mut(1).is_mute = true;
+    world.run(Millis(200));
+    world.must(set_lifecycle(&world, Lifecycle::Draining));
+    world.run(Millis(5_000));
+    assert_eq!(hold_code(&world), Some(HoldCode::Aborted));
+
+    world.checks.longest_gap = Millis(0);
+    world.run(Millis(20_000));
+    seamless(&world);
+
+    world.store_mut(1).is_mute = false;
+    world.run_until(Millis(1_000), |world| world.moved_to(2));
+    done(world);
+}
+
 fn set_lifecycle(world: &World, to: Lifecycle) -> Command {
     Command::SetLifecycle {
         node: NodeRef::Id(NodeId(1)),
