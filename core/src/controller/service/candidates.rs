@@ -66,7 +66,7 @@ pub(super) fn none_awaited(
     down_since: Moment,
 ) -> Result<(), Hold> {
     let in_sync = &view.assignment.in_sync;
-    if in_sync.contains(&best) && view.status(best).is_some_and(|it| it.data_intact) {
+    if is_current(view, best) {
         return Ok(());
     }
     let grace = view.ctx.automation().agent_grace;
@@ -100,6 +100,20 @@ pub(super) fn none_awaited(
         best: view.ctx.name_of(best),
         awaited,
     })
+}
+
+/// The reason not to replace `primary` by `best` yet.
+pub(super) fn primary_may_have_more(view: &View<'_>, primary: NodeId, best: NodeId) -> Hold {
+    Hold::MayHaveMore {
+        service: view.name.clone(),
+        best: view.ctx.name_of(best),
+        awaited: vec![view.ctx.name_of(primary)],
+    }
+}
+
+/// Whether an instance is in sync, and has not restarted since. Any other may lack any number of writes.
+pub(super) fn is_current(view: &View<'_>, node: NodeId) -> bool {
+    view.assignment.in_sync.contains(&node) && view.status(node).is_some_and(|it| it.data_intact)
 }
 
 /// The primary's latest position, by this leader's memory or else by the log.

@@ -7,10 +7,7 @@ use super::{
     restraint, roll_call, serving, start,
     verdict::{self, Verdict},
 };
-use crate::controller::{
-    Explanation, Forecast, ServiceForecast,
-    cluster::{MemberState, TAKEOVER},
-};
+use crate::controller::{Explanation, Forecast, ServiceForecast, cluster::TAKEOVER};
 use crate::decision::{Activity, Fact, Hold, PassedOver, Pledge, SwitchoverStep};
 use crate::{Cause, Finding, Health, Presence, Problem, Severity, Writes, status::count};
 use crate::{InstanceStatus, Millis, NodeId, Position, Unfit};
@@ -220,7 +217,7 @@ impl ServiceState {
                 });
             }
             // Nor would one that no grant reaches.
-            if !hears_grants(view, candidate.node) {
+            if !view.hears_grants(candidate.node) {
                 candidate.answered = false;
                 candidate.unfit.get_or_insert(PassedOver::Silent);
             }
@@ -257,16 +254,11 @@ impl ServiceState {
     }
 }
 
-fn hears_grants(view: &View<'_>, node: NodeId) -> bool {
-    let hears = |it: &MemberState| view.now.since(it.hears_at) < view.ctx.primary_lease();
-    view.heard(node).is_none_or(hears)
-}
-
 /// Whether enough replicas would be left to confirm writes without one node. The loss of the primary costs a replica
 /// too, because one replica takes its place.
 fn has_spare(view: &View<'_>, lost: NodeId) -> Result<(), Hold> {
     // A replica that no grant reaches would not learn of the next primary.
-    let would_follow = |it: &NodeId| view.is_linked(*it) && hears_grants(view, *it);
+    let would_follow = |it: &NodeId| view.is_linked(*it) && view.hears_grants(*it);
     let left = count(view.others().filter(would_follow)).saturating_sub(1);
     let need = u32::try_from(serving::acks_needed(view)).unwrap_or(u32::MAX);
     let node = view.ctx.name_of(lost);

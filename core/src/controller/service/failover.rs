@@ -5,13 +5,14 @@ use super::{
     View, candidates,
     change::{Change, Promotion},
     observed::Observed,
+    verdict,
 };
 use crate::controller::{TICK, effects::Effects};
 use crate::decision::{Evidence, Hold};
 use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
 use crate::{Cause, FenceProof, Millis, Moment, NodeId, Phase, Presence};
 
-/// How long a survey waits for a late answer if no instance can take over without that answer.
+/// How long a survey waits for a late answer if no instance is proven complete without that answer.
 const NEEDED_ANSWER_WITHIN: Millis = Millis(3_000);
 
 #[derive(Debug, Clone)]
@@ -61,7 +62,7 @@ impl Failover {
         if self.fence.is_none() {
             self.fence = self.fence_proof(view, observed);
             if matches!(self.fence, Some(FenceProof::LeaseOver { .. })) {
-                super::verdict::stops_with_its_lease(view)?;
+                verdict::stops_with_its_lease(view)?;
             }
         }
         let Some(fence) = self.fence else {
@@ -75,9 +76,7 @@ impl Failover {
         if !survey.is_over(view, fence) {
             return Ok(());
         }
-        // After a hold the replicas try to follow the dead primary again, which delays their next answer too.
-        // Without this wait, a slow replica would miss every survey.
-        if survey.expects_late_answer(view) && self.decide(view, observed, survey).is_err() {
+        if self.awaits_late_answer(view, observed, survey) {
             return Ok(());
         }
         self.change.mark(Phase::Surveyed, view.now);
@@ -92,6 +91,24 @@ impl Failover {
             self.promote(view, observed, fence, decision, effects);
         }
         Ok(())
+    }
+
+    /// Whether an answer that has missed the survey's time may still improve the decision.
+    fn awaits_late_answer(&self, view: &View<'_>, observed: &Observed, survey: Survey) -> bool {
+        let mut late = survey.late_instances(view).peekable();
+        if late.peek().is_none() {
+            return false;
+        }
+        match self.decide(view, observed, survey) {
+            // After a hold the replicas try to follow the dead primary again, which delays their next answer too.
+            // Without this wait, a slow replica would miss every survey.
+            Err(_) => true,
+            Ok(decision) if decision.completeness.is_lossless() => false,
+            // A replica with fewer writes must not take over only because it answered first.
+            Ok(_) => {
+                late.any(|node| view.assignment.in_sync.contains(&node) && view.hears_grants(node))
+            }
+        }
     }
 
     /// Promise 2: the proof that the old primary no longer serves. None while there is no proof.
@@ -137,9 +154,31 @@ impl Failover {
         }
         let decision = choose_automatically(view, input)?;
         if !decision.completeness.is_lossless() {
+            self.primary_has_less(view, observed, decision.to)?;
             candidates::none_awaited(view, decision.to, Some(survey.id), self.change.base)?;
         }
         Ok(decision)
+    }
+
+    /// Ends the failover if the primary has restarted with more data than `best`. The next attempt lets it go on.
+    ///
+    /// The leader begins a failover if it expects a proof, and a replica may then fail to answer.
+    fn primary_has_less(
+        &self,
+        view: &View<'_>,
+        observed: &Observed,
+        best: NodeId,
+    ) -> Result<(), Hold> {
+        let lacks = |status| verdict::lacks_after_restart(view, observed, status);
+        let restarted = verdict::may_go_on(view, observed);
+        if !restarted.is_some_and(|status| view.policy.loss.allows(lacks(status))) {
+            return Ok(());
+        }
+        Err(candidates::primary_may_have_more(
+            view,
+            self.change.primary.node,
+            best,
+        ))
     }
 
     /// Whether the old primary has stopped, as far as the leader knows. Without its agent, nothing stops one that
@@ -253,15 +292,16 @@ impl Survey {
         (complete && !is_pledged) || view.now.since(self.since) >= patience
     }
 
-    /// Whether a healthy instance has not answered yet, and may still do so.
-    fn expects_late_answer(self, view: &View<'_>) -> bool {
-        let is_late = |other| {
+    /// The healthy instances that have not answered yet, and may still do so.
+    fn late_instances(self, view: &View<'_>) -> impl Iterator<Item = NodeId> {
+        let is_late = move |other: &NodeId| {
             let healthy = view
-                .status(other)
+                .status(*other)
                 .is_some_and(|it| it.report.health.serves());
-            healthy && view.is_running(other) && view.answer(other, self.id).is_none()
+            healthy && view.is_running(*other) && view.answer(*other, self.id).is_none()
         };
-        view.now.since(self.since) < NEEDED_ANSWER_WITHIN && view.others().any(is_late)
+        let may_answer = view.now.since(self.since) < NEEDED_ANSWER_WITHIN;
+        view.others().filter(move |it| may_answer && is_late(it))
     }
 
     /// An expired lease alone does not stop a primary that has pledges from all other members. So another

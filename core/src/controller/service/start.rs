@@ -47,11 +47,14 @@ pub(super) fn on_failure(
     // A failover that cannot succeed would detach every replica on each retry. It would also fence a
     // stuck primary that still holds its role, and cut its clients off. So the leader first does a dry
     // run on the latest reports.
-    let still_holds = cause == Cause::Stuck && failed.fence.is_none();
-    if is_held || still_holds {
+    let dry_run = || {
         let mut input = candidates::input(view, observed, None, true);
         input.only = only;
-        choose_automatically(view, input)?;
+        choose_automatically(view, input)
+    };
+    let still_holds = cause == Cause::Stuck && failed.fence.is_none();
+    if is_held || still_holds {
+        dry_run()?;
     }
     // A stuck primary may still cooperate, and then a switchover loses no write.
     let tried = is_held && aborted_at.is_some_and(|at| view.now.since(at) < SWITCHOVER_TRIED);
@@ -61,6 +64,21 @@ pub(super) fn on_failure(
         && let Ok(switchover) = Switchover::begin(view, None, cause, None, effects)
     {
         return Ok(Stage::Switchover(switchover));
+    }
+    // A stuck primary may only be slow, and a stale replica would overwrite its data. So it gets the agent's grace.
+    // The wait comes before the fence, because each fence would interrupt the primary and begin the grace anew.
+    if cause == Cause::Stuck
+        && !tried
+        && view.now.since(failed.base) < view.ctx.automation().agent_grace
+        && let Ok(expected) = dry_run()
+        && !expected.completeness.is_lossless()
+        && !candidates::is_current(view, expected.to)
+    {
+        return Err(candidates::primary_may_have_more(
+            view,
+            primary.node,
+            expected.to,
+        ));
     }
     if !is_held && let Some(evidence) = failed.evidence.first().cloned() {
         let service = view.name.clone();
@@ -94,12 +112,7 @@ fn go_on(
     effects: &mut Effects,
 ) -> Result<Stage, Hold> {
     restraint::log_is_current(view)?;
-    let (old_primary, position) = (
-        observed.primary_position(view),
-        view.position(&status.report.position),
-    );
-    let lacks = position.seen_from(old_primary).lacks_of(old_primary);
-    let lacks = lacks.filter(|_| observed.is_position_current(view));
+    let lacks = verdict::lacks_after_restart(view, observed, status);
     if !view.policy.stateless && !view.policy.loss.allows(lacks) {
         return Err(Hold::NotProven {
             service: view.name.clone(),
@@ -126,11 +139,11 @@ fn go_on(
         evidence: failed.evidence.clone(),
         considered: vec![Considered {
             node: primary.node,
-            position: position.clone(),
+            position: view.position(&status.report.position).clone(),
             passed_over: None,
             restarted: true,
         }],
-        old_primary: old_primary.clone(),
+        old_primary: observed.primary_position(view).clone(),
     };
     let mut change = Change::new(Cause::Exited, primary, failed.base, None);
     change.mark(Phase::Detected, view.now);

@@ -294,6 +294,18 @@ pub(super) fn may_go_on<'a>(view: &View<'a>, observed: &Observed) -> Option<&'a 
     (is_back && allows_loss && !candidates::others_have_more(view, observed)).then_some(status)
 }
 
+/// How much a restarted primary lacks of its last report. None if that is unknown.
+pub(super) fn lacks_after_restart(
+    view: &View<'_>,
+    observed: &Observed,
+    status: &InstanceStatus,
+) -> Option<u64> {
+    let before = observed.primary_position(view);
+    let now = view.position(&status.report.position).seen_from(before);
+    now.lacks_of(before)
+        .filter(|_| observed.is_position_current(view))
+}
+
 /// Whether the primary has taken writes in this epoch, as far as the log knows.
 fn has_served(view: &View<'_>) -> bool {
     match view.ctx.state.receipt(view.name, view.assignment.epoch) {

@@ -151,6 +151,12 @@ impl<'a> View<'a> {
         Some(&self.status(node)?.report.facts)
     }
 
+    /// Whether the leader's grants reach a node. A silent node gets the benefit of the doubt.
+    pub fn hears_grants(&self, node: NodeId) -> bool {
+        let hears = |it: &MemberState| self.now.since(it.hears_at) < self.ctx.primary_lease();
+        self.heard(node).is_none_or(hears)
+    }
+
     pub fn is_running(&self, node: NodeId) -> bool {
         self.status(node).map(|status| status.presence) == Some(Presence::Running)
     }

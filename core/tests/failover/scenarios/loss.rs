@@ -239,3 +239,71 @@ fn a_primary_that_returns_first_and_without_data_waits_for_its_replicas() {
     world.run_until(Millis(15_000), World::is_whole);
     assert_eq!(world.lost(), Vec::<u64>::new());
 }
+
+#[test]
+fn a_failover_that_would_lose_writes_waits_for_a_late_answer() {
+    let mut world = begun(&Setup::new(76, LossPolicy::Available));
+    world.net.cut_both(Place::Node(1), Place::Node(3));
+    world.run(Millis(500));
+    world.kill_store(1);
+    // Node 2 has every write, and misses the survey's time.
+    world.stall_node(2, Millis(400));
+    world.run_until(Millis(3_000), |world| world.moved_to(2));
+    assert_eq!(world.primary(), 2);
+    assert_eq!(lost(&world), 0);
+}
+
+/// A world whose primary gets stuck while both replicas are back from an older append-only file.
+fn stuck_with_stale_replicas(seed: u64) -> World {
+    let mut world = begun(&Setup {
+        flavor: Flavor::Redis,
+        ..Setup::new(seed, LossPolicy::Available)
+    });
+    for node in 2..=3 {
+        world.net.cut_both(Place::Node(1), Place::Node(node));
+        world.store_mut(node).restart(20);
+        world.store_mut(node).forget_history(1_000 + node);
+    }
+    world.jam_store(1);
+    world
+}
+
+#[test]
+fn a_stuck_primary_gets_some_time_before_a_stale_replica_replaces_it() {
+    let mut world = stuck_with_stale_replicas(77);
+    world.run(Millis(8_000));
+    assert_eq!(world.epoch(), 1);
+    assert_eq!(world.held().map(|it| it.kind()), Some(HoldCode::NotProven));
+
+    let mut stays_stuck = world.clone();
+    stays_stuck.run_until(Millis(4_000), |world| world.moved_to(2));
+
+    world.store_mut(1).jammed = false;
+    world.mend();
+    world.run_until(Millis(10_000), World::is_whole);
+    assert_eq!((world.epoch(), lost(&world)), (1, 0));
+}
+
+/// Redis forgets its position when it restarts from its append-only file. Only the test writes compare then, and the
+/// primary and a lagging replica often have the same one.
+#[test]
+fn a_primary_that_restarts_with_all_its_data_is_preferred_to_a_replica_that_lags() {
+    for offset in 0..20 {
+        let mut world = begun(&Setup {
+            flavor: Flavor::Redis,
+            ..Setup::new(78, LossPolicy::Available)
+        });
+        world.run(Millis(500 + 5 * offset));
+        world.net.cut_both(Place::Node(1), Place::Node(3));
+        world.run(Millis(60));
+        world.writing = false;
+        // The leader hears the primary's last position.
+        world.run(Millis(300));
+        world.power_off(2);
+        world.mend();
+        world.store_mut(1).restart(0);
+        world.store_mut(1).forget_history(1_000);
+        world.run_until(Millis(15_000), |world| world.moved_to(2));
+        assert_eq!(lost(&world), 0, "{offset}\n{}", world.describe());
+    }
+}
