@@ -256,5 +256,7 @@ impl<S: Target> Run<S> {
         let is_cut = Wait::seconds(1).every_ms(1).find(is_cut).await.is_some();
         self.count("streams cut in a transaction", u64::from(is_cut));
         self.kill(primary);
+        // A cut that is still due would be a third fault, and could hit the next attempt of a copy.
+        replicas().for_each(|node| self.links.lock()[node].is_cut_due = false);
     }
 }
