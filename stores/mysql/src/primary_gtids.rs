@@ -28,11 +28,38 @@ pub(crate) struct PrimaryGtids {
     purged: Gtids,
 }
 
+/// Whether the primary has accepted the replica's link.
+///
+/// A primary refuses a replica that lacks purged transactions. But the receiver counts as running until that refusal
+/// arrives, so a link that looks sound may be about to fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+enum Link {
+    /// The link is older than this agent, or the replica has lacked nothing while it was linked.
+    #[default]
+    Accepted,
+    /// The link is down, or has just been opened.
+    Unproven,
+}
+
+impl Link {
+    /// The state after an observation. `lacks` are the primary's purged transactions that the replica lacks, if they were read.
+    fn after(self, is_linked: bool, lacks: Option<&Gtids>) -> Self {
+        if !is_linked {
+            Self::Unproven
+        } else if lacks.is_some_and(Gtids::is_empty) {
+            Self::Accepted
+        } else {
+            self
+        }
+    }
+}
+
 /// Reads the primary in the background, so that a primary that hangs delays no failover.
 #[derive(Default)]
 pub(crate) struct PrimaryReader {
     reading: Option<JoinHandle<Option<(Connection, PrimaryGtids)>>>,
     idle: Option<(Endpoint, Connection)>,
+    link: Link,
 }
 
 impl Drop for PrimaryReader {
@@ -91,6 +118,9 @@ impl Mysql {
         {
             self.journal.note(|notes| notes.may_be_importing = false);
         }
+        let is_linked = own.replica().is_some_and(Replica::is_linked);
+        let link = &mut self.primary_reader.link;
+        *link = link.after(is_linked, None);
         let is_replica = own.dialect == Dialect::MySql && self.journal.notes().office().is_none();
         let Some(source) = self.earlier.source.as_mut().filter(|_| is_replica) else {
             return;
@@ -98,9 +128,9 @@ impl Mysql {
         if let Some(theirs) = theirs.filter(|it| it.primary == source.primary) {
             source.compared = source.compared.with(&theirs.executed);
             let lacks = theirs.purged.without(&own.replication.all());
-            let is_linked = own.replica().is_some_and(Replica::is_linked);
+            *link = link.after(is_linked, Some(&lacks));
             self.journal.note(|notes| {
-                notes.may_be_importing |= is_linked && notes.lacks_for_good.is_none();
+                notes.may_be_importing |= *link == Link::Accepted && notes.lacks_for_good.is_none();
                 notes.may_be_importing &= !lacks.is_empty();
                 notes.lacks_for_good = (!lacks.is_empty()).then(|| lacks.to_string());
             });
@@ -113,5 +143,25 @@ impl Mysql {
             let primary = self.lines.connector.to(&source.primary);
             self.primary_reader.start(primary, self.lines.within);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_link_is_accepted_only_once_the_replica_has_lacked_nothing() {
+        let gtids = |text| Gtids::read(Dialect::MySql, text).unwrap();
+        let (nothing, purged) = (
+            gtids(""),
+            gtids("aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa:1-70"),
+        );
+        let opened = Link::default().after(false, None).after(true, None);
+        assert_eq!(opened.after(true, Some(&purged)), Link::Unproven);
+
+        let working = opened.after(true, Some(&nothing));
+        assert_eq!(working.after(true, Some(&purged)), Link::Accepted);
+        assert_eq!(Link::default().after(true, Some(&purged)), Link::Accepted);
     }
 }
