@@ -123,10 +123,15 @@ async fn relay(mut client: TcpStream, store: SocketAddr, links: Links) -> std::i
     let ((mut from_client, to_client), (from_server, mut to_server)) =
         (client.into_split(), server.into_split());
     let (sender, receiver) = mpsc::channel(CHUNKS_IN_TRANSIT);
-    // Whichever ends first closes both connections, and drops the data in transit.
+    // After the primary has closed, `deliver` must still pass on its last words, such as the refusal of a replica.
+    let receive = async {
+        let _closed = receive(from_server, sender).await;
+        std::future::pending().await
+    };
+    // Whichever ends first closes both connections.
     tokio::select! {
         ended = tokio::io::copy(&mut from_client, &mut to_server) => ended.map(drop),
-        ended = receive(from_server, sender) => ended,
+        ended = receive => ended,
         ended = deliver(receiver, to_client, &links, replica) => ended,
     }
 }
@@ -166,6 +171,10 @@ async fn deliver(
         let lag = links.lock()[replica].lag;
         if !lag.is_zero() {
             sleep_until(sent + lag).await;
+            // What is still in transit on a slow link dies with the primary's connection.
+            if chunks.is_closed() {
+                return Ok(());
+            }
         }
         if std::mem::take(&mut links.lock()[replica].is_cut_due) {
             return to.write_all(&delayed[..delayed.len() / 2]).await;
