@@ -54,6 +54,25 @@ impl Instance {
         }
     }
 
+    /// The part of the status that goes into the log.
+    fn report(&self, role: Option<(Role, Epoch)>) -> Report {
+        Report {
+            health: self.sight.seen.health,
+            role,
+            // A primary that somebody has made a replica has another's data. The leader would compare its replicas with those.
+            position: match self.sight.strayed_at {
+                Some(_) => Position::Unknown,
+                None => self.sight.seen.position.clone(),
+            },
+            note: self.sight.seen.note.clone(),
+            attributes: self.sight.seen.attributes.clone(),
+            facts: InstanceFacts {
+                from_agent: true,
+                ..self.sight.seen.facts.clone()
+            },
+        }
+    }
+
     /// The report of the instance for the heartbeat.
     pub(super) fn status(&self, service: &ServiceName, now: Moment) -> InstanceStatus {
         let follows = self.effects.link.epoch();
@@ -75,21 +94,7 @@ impl Instance {
         });
         InstanceStatus {
             service: service.clone(),
-            report: Report {
-                health: self.sight.seen.health,
-                role,
-                // A primary that somebody has made a replica has another's data. The leader would compare its replicas with those.
-                position: match self.sight.strayed_at {
-                    Some(_) => Position::Unknown,
-                    None => self.sight.seen.position.clone(),
-                },
-                note: self.sight.seen.note.clone(),
-                attributes: self.sight.seen.attributes.clone(),
-                facts: InstanceFacts {
-                    from_agent: true,
-                    ..self.sight.seen.facts.clone()
-                },
-            },
+            report: self.report(role),
             presence: if self.has_lost_acked_data() {
                 Presence::Exited
             } else {

@@ -50,11 +50,12 @@ async fn a_store(purge: bool) -> Fixture {
 }
 
 /// Deletes a row directly in the database.
+#[expect(clippy::disallowed_methods, reason = "it unlocks at once")]
 fn damage(image: &Path) {
     // sled's threads may hold the lock for a moment after the store is dropped. Opening would fail then.
     let file = fs::File::open(image.join("db")).expect("sled's file");
     file.lock().expect("its lock");
-    drop(file);
+    file.unlock().expect("unlocked");
     let db = sled::Config::new()
         .path(image)
         .segment_size(8 << 20)

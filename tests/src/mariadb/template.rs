@@ -84,6 +84,10 @@ impl Template {
         let recipe = format!("{}-{RECIPE}-{digest}", dialect.program_name());
         let lock = shelf.join(format!("{recipe}.lock"));
         let held = File::create(&lock).map_err(failed(&lock))?;
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the others wait, so a late release does no harm"
+        )]
         held.lock().map_err(failed(&lock))?;
         let data = shelf.join(recipe);
         if !data.exists() {
