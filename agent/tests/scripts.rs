@@ -235,6 +235,32 @@ async fn the_error_of_a_failing_program_is_passed_on() {
 }
 
 #[tokio::test]
+async fn a_store_that_has_restarted_unseen_is_neither_surveyed_nor_promoted() {
+    let text = STORE.replace("run=first", "run=$(cat run)");
+    let mut store = store(&text, "observe_every = '1m'");
+    let run = store.folder.path().join("run");
+    let promote = Action::Promote {
+        epoch: Epoch(2),
+        write_acks: 1,
+        strict: true,
+    };
+    std::fs::write(&run, "first").unwrap();
+    store.driver.observe().await;
+    for (number, action) in [Action::Detach, Action::Measure, promote]
+        .into_iter()
+        .enumerate()
+    {
+        std::fs::write(&run, number.to_string()).unwrap();
+        let said = store.fails(action.clone()).await;
+        assert!(said.contains("has lost writes"), "{said}");
+        assert!(!store.folder.path().join("told-promote").exists());
+
+        store.driver.observe().await;
+        store.driver.act(action).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn the_output_must_be_valid_and_bounded() {
     let mut talker = store("#!/bin/sh\nhead -c 100000 /dev/zero\n", "");
     let said = talker.fails(Action::Measure).await;

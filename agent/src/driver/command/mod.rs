@@ -18,6 +18,7 @@ use super::pid::LocalProcess;
 use super::presence::PresenceSender;
 use super::reconcile::{Attempt, Goal, Journal, Next, Repair, Store};
 use super::run::{CommandSpec, run};
+use super::store::Recovery;
 use super::store::Supervisor;
 use super::{ConfigError, CopyDriver, DriverError, InstanceAt, PresenceWatch};
 use answer::Answer;
@@ -38,6 +39,8 @@ pub(super) struct Command {
     watched: Option<Watched>,
     /// The latest observation, and its time. An action clears it.
     seen: Option<(Instant, Observation)>,
+    /// Knows which run the core has heard of. The program itself says when a replica has caught up.
+    recovery: Recovery<()>,
     /// The program's answer to the latest verb. The next read takes it.
     answer: Option<ActionResult>,
     journal: Journal<()>,
@@ -151,6 +154,7 @@ impl Command {
             presence: PresenceSender::new(),
             watched: None,
             seen: None,
+            recovery: Recovery::after(0),
         })
     }
 
@@ -213,6 +217,18 @@ impl Store for Command {
             goal,
             Goal::Primary { .. } | Goal::Replica { .. } | Goal::Detached
         );
+        // Promise 3: a store that has restarted since the last report may lack writes, and the leader does not know it yet.
+        // It must not be promoted, and its position must not get into a proof.
+        let must_be_reported = match goal {
+            Goal::Primary { .. } => true,
+            Goal::Detached | Goal::Measured => answer.is_some(),
+            Goal::Replica { .. } | Goal::Members(_) | Goal::Paused(_) | Goal::Resumed => false,
+        };
+        if must_be_reported {
+            self.seen = None;
+            let run = self.observe().await.run;
+            self.recovery.check_reported(run)?;
+        }
         let seen = match has_role && answer.is_some() {
             true => Some(self.observe().await),
             false => None,
@@ -275,7 +291,11 @@ impl Store for Command {
     }
 
     async fn report(&mut self, facts: Facts, _: bool) -> Observation {
-        facts.seen.unwrap_or_else(Observation::nothing)
+        let seen = facts.seen.unwrap_or_else(Observation::nothing);
+        if seen.run != 0 {
+            self.recovery.report(seen.run);
+        }
+        seen
     }
 
     fn journal(&mut self) -> &mut Journal<()> {
