@@ -476,7 +476,12 @@ impl Store {
             Process::Running => {}
         }
         self.abandoned = None;
-        if matches!(what, Action::Promote { .. }) && self.shown != self.run {
+        // As every driver does: the leader would take the answer for that of the earlier process.
+        let needs_known_run = matches!(
+            what,
+            Action::Promote { .. } | Action::Detach | Action::Measure
+        );
+        if needs_known_run && self.shown != self.run {
             return Some(Err("another process than was shown".to_owned()));
         }
         let at = self.position(now);
