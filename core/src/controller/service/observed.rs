@@ -113,7 +113,9 @@ impl Observed {
             // The agent of a primary that does not answer repeats the last position too.
             is_outdated: is_outdated && !status.report.health.serves(),
         });
-        if self.trail.back().is_none_or(|(latest, _)| *latest < offset) {
+        // A repeated position may be of any age, so it must not count as one that the primary had now.
+        let is_read = status.report.health.serves();
+        if is_read && self.trail.back().is_none_or(|(latest, _)| *latest < offset) {
             if self.trail.len() == TRAIL_MAX {
                 self.trail.pop_front();
             }

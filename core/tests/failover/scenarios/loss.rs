@@ -8,6 +8,7 @@ use crate::failover::{
 use tenure_core::{
     Completeness, LossPolicy, Millis, NodeId,
     controller::{Hold, HoldCode},
+    decision::Evidence,
 };
 
 /// A world that has lost the primary and the only up-to-date replica. The remaining replica lags behind.
@@ -306,4 +307,24 @@ fn a_primary_that_restarts_with_all_its_data_is_preferred_to_a_replica_that_lags
         world.run_until(Millis(15_000), |world| world.moved_to(2));
         assert_eq!(lost(&world), 0, "{offset}\n{}", world.describe());
     }
+}
+
+#[test]
+fn the_position_of_a_frozen_primary_bounds_no_loss_for_a_new_leader() {
+    let mut world = begun(&Setup::new(79, LossPolicy::Never));
+    // The primary takes a write that no replica has, and the old leader cannot act on the freeze.
+    world.cut_from_servers(2);
+    world.cut_from_servers(3);
+    world.run(Millis(1_500));
+    world.freeze_store(1);
+    world.run(Millis(5_000));
+    world.kill_server(1);
+    world.run(Millis(2_000));
+    world.mend();
+    world.kill_store(1);
+    world.run_until(Millis(5_000), |world| world.moved_to(2));
+    let evidence = world.receipt().account.evidence;
+    let is_too_short =
+        |it: &Evidence| matches!(it, Evidence::Covered { within, .. } if *within < Millis(7_000));
+    assert!(!evidence.iter().any(is_too_short), "{evidence:?}");
 }
