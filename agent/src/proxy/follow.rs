@@ -121,22 +121,30 @@ impl Follower {
         if !self.may_be_durable || acks == 0 {
             return routes;
         }
-        match view.barrier() {
-            BarrierKind::None => routes,
-            BarrierKind::Unknown => Routes {
+        let driver = match view.barrier() {
+            BarrierKind::None => return routes,
+            BarrierKind::Driver(driver) => Some(driver.to_string()),
+            // After a restore the log may name the primary before it has any report. The store is still the same.
+            BarrierKind::Unknown => {
+                let current = self.publish.borrow();
+                current.durability.as_ref().map(|it| it.driver.clone())
+            }
+        };
+        let Some(driver) = driver else {
+            return Routes {
                 lacks_barrier: !routes.groups.is_empty(),
                 ..Routes::default()
-            },
-            BarrierKind::Driver(driver) => Routes {
-                // A new connection waits for a barrier instead, which shows sooner that the primary is ready.
-                is_early: false,
-                durability: Some(Durability {
-                    driver: driver.to_string(),
-                    acks,
-                    instances: view.members().map(|it| it.endpoint.clone()).collect(),
-                }),
-                ..routes
-            },
+            };
+        };
+        Routes {
+            // A new connection waits for a barrier instead, which shows sooner that the primary is ready.
+            is_early: false,
+            durability: Some(Durability {
+                driver,
+                acks,
+                instances: view.members().map(|it| it.endpoint.clone()).collect(),
+            }),
+            ..routes
         }
     }
 
@@ -257,6 +265,14 @@ mod tests {
         let [plain, durable] = followers();
         assert_eq!(routes(&plain, &BarrierKind::Unknown).groups.len(), 1);
         assert!(routes(&durable, &BarrierKind::Unknown).groups.is_empty());
+    }
+
+    #[test]
+    fn a_durable_proxy_keeps_its_barrier_while_the_log_has_no_reports() {
+        let [_, durable] = followers();
+        let before = routes(&durable, &BarrierKind::Driver(Note::truncated("redis")));
+        durable.publish.send_replace(before.clone());
+        assert_eq!(routes(&durable, &BarrierKind::Unknown), before);
     }
 
     #[test]
