@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use tenure_agent::Handle;
 use tenure_client::member::{NodeSpec, join};
 use tenure_client::{Consistency, FailoverOptions, Options};
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use tenure_core::{Cause, NodeName, Note};
 use tenure_proto::v1::admin_client::AdminClient;
 use testkit::cluster::Access;
@@ -95,7 +95,11 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
     })
     .await;
     site.start_agent(1).await;
-    let ada = site.servers.admin.enrol(Role::Operator, "ada", &[]).await;
+    let ada = site
+        .servers
+        .admin
+        .enrol(AccessRole::Operator, "ada", &[])
+        .await;
     let options = Options::default().with_login(Some(ada.expect("a login")));
     let apis = site.servers.apis.iter().map(ToString::to_string);
     let admin = tenure_client::Client::new(apis, options)

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use tenure_client::pledge::{self, PledgeListener};
 use tenure_client::{Client, Login, Options, OrderBook, Sessions};
-use tenure_core::agent::{Agent, Input, PersistentState, Start};
+use tenure_core::agent::{Agent, AgentInput, PersistentState, Start};
 use tenure_core::{Automation, Endpoint, Incarnation, Member, Millis, ServiceName};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -283,7 +283,7 @@ async fn listen(
 struct Channels {
     tell: mpsc::Sender<InstanceMessage>,
     paced: watch::Receiver<Millis>,
-    answer: mpsc::Sender<Input>,
+    answer: mpsc::Sender<AgentInput>,
 }
 
 impl Channels {

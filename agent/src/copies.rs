@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tenure_client::{Order, OrderBook};
 use tenure_core::ServiceName;
-use tenure_core::agent::Input;
+use tenure_core::agent::AgentInput;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
@@ -28,7 +28,7 @@ pub(crate) struct CopyWorker {
     pub(crate) copy_driver: Arc<dyn CopyDriver>,
     pub(crate) book: Arc<OrderBook>,
     /// Receives the instance's reports.
-    pub(crate) tell: mpsc::Sender<Input>,
+    pub(crate) tell: mpsc::Sender<AgentInput>,
 }
 
 impl CopyWorker {
@@ -54,7 +54,7 @@ impl CopyWorker {
             if let Some(holder) = self.book.news() {
                 let service = self.service.clone();
                 // The receiver is gone when the agent ends.
-                let _ended = self.tell.send(Input::Stored { service, holder }).await;
+                let _ended = self.tell.send(AgentInput::Stored { service, holder }).await;
             }
         }
     }

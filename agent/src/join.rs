@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use tenure_client::member::{self, InstanceSpec, JoinError, NodeSpec, Problem, Registrar};
 use tenure_client::{Client, Error as ClientError, Login, SessionStates};
-use tenure_core::{Member, Millis, Role, access::Principal};
+use tenure_core::{InstanceRole, Member, Millis, access::Principal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -120,7 +120,10 @@ pub(crate) fn watch_stores(config: &Config, client: &Client, tasks: &mut JoinSet
     let services = config.services.iter();
     let stores = services.filter(|it| matches!(it.driver.as_str(), "redis" | "mysql"));
     let mut names: BTreeSet<_> = stores.map(|it| it.name.clone()).collect();
-    let proxied = config.proxies.iter().filter(|it| it.role != Role::Peer);
+    let proxied = config
+        .proxies
+        .iter()
+        .filter(|it| it.role != InstanceRole::Peer);
     names.extend(proxied.map(|it| it.service.clone()));
     if !names.is_empty() {
         tasks.spawn(prefetch_addresses(client.clone(), names));

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use prometheus_client::metrics::histogram::Histogram;
-use tenure_core::agent::{Action, ActionResult, Agent, Input, Observation, Output, Standing};
+use tenure_core::agent::{
+    Action, ActionResult, Agent, AgentInput, AgentOutput, Observation, WriteRight,
+};
 use tenure_core::{Moment, ServiceName};
 
 use crate::lock;
@@ -62,13 +64,18 @@ impl SharedState {
 
 impl Inner {
     /// Passes inputs to the state machine, and notes them for the checks.
-    pub(crate) fn handle(&mut self, now: Moment, inputs: Vec<Input>, out: &mut Vec<Output>) {
+    pub(crate) fn handle(
+        &mut self,
+        now: Moment,
+        inputs: Vec<AgentInput>,
+        out: &mut Vec<AgentOutput>,
+    ) {
         for input in &inputs {
             self.note(now, input);
         }
         self.machine.handle_all(now, inputs, out);
         for output in out.iter() {
-            if let Output::Act { service, what, .. } = output
+            if let AgentOutput::Act { service, what, .. } = output
                 && let Action::Fence { orderly } = what
             {
                 self.count_fence(now, service, *orderly);
@@ -79,38 +86,38 @@ impl Inner {
     fn count_fence(&mut self, now: Moment, service: &ServiceName, orderly: bool) {
         let [switchover, lease_expired, deposed, not_primary] = FENCE_CAUSES;
         let cause = match self.machine.standing(service, now) {
-            Standing::Expired => lease_expired,
-            Standing::Deposed if orderly => switchover,
-            Standing::Deposed | Standing::Leased(_) | Standing::Pledged(_) => deposed,
-            Standing::Idle => not_primary,
+            WriteRight::Expired => lease_expired,
+            WriteRight::Deposed if orderly => switchover,
+            WriteRight::Deposed | WriteRight::Leased(_) | WriteRight::Pledged(_) => deposed,
+            WriteRight::Idle => not_primary,
         };
         *self.fences.entry((service.clone(), cause)).or_default() += 1;
     }
 
-    fn note(&mut self, now: Moment, input: &Input) {
+    fn note(&mut self, now: Moment, input: &AgentInput) {
         match input {
-            Input::Observed { service, seen } => {
+            AgentInput::Observed { service, seen } => {
                 if let Some(known) = self.seen.get_mut(service) {
                     known.observation = seen.clone();
                     known.at = now;
                 }
             }
-            Input::Acted {
+            AgentInput::Acted {
                 service, result, ..
             } => self.acted(service, result),
-            Input::Granted(_)
-            | Input::Stored { .. }
-            | Input::PledgeAsked { .. }
-            | Input::PledgeAnswered { .. }
-            | Input::Leave
-            | Input::Tick => {}
+            AgentInput::Granted(_)
+            | AgentInput::Stored { .. }
+            | AgentInput::PledgeAsked { .. }
+            | AgentInput::PledgeAnswered { .. }
+            | AgentInput::Leave
+            | AgentInput::Tick => {}
         }
     }
 
     fn acted(
         &mut self,
         service: &ServiceName,
-        result: &Result<ActionResult, tenure_core::agent::Failure>,
+        result: &Result<ActionResult, tenure_core::agent::ActionError>,
     ) {
         if let Some(known) = self.seen.get_mut(service) {
             known.failure = result.as_ref().err().map(|it| it.why().to_string());

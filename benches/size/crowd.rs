@@ -5,7 +5,7 @@ use std::path::Path;
 use futures::{StreamExt, stream};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tenure_client::{Client, WatchEvent};
-use tenure_core::agent::{Input, Observed};
+use tenure_core::agent::{AgentInput, Observed};
 use tenure_core::{
     Command, CopiesPolicy, Filter, HolderStatus, NodeId, PeersPolicy, Policy, RecordKind,
     ServiceName,
@@ -139,7 +139,7 @@ async fn attend(client: &Client, agent: usize) {
             load: 0,
             orders: Vec::new(),
         };
-        member.handle(vec![Input::Stored {
+        member.handle(vec![AgentInput::Stored {
             service,
             holder: store,
         }]);

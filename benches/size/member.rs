@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tenure_client::{Client, Sessions};
 use tenure_core::agent::{
-    Action, ActionResult, Agent, Failure, Input, Observation, Observed, Output, PersistentState,
-    Start,
+    Action, ActionError, ActionResult, Agent, AgentInput, AgentOutput, Observation, Observed,
+    PersistentState, Start,
 };
 use tenure_core::{
     Health, Incarnation, Member, Millis, Moment, NodeId, Position, Presence, ServiceName,
@@ -29,7 +29,7 @@ fn position() -> Position {
     )
 }
 
-fn running(service: ServiceName, role: Observed) -> Input {
+fn running(service: ServiceName, role: Observed) -> AgentInput {
     let seen = Observation {
         presence: Presence::Running,
         run: 1,
@@ -42,16 +42,16 @@ fn running(service: ServiceName, role: Observed) -> Input {
         },
         ..Observation::nothing()
     };
-    Input::Observed { service, seen }
+    AgentInput::Observed { service, seen }
 }
 
-fn exited(service: ServiceName) -> Input {
+fn exited(service: ServiceName) -> AgentInput {
     let seen = Observation {
         presence: Presence::Exited,
         health: Health::Failing,
         ..Observation::nothing()
     };
-    Input::Observed { service, seen }
+    AgentInput::Observed { service, seen }
 }
 
 /// The result of an action, and the store's new role if it changes.
@@ -104,16 +104,16 @@ impl LightMember {
     }
 
     /// Handles inputs, and the results of all actions that follow from them.
-    pub fn handle(&mut self, mut inputs: Vec<Input>) {
+    pub fn handle(&mut self, mut inputs: Vec<AgentInput>) {
         while !inputs.is_empty() {
             let now = u64::try_from(self.origin.elapsed().as_micros()).unwrap_or(u64::MAX);
             let mut outputs = Vec::new();
             self.agent
                 .handle_all(Moment(now), std::mem::take(&mut inputs), &mut outputs);
             for output in outputs {
-                if let Output::Heartbeat(beat) = output {
+                if let AgentOutput::Heartbeat(beat) = output {
                     self.sessions.heartbeat(beat);
-                } else if let Output::Act {
+                } else if let AgentOutput::Act {
                     service,
                     action,
                     what,
@@ -122,12 +122,12 @@ impl LightMember {
                     let (result, role) = obey(&what);
                     let runs = !self.exited.contains(&service);
                     let result = runs.then_some(result).ok_or_else(|| {
-                        Failure::Refused(tenure_core::Note::truncated("it has exited"))
+                        ActionError::Refused(tenure_core::Note::truncated("it has exited"))
                     });
                     let seen = role
                         .filter(|_| runs)
                         .map(|role| running(service.clone(), role));
-                    inputs.push(Input::Acted {
+                    inputs.push(AgentInput::Acted {
                         service,
                         action,
                         result,
@@ -143,8 +143,8 @@ impl LightMember {
         loop {
             let due = self.origin + Duration::from_micros(self.agent.next_tick().0);
             tokio::select! {
-                Some(grant) = self.sessions.next() => return self.handle(vec![Input::Granted(grant)]),
-                () = sleep_until(due) => self.handle(vec![Input::Tick]),
+                Some(grant) = self.sessions.next() => return self.handle(vec![AgentInput::Granted(grant)]),
+                () = sleep_until(due) => self.handle(vec![AgentInput::Tick]),
             }
         }
     }

@@ -8,8 +8,8 @@ use tenure_client::copies::PlaceItem;
 use tenure_client::{Client, Consistency, Options};
 use tenure_core::copies::{ItemName, Reported};
 use tenure_core::{
-    Attributes, Command, Endpoint, Filter, Incarnation, Millis, NodeId, NodeRef, Record, Role,
-    ServiceName, Zone,
+    Attributes, Command, Endpoint, Filter, Incarnation, InstanceRole, Millis, NodeId, NodeRef,
+    Record, ServiceName, Zone,
 };
 use testkit::Error;
 use testkit::cluster::{self, Cluster, Server};
@@ -172,7 +172,10 @@ impl Site {
             if let Record::Assignment(assignment) = record {
                 failovers += assignment.epoch.0.saturating_sub(1);
             } else if let Record::Instance(instance) = record {
-                peers += usize::from(matches!(instance.report.role, Some((Role::Peer, _))));
+                peers += usize::from(matches!(
+                    instance.report.role,
+                    Some((InstanceRole::Peer, _))
+                ));
             }
         }
         Ok((failovers, peers))

@@ -9,7 +9,7 @@ use crate::{
 use futures::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
 use tenure_core::{
-    Assignment, Filter, Instance, Millis, Node, NodeRef, Record, Revision, ServerId, Service,
+    Assignment, Filter, Instance, Millis, NodeRecord, NodeRef, Record, Revision, ServerId, Service,
     ServiceName,
 };
 use tenure_proto::{ParseError, filter_to_wire, v1};
@@ -81,7 +81,7 @@ pub struct Resolved {
     /// All instances of the service, each with its latest report.
     pub instances: Vec<Instance>,
     /// The nodes of the instances.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<NodeRecord>,
 }
 
 impl Resolved {

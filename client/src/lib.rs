@@ -82,9 +82,9 @@ pub use {
 /// The cluster's records, and the commands that change them: for [`Client::watch`] and [`Client::admin`].
 pub mod records {
     pub use tenure_core::{
-        Assignment, Command, CopiesPolicy, Done, Event, Filter, Instance, Key, LossPolicy, Node,
-        NodeRef, PeersPolicy, Policy, PrimaryPolicy, Receipt, Record, RecordKind, Reject,
-        RejectCode, Service, decision::Hold,
+        Assignment, Command, CopiesPolicy, Done, Event, Filter, Instance, Key, LossPolicy,
+        NodeRecord, NodeRef, PeersPolicy, Policy, PrimaryPolicy, Receipt, Record, RecordKind,
+        Reject, RejectCode, Service, decision::Hold,
     };
 }
 

@@ -11,8 +11,8 @@ use fake::{
 use std::time::Duration;
 use tenure_client::{BalanceOptions, Client, Error, Options, Primacy};
 use tenure_core::{
-    Assignment, Endpoint, Epoch, Health, Incarnation, Instance, Lifecycle, Member, NodeId, Report,
-    Revision, Role, ServiceName,
+    Assignment, Endpoint, Epoch, Health, Incarnation, Instance, InstanceRole, Lifecycle, Member,
+    NodeId, Report, Revision, ServiceName,
 };
 use tenure_proto::v1;
 
@@ -46,7 +46,7 @@ fn assigned(node: u64, epoch: u64) -> v1::Record {
 
 /// An instance that reports itself as primary in an epoch, or has no role yet.
 fn instance(node: u64, primary_by: Option<u64>) -> v1::Record {
-    let role = primary_by.map(|epoch| (Role::Primary, Epoch(epoch)));
+    let role = primary_by.map(|epoch| (InstanceRole::Primary, Epoch(epoch)));
     let instance = Instance {
         service: redis(),
         node: NodeId(node),

@@ -8,8 +8,8 @@ use fake::{Cluster, id, refusing};
 use std::{collections::BTreeSet, time::Duration};
 use tenure_client::{Client, Consistency, Error, Options, Refusal, Target};
 use tenure_core::{
-    Command, Endpoint, Epoch, Filter, Key, Kind, NodeName, NodeRef, Note, Policy, RecordKind,
-    ServiceName, Topology, TopologyNode,
+    Command, Endpoint, Epoch, Filter, Key, NodeName, NodeRef, Note, Policy, RecordKind,
+    ServiceKind, ServiceName, Topology, TopologyNode,
 };
 
 fn options() -> Options {
@@ -36,7 +36,7 @@ async fn prepared(cluster: &Cluster, options: Options) -> Client {
         .await
         .unwrap();
     admin
-        .add_service(redis(), Policy::default_for(Kind::Primary))
+        .add_service(redis(), Policy::default_for(ServiceKind::Primary))
         .await
         .unwrap();
     let endpoint = Endpoint::new("10.0.0.1:6379").unwrap();

@@ -144,7 +144,7 @@ async fn a_slow_peer_spares_the_followers_until_the_leader_misses_a_heartbeat() 
     until(&cluster, "three sessions", |inner| inner.sayings.len() == 3).await;
     for (sequence, servers) in [(1, 3), (2, 1), (3, 3)] {
         let mut beat = beat(sequence);
-        beat.statuses[0].report.role = Some((tenure_core::Role::Peer, Epoch(0)));
+        beat.statuses[0].report.role = Some((tenure_core::InstanceRole::Peer, Epoch(0)));
         sessions.heartbeat(beat);
         until(&cluster, "the heartbeat arrived", |it| {
             heard(it, sequence).len() >= servers

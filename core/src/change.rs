@@ -1,6 +1,6 @@
 //! A change in progress. It remembers what it replaced, so it can be rolled back or turned into events.
 
-use crate::copies::{Accepted, Refusal};
+use crate::copies::{Accepted, CopiesRefusal};
 use crate::{Event, Key, LogIndex, Record, Revision, State};
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(crate) struct Change<'a> {
     /// Items and stores that were changed and cannot be rolled back.
     pub(crate) touched: Vec<Key>,
     /// The answers to a batch of items.
-    pub(crate) answers: Option<Vec<Result<Accepted, Refusal>>>,
+    pub(crate) answers: Option<Vec<Result<Accepted, CopiesRefusal>>>,
 }
 
 impl<'a> Change<'a> {

@@ -23,7 +23,7 @@ pub struct RequestId {
 /// A client's registration and its recent answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
-pub struct Client {
+pub struct ClientRecord {
     /// The client's id: the index of the entry that registered the client.
     #[n(0)] pub id: ClientId,
     /// The last entry in which the client was active. Over the limit, the least recently active client is dropped.
@@ -36,7 +36,7 @@ pub struct Client {
     #[n(4)] pub owner: Option<Principal>,
 }
 
-impl Client {
+impl ClientRecord {
     /// How much text the answers from `first` on hold, in bytes.
     pub(crate) fn text_bytes(&self, first: u64) -> usize {
         let kept = self.answers.range(first..).map(|(_, answer)| answer);

@@ -2,7 +2,7 @@
 
 use crate::{
     Cause, Endpoint, Epoch, Lifecycle, LoginName, NodeRef, Note, PinKind, Revision, ServerId,
-    ServiceName, Subject, Timestamp, access::Role, wording::Unknown,
+    ServiceName, Subject, Timestamp, access::AccessRole, wording::Unknown,
 };
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
@@ -73,13 +73,13 @@ pub enum HistoryEvent {
     /// An operator entered what the disks have of this many items into a ledger.
     #[n(26)] Accepted { #[n(0)] service: ServiceName, #[n(1)] items: u64, #[n(2)] first: Note },
     /// An admin made an invite.
-    #[n(15)] Invited { #[n(0)] role: Role, #[n(1)] name: Option<LoginName>, #[n(2)] uses: u32 },
+    #[n(15)] Invited { #[n(0)] role: AccessRole, #[n(1)] name: Option<LoginName>, #[n(2)] uses: u32 },
     /// A server, node or login got its identity.
     #[n(16)] Enrolled(#[n(0)] Subject),
     /// An admin revoked an identity or an invite.
     #[n(17)] Revoked(#[n(0)] Subject),
     /// An admin changed the rights of an identity. The values are its new role and its first few services.
-    #[n(18)] RightsSet { #[n(0)] of: Subject, #[n(1)] role: Role, #[n(2)] services: Vec<ServiceName> },
+    #[n(18)] RightsSet { #[n(0)] of: Subject, #[n(1)] role: AccessRole, #[n(2)] services: Vec<ServiceName> },
     /// A node or login replaced its key.
     #[n(19)] KeyRenewed(#[n(0)] Subject),
     /// An admin retired the old authorities.

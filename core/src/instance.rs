@@ -9,13 +9,13 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What an instance is doing. Peers and stores of copies are [`Role::Peer`].
+/// What an instance is doing. Peers and stores of copies are [`InstanceRole::Peer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[derive(Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
 #[rustfmt::skip]
-pub enum Role {
+pub enum InstanceRole {
     /// Takes writes.
     #[n(0)] Primary,
     /// Follows the primary.
@@ -24,7 +24,7 @@ pub enum Role {
     #[n(2)] Peer,
 }
 
-impl fmt::Display for Role {
+impl fmt::Display for InstanceRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Primary => "primary",
@@ -81,7 +81,7 @@ pub struct Report {
     /// The health of the instance.
     #[n(0)] pub health: Health,
     /// The role of the instance, and the epoch of that role.
-    #[n(1)] pub role: Option<(Role, Epoch)>,
+    #[n(1)] pub role: Option<(InstanceRole, Epoch)>,
     /// The position of the instance in its history of writes.
     #[n(2)] pub position: Position,
     /// A remark, such as the error that makes the instance fail.

@@ -34,8 +34,8 @@ pub use crate::violation::Violation;
 pub use copies::check_copies_step;
 
 use crate::{
-    Applied, Assignment, Event, FenceProof, Key, Kind, Lifecycle, Outcome, Record, Scope,
-    ServerStatus, State, limits,
+    Applied, Assignment, Event, FenceProof, Key, Lifecycle, Outcome, Record, Scope, ServerStatus,
+    ServiceKind, State, limits,
 };
 use std::collections::BTreeMap;
 
@@ -122,7 +122,7 @@ fn assignments(state: &State, found: &mut Found) {
     for service in state
         .services
         .values()
-        .filter(|service| service.kind() == Kind::Primary)
+        .filter(|service| service.kind() == ServiceKind::Primary)
     {
         let known = state.assignments.contains_key(&service.name);
         found.check(5, known, || format!("{} has no assignment", service.name));
@@ -132,7 +132,7 @@ fn assignments(state: &State, found: &mut Found) {
         let owned = state
             .services
             .get(name)
-            .is_some_and(|s| s.kind() == Kind::Primary);
+            .is_some_and(|s| s.kind() == ServiceKind::Primary);
         found.check(5, owned || vacant, || {
             format!("{now:?} without its service")
         });

@@ -71,7 +71,7 @@ pub mod wording;
 pub use apply::Restore;
 pub use assignment::Assignment;
 pub use automation::{Automation, ControlLoss};
-pub use client::{Client, RequestId};
+pub use client::{ClientRecord, RequestId};
 pub use command::{Command, Envelope};
 pub use delivery::Delivery;
 pub use digest::Digest;
@@ -79,12 +79,12 @@ pub use era::{Era, Horizon, Roster};
 pub use event::Event;
 pub use history::{HistoryEntry, HistoryEvent};
 pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId};
-pub use instance::{Health, Instance, Report, Role};
+pub use instance::{Health, Instance, InstanceRole, Report};
 pub use instance_facts::{
     AgentFacts, BarrierKind, InstanceFacts, MemoryLimit, TestWrite, Unfit, Unmanaged,
 };
 pub use name::{HookName, LoginName, NameError, NodeName, ServiceName, Zone};
-pub use node::{Lifecycle, Node, NodeRef};
+pub use node::{Lifecycle, NodeRecord, NodeRef};
 pub use orders::{
     CopyOrder, HolderStatus, OrderKind, OrderProgress, OrderReport, Source, StoredCopy,
 };
@@ -93,9 +93,11 @@ pub use pause::{Pause, Scope};
 pub use pin::{Pin, PinKind};
 pub use planner::balance::{Move, balance};
 pub use planner::topology::{
-    self, Plan, Step, Topology, TopologyInstance, TopologyNode, TopologyService,
+    self, Topology, TopologyInstance, TopologyNode, TopologyPlan, TopologyService, TopologyStep,
 };
-pub use policy::{CopiesPolicy, Kind, LossPolicy, PeersPolicy, Policy, PolicyError, PrimaryPolicy};
+pub use policy::{
+    CopiesPolicy, LossPolicy, PeersPolicy, Policy, PolicyError, PrimaryPolicy, ServiceKind,
+};
 pub use position::{Ancestor, Comparison, HistoryId, Position};
 pub use receipt::{Account, Cause, Completeness, Considered, FenceProof, Phase, Receipt, Timeline};
 pub use record::{Key, Record};
@@ -104,14 +106,14 @@ pub use rules::Ask;
 pub use server::{ServerRecord, ServerStatus};
 pub use service::Service;
 pub use session::{
-    Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence, PrimaryState,
-    Rejoin, Returned, Surveyed, Wanted, Writes,
+    DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence,
+    PrimaryState, Rejoin, Returned, Surveyed, Writes,
 };
 pub use settings::Settings;
 pub use state::State;
-pub use status::{Disk, Finding, LogState, Problem, Severity};
+pub use status::{DiskUsage, Finding, LogState, Problem, Severity};
 pub use subject::Subject;
 pub use text::{Attributes, Endpoint, Note, TextError};
 pub use time::{Millis, Moment, Period, PeriodError, Timestamp};
 pub use view::{Filter, RecordKind};
-pub use watch::{Batch, Compacted, Ring};
+pub use watch::{Compacted, EventBatch, Ring};

@@ -68,7 +68,7 @@ impl fmt::Display for Lifecycle {
 /// A managed machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
-pub struct Node {
+pub struct NodeRecord {
     /// The node's id, never reused.
     #[n(0)] pub id: NodeId,
     /// The node's name, unique among nodes that are not removed.
@@ -91,7 +91,7 @@ pub struct Node {
     #[n(9)] pub modified: Revision,
 }
 
-impl Node {
+impl NodeRecord {
     /// The node in its present incarnation.
     #[must_use]
     pub fn member(&self) -> Member {

@@ -1,6 +1,6 @@
 //! The outcome of a command.
 
-use crate::copies::{Accepted, Refusal};
+use crate::copies::{Accepted, CopiesRefusal};
 use crate::{ClientId, Epoch, Event, Key, NodeId, Reject, Revision};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -41,7 +41,7 @@ pub enum Outcome {
         /// The state's revision after the batch.
         #[n(0)] revision: Revision,
         /// The answer for each item, in order.
-        #[cbor(skip)] answers: Vec<Result<Accepted, Refusal>>,
+        #[cbor(skip)] answers: Vec<Result<Accepted, CopiesRefusal>>,
     },
     /// The command changed nothing, for this reason.
     #[n(2)] Rejected(#[n(0)] Reject),

@@ -13,7 +13,7 @@ use std::fmt;
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
 #[rustfmt::skip]
-pub enum Kind {
+pub enum ServiceKind {
     /// One primary, the others follow it.
     #[n(0)] Primary,
     /// Equals; load is spread over them.
@@ -22,7 +22,7 @@ pub enum Kind {
     #[n(2)] Copies,
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for ServiceKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Primary => "primary",
@@ -239,21 +239,21 @@ fn at_most(name: &str, value: u32, of: &str, most: u32) -> Result<(), PolicyErro
 impl Policy {
     /// The defaults for a kind.
     #[must_use]
-    pub fn default_for(kind: Kind) -> Self {
+    pub fn default_for(kind: ServiceKind) -> Self {
         match kind {
-            Kind::Primary => Self::Primary(PrimaryPolicy::default()),
-            Kind::Peers => Self::Peers(PeersPolicy::default()),
-            Kind::Copies => Self::Copies(CopiesPolicy::default()),
+            ServiceKind::Primary => Self::Primary(PrimaryPolicy::default()),
+            ServiceKind::Peers => Self::Peers(PeersPolicy::default()),
+            ServiceKind::Copies => Self::Copies(CopiesPolicy::default()),
         }
     }
 
     /// The kind of service that this is for.
     #[must_use]
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ServiceKind {
         match self {
-            Self::Primary(_) => Kind::Primary,
-            Self::Peers(_) => Kind::Peers,
-            Self::Copies(_) => Kind::Copies,
+            Self::Primary(_) => ServiceKind::Primary,
+            Self::Peers(_) => ServiceKind::Peers,
+            Self::Copies(_) => ServiceKind::Copies,
         }
     }
 
@@ -325,7 +325,11 @@ mod tests {
         for (policy, sentence) in table {
             assert_eq!(policy.validate().unwrap_err().to_string(), sentence);
         }
-        for kind in [Kind::Primary, Kind::Peers, Kind::Copies] {
+        for kind in [
+            ServiceKind::Primary,
+            ServiceKind::Peers,
+            ServiceKind::Copies,
+        ] {
             assert_eq!(Policy::default_for(kind).validate(), Ok(()));
             assert_eq!(Policy::default_for(kind).kind(), kind);
         }

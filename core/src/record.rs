@@ -3,8 +3,9 @@
 use crate::access::{AccessKey, AccessRecord};
 use crate::copies::{Floor, HolderRecord, ItemName, ItemRecord, Rebalance};
 use crate::{
-    Assignment, Automation, Client, ClientId, Epoch, HistoryEntry, Instance, Node, NodeId, Pause,
-    Pin, Receipt, Revision, Scope, ServerId, ServerRecord, Service, ServiceName, Settings,
+    Assignment, Automation, ClientId, ClientRecord, Epoch, HistoryEntry, Instance, NodeId,
+    NodeRecord, Pause, Pin, Receipt, Revision, Scope, ServerId, ServerRecord, Service, ServiceName,
+    Settings,
 };
 use crate::{Delivery, HookName};
 use serde::{Deserialize, Serialize};
@@ -130,7 +131,7 @@ pub enum Record {
     /// A server.
     Server(Arc<ServerRecord>),
     /// A node.
-    Node(Arc<Node>),
+    Node(Arc<NodeRecord>),
     /// A service.
     Service(Arc<Service>),
     /// The assignment of a service with a primary.
@@ -142,7 +143,7 @@ pub enum Record {
     /// An entry of the history.
     History(Arc<HistoryEntry>),
     /// A client's registration.
-    Client(Arc<Client>),
+    Client(Arc<ClientRecord>),
     /// The automation settings.
     Automation(Arc<Automation>),
     /// A pause.

@@ -2,7 +2,7 @@
 //!
 //! Everything is denied unless a rule allows it. A new command does not compile without a rule.
 
-use crate::access::{AccessCommand, Denied, Identity, Principal, Role};
+use crate::access::{AccessCommand, AccessRole, Denied, Identity, Principal};
 use crate::copies::CopiesCommand;
 use crate::{ClientId, Command, NodeId, NodeRef, ServiceName, State};
 
@@ -33,9 +33,9 @@ impl Ask<'_> {
         let rules = Rules { state, caller };
         match self {
             Self::Read => Ok(()),
-            Self::Inspect => rules.at_least(Role::Reader),
-            Self::Operate => rules.at_least(Role::Operator),
-            Self::Administer => rules.at_least(Role::Admin),
+            Self::Inspect => rules.at_least(AccessRole::Reader),
+            Self::Operate => rules.at_least(AccessRole::Operator),
+            Self::Administer => rules.at_least(AccessRole::Admin),
             Self::Attend(node) => rules.is(&Principal::Node(node)),
             Self::Items(service) => rules.own_service(service),
             Self::Client(id) => rules.own_client(id),
@@ -81,11 +81,11 @@ impl Rules<'_> {
             | Command::SetAutomation { .. }
             | Command::SetPause { .. }
             | Command::RemovePause { .. }
-            | Command::Acknowledge { .. } => self.at_least(Role::Operator),
+            | Command::Acknowledge { .. } => self.at_least(AccessRole::Operator),
             Command::SetSettings { .. }
             | Command::RaiseFeatureLevel { .. }
             | Command::AdmitServer { .. }
-            | Command::RetireServer { .. } => self.at_least(Role::Admin),
+            | Command::RetireServer { .. } => self.at_least(AccessRole::Admin),
             Command::BindServer { .. }
             | Command::BeginEra { .. }
             | Command::Adopt { .. }
@@ -110,7 +110,7 @@ impl Rules<'_> {
             }
             CopiesCommand::Empty { .. }
             | CopiesCommand::Rebalance(_)
-            | CopiesCommand::Accept(_) => self.at_least(Role::Operator),
+            | CopiesCommand::Accept(_) => self.at_least(AccessRole::Operator),
             CopiesCommand::Verify(_)
             | CopiesCommand::Assign(_)
             | CopiesCommand::Drop(_)
@@ -124,24 +124,26 @@ impl Rules<'_> {
     fn access(&self, what: &AccessCommand) -> Result<(), Denied> {
         match what {
             AccessCommand::Renew { of, .. } | AccessCommand::Confirm { of, .. } => self.is(of),
-            AccessCommand::Invite(invite) => self.at_least(Role::Admin).and(self.is(&invite.by)),
+            AccessCommand::Invite(invite) => {
+                self.at_least(AccessRole::Admin).and(self.is(&invite.by))
+            }
             AccessCommand::AddAuthority { .. }
             | AccessCommand::RetireAuthorities { .. }
             | AccessCommand::Withdraw(_)
             | AccessCommand::Revoke { .. }
-            | AccessCommand::SetRights { .. } => self.at_least(Role::Admin),
+            | AccessCommand::SetRights { .. } => self.at_least(AccessRole::Admin),
             AccessCommand::BindServer { .. }
             | AccessCommand::Redeem { .. }
             | AccessCommand::Readmit { .. } => Err(Denied::LeaderOnly),
         }
     }
 
-    fn at_least(&self, needs: Role) -> Result<(), Denied> {
+    fn at_least(&self, needs: AccessRole) -> Result<(), Denied> {
         let rank = |role| match role {
-            Role::Node | Role::Service => 0,
-            Role::Reader => 1,
-            Role::Operator => 2,
-            Role::Admin | Role::Server => 3,
+            AccessRole::Node | AccessRole::Service => 0,
+            AccessRole::Reader => 1,
+            AccessRole::Operator => 2,
+            AccessRole::Admin | AccessRole::Server => 3,
         };
         let has = self.caller.rights.role;
         require(rank(has) >= rank(needs), Denied::NeedsRole { has, needs })
@@ -153,10 +155,10 @@ impl Rules<'_> {
 
     /// A reader could fill the log with commands that change nothing. So only nodes, operators and higher roles pass.
     fn writes(&self) -> Result<(), Denied> {
-        if self.caller.rights.role == Role::Node {
+        if self.caller.rights.role == AccessRole::Node {
             return Ok(());
         }
-        self.at_least(Role::Operator)
+        self.at_least(AccessRole::Operator)
     }
 
     /// Checks that the caller owns a registration. Otherwise an attacker could plant the answers to a victim's next
@@ -168,8 +170,8 @@ impl Rules<'_> {
     }
 
     fn own_node(&self, node: &NodeRef) -> Result<(), Denied> {
-        if self.caller.rights.role != Role::Node {
-            return self.at_least(Role::Operator);
+        if self.caller.rights.role != AccessRole::Node {
+            return self.at_least(AccessRole::Operator);
         }
         let node = self.state.find_node(node).ok_or(Denied::NotOwn)?;
         self.is(&Principal::Node(node.id))
@@ -180,8 +182,8 @@ impl Rules<'_> {
         let Identity {
             principal, rights, ..
         } = self.caller;
-        if !matches!(rights.role, Role::Node | Role::Service) {
-            return self.at_least(Role::Operator);
+        if !matches!(rights.role, AccessRole::Node | AccessRole::Service) {
+            return self.at_least(AccessRole::Operator);
         }
         let runs =
             matches!(principal, Principal::Node(id) if self.state.instance(service, *id).is_some());

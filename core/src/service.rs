@@ -1,6 +1,6 @@
 //! Services: what the nodes run.
 
-use crate::{Kind, Policy, Revision, ServiceName};
+use crate::{Policy, Revision, ServiceKind, ServiceName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,7 @@ pub struct Service {
 impl Service {
     /// The kind of the service, which its policy sets.
     #[must_use]
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ServiceKind {
         self.policy.kind()
     }
 }

@@ -5,8 +5,8 @@
 //! the log.
 
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, HolderStatus, Horizon, Incarnation, Lifecycle, Member,
-    Millis, NodeId, Note, Position, Report, Role, Roster, ServerId, ServiceName,
+    ControlLoss, CopyOrder, Endpoint, Epoch, HolderStatus, Horizon, Incarnation, InstanceRole,
+    Lifecycle, Member, Millis, NodeId, Note, Position, Report, Roster, ServerId, ServiceName,
 };
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
@@ -38,7 +38,8 @@ impl Heartbeat {
     /// Whether all instances serve as peers. Then no failover waits for this heartbeat.
     #[must_use]
     pub fn is_of_peers(&self) -> bool {
-        let is_peer = |status: &InstanceStatus| matches!(status.report.role, Some((Role::Peer, _)));
+        let is_peer =
+            |status: &InstanceStatus| matches!(status.report.role, Some((InstanceRole::Peer, _)));
         self.statuses.iter().all(is_peer)
     }
 }
@@ -235,7 +236,7 @@ pub struct Directive {
     /// The assignment, if the service has one.
     pub roster: Option<Roster>,
     /// The role that the instance should have.
-    pub wanted: Wanted,
+    pub wanted: DesiredRole,
     /// As primary: hold writes back, for this long at most.
     pub quiesce: Option<Millis>,
     /// Answer the survey of this number with the current position. In a failover the instance first
@@ -250,7 +251,7 @@ pub struct Directive {
 
 /// The role that an instance should have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wanted {
+pub enum DesiredRole {
     /// Take writes.
     Primary {
         /// How many replicas must have a write before it is acknowledged.

@@ -1,16 +1,16 @@
 //! The replicated state: all records, and what is derived from them.
 
 use crate::access::{
-    DAY, Denied, Fingerprint, INVITE_LASTS_MAX, Identity, Invite, Principal, Registry,
+    DAY, Denied, Fingerprint, INVITE_LASTS_MAX, Identity, JoinTokenRecord, Principal, Registry,
 };
 use crate::copies::{HolderRecord, ItemName, ItemRecord, Ledger, Rebalance, TooFew};
 use crate::rules::{Ask, require};
 use crate::subject::Subject;
 use crate::{
-    Assignment, Automation, Client, ClientId, Delivery, Epoch, HistoryEntry, HookName, Instance,
-    Key, Lifecycle, LogIndex, Node, NodeId, NodeName, NodeRef, Pause, Pin, Policy, Receipt, Record,
-    Revision, Scope, ServerId, ServerRecord, ServerStatus, Service, ServiceName, Settings,
-    Timestamp,
+    Assignment, Automation, ClientId, ClientRecord, Delivery, Epoch, HistoryEntry, HookName,
+    Instance, Key, Lifecycle, LogIndex, NodeId, NodeName, NodeRecord, NodeRef, Pause, Pin, Policy,
+    Receipt, Record, Revision, Scope, ServerId, ServerRecord, ServerStatus, Service, ServiceName,
+    Settings, Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,14 +26,14 @@ pub struct State {
     pub(crate) revision: Revision,
     pub(crate) settings: Arc<Settings>,
     pub(crate) servers: BTreeMap<ServerId, Arc<ServerRecord>>,
-    pub(crate) nodes: BTreeMap<NodeId, Arc<Node>>,
+    pub(crate) nodes: BTreeMap<NodeId, Arc<NodeRecord>>,
     pub(crate) services: BTreeMap<ServiceName, Arc<Service>>,
     pub(crate) assignments: BTreeMap<ServiceName, Arc<Assignment>>,
     pub(crate) instances: BTreeMap<ServiceName, BTreeMap<NodeId, Arc<Instance>>>,
     pub(crate) pins: BTreeMap<NodeId, Arc<Pin>>,
     pub(crate) history: BTreeMap<Revision, Arc<HistoryEntry>>,
     pub(crate) deliveries: BTreeMap<crate::HookName, Arc<crate::Delivery>>,
-    pub(crate) clients: BTreeMap<ClientId, Arc<Client>>,
+    pub(crate) clients: BTreeMap<ClientId, Arc<ClientRecord>>,
     pub(crate) automation: Arc<Automation>,
     pub(crate) pauses: BTreeMap<Scope, Arc<Pause>>,
     pub(crate) receipts: BTreeMap<ServiceName, BTreeMap<Epoch, Arc<Receipt>>>,
@@ -83,7 +83,7 @@ impl State {
 
     /// Nodes by id, removed ones included.
     #[must_use]
-    pub fn nodes(&self) -> &BTreeMap<NodeId, Arc<Node>> {
+    pub fn nodes(&self) -> &BTreeMap<NodeId, Arc<NodeRecord>> {
         &self.nodes
     }
 
@@ -142,7 +142,7 @@ impl State {
 
     /// Registrations of clients.
     #[must_use]
-    pub fn clients(&self) -> &BTreeMap<ClientId, Arc<Client>> {
+    pub fn clients(&self) -> &BTreeMap<ClientId, Arc<ClientRecord>> {
         &self.clients
     }
 
@@ -182,7 +182,7 @@ impl State {
 
     /// The present node with this id or name. A removed node is found only by its id.
     #[must_use]
-    pub fn find_node(&self, node: &NodeRef) -> Option<&Arc<Node>> {
+    pub fn find_node(&self, node: &NodeRef) -> Option<&Arc<NodeRecord>> {
         match node {
             NodeRef::Id(id) => self.nodes.get(id),
             NodeRef::Name(name) => self.nodes.get(self.derived.node_names.get(name)?),
@@ -352,7 +352,7 @@ impl State {
         NodeId(last.max(self.era().node_floor().0)).next()
     }
 
-    fn put_node(&mut self, node: Arc<Node>) {
+    fn put_node(&mut self, node: Arc<NodeRecord>) {
         self.delete_node(node.id);
         if node.is_present() {
             self.derived.node_names.insert(node.name.clone(), node.id);
@@ -424,7 +424,7 @@ impl State {
         }
     }
 
-    fn put_client(&mut self, client: Arc<Client>) {
+    fn put_client(&mut self, client: Arc<ClientRecord>) {
         self.delete_client(client.id);
         self.derived
             .clients_by_activity
@@ -496,7 +496,7 @@ impl State {
     /// Records of stores, rebalances and items, in key order.
     fn copies_records(&self) -> impl Iterator<Item = Record> {
         let holders = self.ledgers.iter().flat_map(|(service, ledger)| {
-            let nodes = ledger.holders().map(crate::copies::Holder::node);
+            let nodes = ledger.holders().map(crate::copies::HolderState::node);
             nodes.filter_map(|node| self.holder(service, node))
         });
         let rebalances = self.rebalances.values().cloned().map(Record::Rebalance);
@@ -689,7 +689,7 @@ impl State {
     ///
     /// # Errors
     /// The invite is unknown or expired, or its author may no longer invite.
-    pub fn invite(&self, id: &Fingerprint, now: Timestamp) -> Result<&Invite, Denied> {
+    pub fn invite(&self, id: &Fingerprint, now: Timestamp) -> Result<&JoinTokenRecord, Denied> {
         let invite = self.access.invites.get(id).ok_or(Denied::UnknownInvite)?;
         let until = invite.until;
         // A leader whose clock was far ahead could leave an invite that is valid for years. So refuse such an invite.

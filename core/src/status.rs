@@ -4,7 +4,7 @@
 //! |---|---|
 //! | the heartbeats of a service's agents | [`Controller::findings`](crate::controller::Controller::findings) |
 //! | which nodes the leader hears | [`Hearing::findings`](crate::controller::Hearing::findings) |
-//! | the logs and the disks of the servers | [`LogState::finding`], [`Disk::findings`], [`State::server_findings`] |
+//! | the logs and the disks of the servers | [`LogState::finding`], [`DiskUsage::findings`], [`State::server_findings`] |
 //! | what operators have decided | [`State::findings`] |
 //!
 //! The leader puts these together for `Admin.Status`. Every other surface shows that answer.
@@ -12,10 +12,10 @@
 mod access;
 
 use crate::{
-    Cause, Completeness, Epoch, Health, HookName, Instance, Lifecycle, LogIndex, Millis, NodeId,
-    NodeName, NodeRef, Note, PinKind, Role, Scope, ServerId, ServerStatus, ServiceName, State,
-    Subject, Timestamp,
-    access::Concern,
+    Cause, Completeness, Epoch, Health, HookName, Instance, InstanceRole, Lifecycle, LogIndex,
+    Millis, NodeId, NodeName, NodeRef, Note, PinKind, Scope, ServerId, ServerStatus, ServiceName,
+    State, Subject, Timestamp,
+    access::AccessProblem,
     decision::{Activity, Hold, NodeTrouble},
     wording::Unknown,
 };
@@ -143,7 +143,7 @@ pub enum Problem {
     /// The node drains or is under maintenance, for the operator's reason.
     NotActive { lifecycle: Lifecycle, reason: Note },
     /// An identity, an invite or the authority needs an admin.
-    Access(Concern),
+    Access(AccessProblem),
     /// No quorum has confirmed the state of the server that answers.
     NoQuorum,
     /// The leader's controller has not contributed to the verdict.
@@ -294,7 +294,7 @@ impl LogState {
 
 /// The disk of a server's data folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Disk {
+pub struct DiskUsage {
     /// The bytes that the server can still write.
     pub free: u64,
     /// The size of the file system, in bytes.
@@ -303,7 +303,7 @@ pub struct Disk {
     pub sync: Millis,
 }
 
-impl Disk {
+impl DiskUsage {
     /// An election needs several syncs, and a leader's lease lasts only 130 ms by default.
     const SLOW: Millis = Millis(80);
 
@@ -377,7 +377,8 @@ impl State {
             let instance = assignment
                 .primary
                 .and_then(|it| self.instance(service, it.node));
-            instance.is_some_and(|it| it.report.role == Some((Role::Primary, assignment.epoch)))
+            instance
+                .is_some_and(|it| it.report.role == Some((InstanceRole::Primary, assignment.epoch)))
         })
     }
 
@@ -446,7 +447,7 @@ impl State {
         for invite in self.access.invites.values() {
             if invite.uses > 1 && self.invite(&invite.id, now).is_ok() {
                 let (id, uses) = (invite.id.to_string(), invite.uses);
-                found.push(Concern::InviteForMany { id, uses }.about(Subject::Cluster));
+                found.push(AccessProblem::InviteForMany { id, uses }.about(Subject::Cluster));
             }
         }
         if self
@@ -457,7 +458,7 @@ impl State {
             .count()
             > 1
         {
-            found.push(Concern::RotationUnfinished.about(Subject::Authority));
+            found.push(AccessProblem::RotationUnfinished.about(Subject::Authority));
         }
         found
     }

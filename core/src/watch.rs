@@ -6,7 +6,7 @@ use std::{collections::VecDeque, fmt, sync::Arc};
 
 /// The events of one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Batch {
+pub struct EventBatch {
     /// The revision that produced the events.
     pub revision: Revision,
     /// How the visible state differs from the one before, in key order.
@@ -35,7 +35,7 @@ impl std::error::Error for Compacted {}
 /// The latest events.
 #[derive(Debug, Clone)]
 pub struct Ring {
-    batches: VecDeque<Batch>,
+    batches: VecDeque<EventBatch>,
     events: usize,
     events_max: usize,
     floor: Revision,
@@ -65,7 +65,7 @@ impl Ring {
             return self.reset(revision);
         }
         self.events = self.events.saturating_add(events.len());
-        self.batches.push_back(Batch {
+        self.batches.push_back(EventBatch {
             revision,
             events: events.into(),
         });
@@ -93,7 +93,7 @@ impl Ring {
     ///
     /// # Errors
     /// [`Compacted`] if some of them are no longer kept. Start again with a snapshot.
-    pub fn after(&self, cursor: Revision, max: usize) -> Result<Vec<Batch>, Compacted> {
+    pub fn after(&self, cursor: Revision, max: usize) -> Result<Vec<EventBatch>, Compacted> {
         if cursor < self.floor {
             return Err(Compacted { oldest: self.floor });
         }
@@ -128,7 +128,7 @@ mod tests {
         ring
     }
 
-    fn revisions(batches: &[Batch]) -> Vec<u64> {
+    fn revisions(batches: &[EventBatch]) -> Vec<u64> {
         batches.iter().map(|b| b.revision.0).collect()
     }
 

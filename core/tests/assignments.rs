@@ -2,8 +2,8 @@
 
 use crate::fixture::*;
 use tenure_core::{
-    Assignment, Command, Created, Epoch, Instance, Kind, Lifecycle, Loss, NodeId, Outcome, PinKind,
-    Policy, RejectCode, Report, Revision, Role, Subject, limits::IN_SYNC_MAX,
+    Assignment, Command, Created, Epoch, Instance, InstanceRole, Lifecycle, Loss, NodeId, Outcome,
+    PinKind, Policy, RejectCode, Report, Revision, ServiceKind, Subject, limits::IN_SYNC_MAX,
 };
 
 use Expect::{Changes, Nothing, Rejects};
@@ -34,7 +34,7 @@ fn in_sync(nodes: &[u64]) -> std::collections::BTreeSet<NodeId> {
 fn serving(mut world: World) -> World {
     let member = now(&world, "sql").primary.expect("sql has a primary");
     let said = Report {
-        role: Some((Role::Primary, Epoch(1))),
+        role: Some((InstanceRole::Primary, Epoch(1))),
         ..Report::default()
     };
     world.must(report("sql", member, None, said));
@@ -316,7 +316,7 @@ fn under_never_only_the_in_sync_set_takes_over() {
     for node in 1..=3 {
         world.must(add_node(&format!("n{node}")));
         if node == 1 {
-            world.must(add_service("db", Policy::default_for(Kind::Primary)));
+            world.must(add_service("db", Policy::default_for(ServiceKind::Primary)));
         }
         world.must(add_instance("db", node, 100));
     }

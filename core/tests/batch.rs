@@ -2,8 +2,8 @@
 
 use crate::fixture::*;
 use tenure_core::{
-    ClientId, Command, Epoch, HistoryEvent, Key, Kind, Lifecycle, NodeId, Policy, RejectCode,
-    Revision, Subject, limits::BATCH_COMMANDS_MAX,
+    ClientId, Command, Epoch, HistoryEvent, Key, Lifecycle, NodeId, Policy, RejectCode, Revision,
+    ServiceKind, Subject, limits::BATCH_COMMANDS_MAX,
 };
 
 use Expect::{Changes, Nothing, Rejects};
@@ -12,7 +12,7 @@ use Expect::{Changes, Nothing, Rejects};
 fn a_batch_is_all_or_nothing() {
     let whole = vec![
         add_node("f"),
-        add_service("new", Policy::default_for(Kind::Primary)),
+        add_service("new", Policy::default_for(ServiceKind::Primary)),
         add_instance("new", 6, 100),
         set_primary("new", 6, 0),
     ];

@@ -3,7 +3,8 @@
 use crate::fixture::*;
 use tenure_core::copies::CopiesCommand;
 use tenure_core::{
-    Command, Created, Era, Key, Kind, Note, Policy, RejectCode, Restore, Scope, ServerId, Timestamp,
+    Command, Created, Era, Key, Note, Policy, RejectCode, Restore, Scope, ServerId, ServiceKind,
+    Timestamp,
 };
 
 fn restore(world: &mut World) {
@@ -19,7 +20,10 @@ fn restore(world: &mut World) {
 #[test]
 fn a_restored_ledger_takes_no_change_until_an_operator_accepts_it() {
     let mut world = World::small();
-    world.must(add_service("files", Policy::default_for(Kind::Copies)));
+    world.must(add_service(
+        "files",
+        Policy::default_for(ServiceKind::Copies),
+    ));
     restore(&mut world);
     let (files, scope) = (|| service("files"), || Scope::Service(service("files")));
     let remove = Command::Copies {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use tenure_core::{
     Applied, Attributes, Command, Created, Endpoint, Envelope, Epoch, Health, Incarnation, Key,
-    Kind, Lifecycle, LossPolicy, Member, NodeId, NodeName, NodeRef, Note, Outcome, Policy,
-    PrimaryPolicy, Record, Reject, RejectCode, Report, RequestId, Revision, ServerId, ServiceName,
+    Lifecycle, LossPolicy, Member, NodeId, NodeName, NodeRef, Note, Outcome, Policy, PrimaryPolicy,
+    Record, Reject, RejectCode, Report, RequestId, Revision, ServerId, ServiceKind, ServiceName,
     State, Subject, Timestamp, Zone, invariants,
 };
 
@@ -122,10 +122,10 @@ impl World {
         world.must(remove_node(5, world.at_node(5)));
         for (name, policy) in [
             ("sql", bounded()),
-            ("safe", Policy::default_for(Kind::Primary)),
-            ("web", Policy::default_for(Kind::Peers)),
-            ("git", Policy::default_for(Kind::Copies)),
-            ("idle", Policy::default_for(Kind::Primary)),
+            ("safe", Policy::default_for(ServiceKind::Primary)),
+            ("web", Policy::default_for(ServiceKind::Peers)),
+            ("git", Policy::default_for(ServiceKind::Copies)),
+            ("idle", Policy::default_for(ServiceKind::Primary)),
         ] {
             world.must(add_service(name, policy));
         }

@@ -11,8 +11,8 @@ use std::{
     sync::Arc,
 };
 use tenure_core::{
-    Applied, Command, Done, Epoch, Event, Key, LogIndex, Node, NodeId, Outcome, Record, Reject,
-    RejectCode, Revision, State, Subject, invariants::check_step, limits::IN_SYNC_MAX,
+    Applied, Command, Done, Epoch, Event, Key, LogIndex, NodeId, NodeRecord, Outcome, Record,
+    Reject, RejectCode, Revision, State, Subject, invariants::check_step, limits::IN_SYNC_MAX,
 };
 
 /// The differences between two states, as `apply` would report them.
@@ -179,7 +179,7 @@ fn an_in_sync_set_over_its_bound_is_found() {
     for id in 1..=most + 1 {
         let name = node_name(&format!("n{id}"));
         let id = NodeId(id);
-        before.put(Record::Node(Arc::new(Node {
+        before.put(Record::Node(Arc::new(NodeRecord {
             id,
             name,
             ..(*a).clone()

@@ -6,10 +6,10 @@ use crate::{
 };
 use std::sync::Arc;
 use tenure_core::{
-    Assignment, Automation, Cause, Client, ClientId, Completeness, Detail, Done, Epoch, FenceProof,
-    Incarnation, Instance, Key, Kind, Lifecycle, LogIndex, Loss, Millis, Node, NodeId, Outcome,
-    Pause, Pin, PinKind, Policy, PrimaryPolicy, Receipt, Record, Reject, RejectCode, Revision,
-    Scope, ServerId, ServerStatus, Service, State, Subject, Timestamp,
+    Assignment, Automation, Cause, ClientId, ClientRecord, Completeness, Detail, Done, Epoch,
+    FenceProof, Incarnation, Instance, Key, Lifecycle, LogIndex, Loss, Millis, NodeId, NodeRecord,
+    Outcome, Pause, Pin, PinKind, Policy, PrimaryPolicy, Receipt, Record, Reject, RejectCode,
+    Revision, Scope, ServerId, ServerStatus, Service, ServiceKind, State, Subject, Timestamp,
     limits::{CLIENT_WINDOW_MAX, PAUSES_MAX, RECEIPTS_PER_SERVICE_MAX, WEIGHT_MAX},
 };
 
@@ -34,7 +34,7 @@ pub fn sql(state: &mut State, edit: fn(&mut Assignment)) {
     change!(state, Assignment, Key::Assignment(service("sql")), edit);
 }
 
-pub fn node(state: &mut State, id: u64, edit: fn(&mut Node)) {
+pub fn node(state: &mut State, id: u64, edit: fn(&mut NodeRecord)) {
     change!(state, Node, Key::Node(NodeId(id)), edit);
 }
 
@@ -56,7 +56,7 @@ pub fn client(state: &mut State, id: u64, last_active: u64, first_incomplete: u6
         revision: Revision(1),
         created: None,
     });
-    state.put(Record::Client(Arc::new(Client {
+    state.put(Record::Client(Arc::new(ClientRecord {
         owner: None,
         id: ClientId(id),
         last_active: LogIndex(last_active),
@@ -116,7 +116,7 @@ pub const THINGS: &[Plant] = &[
     (&[5], "a service without assignment", |state| {
         let it = Service {
             name: service("new"),
-            policy: Policy::default_for(Kind::Primary),
+            policy: Policy::default_for(ServiceKind::Primary),
             created: Revision(1),
             modified: Revision(1),
         };
@@ -125,13 +125,13 @@ pub const THINGS: &[Plant] = &[
     (&[5], "a primary of peers", |state| {
         let key = Key::Service(service("sql"));
         change!(state, Service, key, |it| it.policy =
-            Policy::default_for(Kind::Peers));
+            Policy::default_for(ServiceKind::Peers));
     }),
     (&[7], "two of one name", |state| {
         let Some(Record::Node(old)) = state.get(&Key::Node(NodeId(4))) else {
             panic!("node 4 is there");
         };
-        let twin = Node {
+        let twin = NodeRecord {
             id: NodeId(6),
             ..(*old).clone()
         };
@@ -162,7 +162,7 @@ pub const THINGS: &[Plant] = &[
         let Some(Record::Node(old)) = state.get(&Key::Node(NodeId(5))) else {
             panic!("node 5 is there");
         };
-        let old = Node {
+        let old = NodeRecord {
             id: NodeId(0),
             ..(*old).clone()
         };
@@ -237,7 +237,7 @@ pub const BOUNDS: &[Plant] = &[
         let Some(Record::Node(old)) = state.get(&Key::Node(NodeId(4))) else {
             panic!("node 4 is there");
         };
-        let twin = Node {
+        let twin = NodeRecord {
             id: NodeId(6),
             ..(*old).clone()
         };

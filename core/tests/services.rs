@@ -2,8 +2,8 @@
 
 use crate::fixture::*;
 use tenure_core::{
-    Command, CopiesPolicy, Epoch, Key, Kind, Loss, Millis, PeersPolicy, Policy, PrimaryPolicy,
-    RejectCode, Revision, Subject, limits::SERVICES_MAX,
+    Command, CopiesPolicy, Epoch, Key, Loss, Millis, PeersPolicy, Policy, PrimaryPolicy,
+    RejectCode, Revision, ServiceKind, Subject, limits::SERVICES_MAX,
 };
 
 use Expect::{Changes, Nothing, Rejects};
@@ -36,17 +36,17 @@ fn adding() {
     table([
         (
             "with a primary",
-            add_service("new", Policy::default_for(Kind::Primary)),
+            add_service("new", Policy::default_for(ServiceKind::Primary)),
             Changes("service new, assignment of new"),
         ),
         (
             "of peers",
-            add_service("new", Policy::default_for(Kind::Peers)),
+            add_service("new", Policy::default_for(ServiceKind::Peers)),
             Changes("service new"),
         ),
         (
             "of copies",
-            add_service("new", Policy::default_for(Kind::Copies)),
+            add_service("new", Policy::default_for(ServiceKind::Copies)),
             Changes("service new"),
         ),
         (
@@ -176,7 +176,7 @@ fn a_service_that_is_added_again_continues_its_epochs() {
         (None, Epoch(1), Loss(0))
     );
 
-    world.must(add_service("safe", Policy::default_for(Kind::Peers)));
+    world.must(add_service("safe", Policy::default_for(ServiceKind::Peers)));
     world.must(add_instance("safe", 1, 100));
     let reject = world.must_reject(set_primary("safe", 1, 1));
     assert_eq!(reject.code, RejectCode::NotAPrimaryService);
@@ -187,7 +187,10 @@ fn a_service_that_is_added_again_continues_its_epochs() {
     });
     world.must(remove("safe", world.at_service("safe")));
 
-    world.must(add_service("safe", Policy::default_for(Kind::Primary)));
+    world.must(add_service(
+        "safe",
+        Policy::default_for(ServiceKind::Primary),
+    ));
     world.must(add_instance("safe", 2, 100));
     let reject = world.must_reject(set_primary("safe", 2, 0));
     assert_eq!(reject.code, RejectCode::WrongEpoch, "epoch 1 was used up");
@@ -206,7 +209,7 @@ fn neither_services_nor_remembered_epochs_grow_without_bound() {
         (applied.outcome.into_result(), index)
     };
     let name = |i: usize| format!("s{i}");
-    let primary = Policy::default_for(Kind::Primary);
+    let primary = Policy::default_for(ServiceKind::Primary);
     for i in 0..SERVICES_MAX {
         let (added, at) = apply(add_service(&name(i), primary));
         assert!(added.is_ok(), "{i}: {added:?}");
@@ -224,11 +227,11 @@ fn neither_services_nor_remembered_epochs_grow_without_bound() {
     let (again, _) = apply(add_service(&name(0), primary));
     assert!(again.is_ok(), "a known name: {again:?}");
     for i in 0..SERVICES_MAX / 2 - 1 {
-        let policy = Policy::default_for(Kind::Peers);
+        let policy = Policy::default_for(ServiceKind::Peers);
         let (added, _) = apply(add_service(&format!("p{i}"), policy));
         assert!(added.is_ok(), "{i}: {added:?}");
     }
-    let policy = Policy::default_for(Kind::Peers);
+    let policy = Policy::default_for(ServiceKind::Peers);
     let reject = apply(add_service("one-more", policy)).0.unwrap_err();
     assert_eq!(
         (reject.code, &reject.values.subject),

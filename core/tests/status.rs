@@ -1,7 +1,7 @@
 //! The findings on servers, and on what operators have decided. `failover/scenarios/verdicts.rs` has those on services.
 
 use crate::fixture::*;
-use tenure_core::{Disk, Finding, Lifecycle, Millis, ServerId, Severity};
+use tenure_core::{DiskUsage, Finding, Lifecycle, Millis, ServerId, Severity};
 
 fn lines(found: impl IntoIterator<Item = Finding>) -> Vec<String> {
     let line = |it: Finding| format!("{}: {}: {}", it.severity, it.subject, it.what);
@@ -34,7 +34,7 @@ fn a_disk_is_named_before_it_is_full_and_when_it_is_slow() {
     let worst = |free: u64, total: u64, sync| {
         let (free, total, sync) = (free << 20, total << 20, Millis(sync));
         Severity::worst(&Vec::from_iter(
-            Disk { free, total, sync }.findings(ServerId(1)),
+            DiskUsage { free, total, sync }.findings(ServerId(1)),
         ))
     };
     assert_eq!(worst(41, 200, 5), Severity::Ok);

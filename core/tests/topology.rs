@@ -2,11 +2,11 @@
 
 use crate::fixture::*;
 use tenure_core::{
-    Attributes, Command, Kind, Lifecycle, NodeId, Outcome, PinKind, Plan, Policy, Topology,
-    TopologyInstance, TopologyNode, TopologyService, topology,
+    Attributes, Command, Lifecycle, NodeId, Outcome, PinKind, Policy, ServiceKind, Topology,
+    TopologyInstance, TopologyNode, TopologyPlan, TopologyService, topology,
 };
 
-fn holds(plan: &Plan) -> Vec<String> {
+fn holds(plan: &TopologyPlan) -> Vec<String> {
     plan.holds.iter().map(ToString::to_string).collect()
 }
 
@@ -25,7 +25,12 @@ fn instance(service: &str, node: &str, preference: u32) -> TopologyInstance {
     }
 }
 
-fn wanted_service(of: &str, kind: Kind, on: &[&str], first: Option<&str>) -> TopologyService {
+fn wanted_service(
+    of: &str,
+    kind: ServiceKind,
+    on: &[&str],
+    first: Option<&str>,
+) -> TopologyService {
     TopologyService {
         policy: Policy::default_for(kind),
         instances: on
@@ -43,22 +48,22 @@ fn wanted() -> Topology {
         services: [
             (
                 service("sql"),
-                wanted_service("sql", Kind::Primary, &["a", "b"], Some("a")),
+                wanted_service("sql", ServiceKind::Primary, &["a", "b"], Some("a")),
             ),
             (
                 service("web"),
-                wanted_service("web", Kind::Peers, &["a", "b", "c"], None),
+                wanted_service("web", ServiceKind::Peers, &["a", "b", "c"], None),
             ),
             (
                 service("git"),
-                wanted_service("git", Kind::Copies, &["c"], None),
+                wanted_service("git", ServiceKind::Copies, &["c"], None),
             ),
         ]
         .into(),
     }
 }
 
-fn carry_out(world: &mut World, plan: &Plan) {
+fn carry_out(world: &mut World, plan: &TopologyPlan) {
     for step in &plan.steps {
         if let Outcome::Rejected(reject) = world.apply(step.command.clone()).outcome {
             panic!("{}: {reject}", step.what);
@@ -66,12 +71,12 @@ fn carry_out(world: &mut World, plan: &Plan) {
     }
 }
 
-fn plan(world: &World, wanted: &Topology, remove: bool) -> Plan {
+fn plan(world: &World, wanted: &Topology, remove: bool) -> TopologyPlan {
     topology::plan(&world.state, wanted, remove)
 }
 
 /// Plans, applies the steps singly and as one batch, and plans again. Only the holds may remain.
-fn converge(world: &mut World, wanted: &Topology, remove: bool) -> Plan {
+fn converge(world: &mut World, wanted: &Topology, remove: bool) -> TopologyPlan {
     let first = plan(world, wanted, remove);
     let mut batched = world.clone();
     let all = first.steps.iter().map(|step| step.command.clone());
@@ -85,7 +90,7 @@ fn converge(world: &mut World, wanted: &Topology, remove: bool) -> Plan {
     first
 }
 
-fn steps(plan: &Plan) -> Vec<String> {
+fn steps(plan: &TopologyPlan) -> Vec<String> {
     plan.steps
         .iter()
         .map(|step| step.what.to_string())
@@ -228,7 +233,7 @@ fn a_service_whose_agents_run_its_primary_is_not_removed() {
     let mut world = set_up();
     let primary = world.state.assignment(&service("sql")).unwrap().primary;
     let serving = tenure_core::Report {
-        role: Some((tenure_core::Role::Primary, tenure_core::Epoch(1))),
+        role: Some((tenure_core::InstanceRole::Primary, tenure_core::Epoch(1))),
         ..Default::default()
     };
     world.must(report("sql", primary.unwrap(), None, serving));
@@ -286,7 +291,7 @@ fn a_node_that_only_a_service_names_stays() {
 fn a_service_does_not_change_its_kind() {
     let mut world = set_up();
     let mut odd = wanted();
-    let other = wanted_service("other", Kind::Primary, &["a", "b", "c"], Some("a"));
+    let other = wanted_service("other", ServiceKind::Primary, &["a", "b", "c"], Some("a"));
     odd.services.insert(service("web"), other);
     let plan = converge(&mut world, &odd, true);
     assert_eq!(
@@ -303,7 +308,7 @@ fn instances_that_cannot_be_placed_are_held() {
     let mut world = set_up();
     world.must(set_lifecycle(2, world.at_node(2), Lifecycle::Maintenance));
     let mut more = wanted();
-    let new = wanted_service("new", Kind::Peers, &["a", "b", "x"], None);
+    let new = wanted_service("new", ServiceKind::Peers, &["a", "b", "x"], None);
     more.services.insert(service("new"), new);
     let plan = converge(&mut world, &more, false);
     assert_eq!(steps(&plan), ["add service new (peers)", "add new on a"]);
@@ -319,7 +324,7 @@ fn instances_that_cannot_be_placed_are_held() {
 /// One row per reason for which `apply` would reject the first primary: the plan holds it instead.
 #[test]
 fn an_invalid_first_primary_is_held() {
-    let only = |first: &str, preference: u32, kind: Kind| {
+    let only = |first: &str, preference: u32, kind: ServiceKind| {
         let mut topology = wanted();
         let mut db = wanted_service("db", kind, &["a", "b"], Some(first));
         let others = db.instances.values_mut();
@@ -329,7 +334,7 @@ fn an_invalid_first_primary_is_held() {
     };
     let mut draining = set_up();
     draining.must(join(1, 0));
-    let placed = wanted_service("db", Kind::Primary, &["a", "b"], None);
+    let placed = wanted_service("db", ServiceKind::Primary, &["a", "b"], None);
     let before = Topology {
         services: [(service("db"), placed)].into(),
         ..wanted()
@@ -347,31 +352,31 @@ fn an_invalid_first_primary_is_held() {
     let table = [
         (
             set_up(),
-            only("c", 100, Kind::Primary),
+            only("c", 100, ServiceKind::Primary),
             "c",
             "has no instance of it",
         ),
         (
             set_up(),
-            only("a", 0, Kind::Primary),
+            only("a", 0, ServiceKind::Primary),
             "a",
             "its preference there is 0, which means never",
         ),
         (
             set_up(),
-            only("a", 100, Kind::Copies),
+            only("a", 100, ServiceKind::Copies),
             "a",
             "a service of kind copies has none",
         ),
         (
             draining,
-            only("a", 100, Kind::Primary),
+            only("a", 100, ServiceKind::Primary),
             "a",
             "the node is draining",
         ),
         (
             pinned,
-            only("a", 100, Kind::Primary),
+            only("a", 100, ServiceKind::Primary),
             "a",
             "the node is pinned down (bad disk)",
         ),

@@ -3,8 +3,8 @@
 use crate::fixture::*;
 use std::{collections::BTreeSet, fmt::Display};
 use tenure_core::{
-    Attributes, Command, ControlLoss, Digest, Endpoint, Filter, Health, Key, Millis, NodeId,
-    NodeName, Note, Phase, Record, RecordKind, Revision, Role, Scope, ServerStatus, ServiceName,
+    Attributes, Command, ControlLoss, Digest, Endpoint, Filter, Health, InstanceRole, Key, Millis,
+    NodeId, NodeName, Note, Phase, Record, RecordKind, Revision, Scope, ServerStatus, ServiceName,
     State, Zone, agent::Observed,
 };
 
@@ -20,7 +20,11 @@ fn words<T: Display>(things: &[T]) -> Vec<String> {
 #[test]
 fn each_has_a_distinct_word() {
     assert_eq!(
-        words(&[Role::Primary, Role::Replica, Role::Peer]),
+        words(&[
+            InstanceRole::Primary,
+            InstanceRole::Replica,
+            InstanceRole::Peer
+        ]),
         ["primary", "replica", "peer"]
     );
     let health = [

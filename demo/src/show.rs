@@ -16,7 +16,7 @@ use tenure_client::{
     PrimaryWatcher, Resolved, ServiceName,
     records::{CopiesPolicy, NodeRef, Policy, PrimaryPolicy},
 };
-use tenure_core::{Millis, Phase, Role, controller::HoldCode};
+use tenure_core::{InstanceRole, Millis, Phase, controller::HoldCode};
 use tokio::{process::Command, time::timeout};
 
 /// How long each step may take on a busy machine.
@@ -144,7 +144,7 @@ impl Show<'_> {
             let now = self.healthy().await?;
             let assigned = now.primary().zip(now.assignment.as_ref());
             let serves = assigned.is_some_and(|(primary, it)| {
-                primary.report.role == Some((Role::Primary, it.epoch))
+                primary.report.role == Some((InstanceRole::Primary, it.epoch))
                     && it.in_sync.len() == THREE.len()
             });
             let explained = self.client.admin().explain(&self.site.service).await;

@@ -7,7 +7,8 @@ use tenure_core::{
     NodeId,
     controller::{RebalanceProgress, RepairProgress, VerifyProgress},
     copies::{
-        Accepted, Checksum, CopyState, Holder, Item, ItemName, Located, Refusal, Reported, Summary,
+        Accepted, Checksum, CopiesRefusal, CopyState, HolderState, Item, ItemName, Located,
+        Reported, Summary,
     },
 };
 
@@ -20,8 +21,8 @@ pub fn checksum_to_wire(checksum: Option<&Checksum>) -> Bytes {
 /// Parses a checksum. Empty bytes mean none.
 ///
 /// # Errors
-/// [`Refusal::ChecksumLength`] when it is too long.
-pub fn checksum_from_wire(bytes: &[u8]) -> Result<Option<Checksum>, Refusal> {
+/// [`CopiesRefusal::ChecksumLength`] when it is too long.
+pub fn checksum_from_wire(bytes: &[u8]) -> Result<Option<Checksum>, CopiesRefusal> {
     match bytes {
         [] => Ok(None),
         some => Checksum::new(some).map(Some),
@@ -31,8 +32,8 @@ pub fn checksum_from_wire(bytes: &[u8]) -> Result<Option<Checksum>, Refusal> {
 /// Parses the report on one item.
 ///
 /// # Errors
-/// [`Refusal::BadName`], [`Refusal::ChecksumLength`].
-pub fn reported(wire: v1::ReportedItem) -> Result<Reported, Refusal> {
+/// [`CopiesRefusal::BadName`], [`CopiesRefusal::ChecksumLength`].
+pub fn reported(wire: v1::ReportedItem) -> Result<Reported, CopiesRefusal> {
     Ok(Reported {
         item: ItemName::new(&wire.name)?,
         replaces: wire.replaces,
@@ -62,13 +63,13 @@ fn ids(nodes: &[NodeId]) -> Vec<u64> {
     nodes.iter().map(|node| node.0).collect()
 }
 
-impl From<&Refusal> for v1::Reason {
-    fn from(refusal: &Refusal) -> Self {
+impl From<&CopiesRefusal> for v1::Reason {
+    fn from(refusal: &CopiesRefusal) -> Self {
         Self::of(refusal)
     }
 }
 
-impl From<v1::Reason> for Refusal {
+impl From<v1::Reason> for CopiesRefusal {
     fn from(wire: v1::Reason) -> Self {
         wire.read()
     }
@@ -76,7 +77,7 @@ impl From<v1::Reason> for Refusal {
 
 /// The location of an item, or the refusal.
 #[must_use]
-pub fn located_to_wire(located: &Result<Located, Refusal>) -> v1::Located {
+pub fn located_to_wire(located: &Result<Located, CopiesRefusal>) -> v1::Located {
     match located {
         Ok(located) => v1::Located {
             version: located.version,
@@ -95,7 +96,9 @@ pub fn located_to_wire(located: &Result<Located, Refusal>) -> v1::Located {
 
 /// The outcome of a report.
 #[must_use]
-pub fn accepted_to_wire(answer: &Result<Accepted, Refusal>) -> v1::report_copies_response::Result {
+pub fn accepted_to_wire(
+    answer: &Result<Accepted, CopiesRefusal>,
+) -> v1::report_copies_response::Result {
     match answer {
         Ok(accepted) => v1::report_copies_response::Result {
             usable: accepted.usable.into(),
@@ -220,8 +223,8 @@ impl From<&VerifyProgress> for v1::VerifyStatus {
     }
 }
 
-impl From<&Holder> for v1::HolderSummary {
-    fn from(holder: &Holder) -> Self {
+impl From<&HolderState> for v1::HolderSummary {
+    fn from(holder: &HolderState) -> Self {
         let (fresh, fresh_bytes) = holder.fresh();
         Self {
             node: holder.node().0,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use tenure_core::access::{Concern, Denied, Fingerprint, Principal};
+use tenure_core::access::{AccessProblem, Denied, Fingerprint, Principal};
 use tenure_core::{Finding, Millis, ServerId, State, Subject};
 use tenure_proto::identity::Presented;
 use tenure_proto::net::{Acceptor, Admission, Connections, Remote, Security};
@@ -189,14 +189,16 @@ impl Access {
         for (who, places) in self.places() {
             if matches!(who, Principal::Node(_)) && places.len() > 1 {
                 found.push(
-                    Concern::SeveralPlaces(places.into_iter().take(4).collect())
+                    AccessProblem::SeveralPlaces(places.into_iter().take(4).collect())
                         .about(state.subject(&who)),
                 );
             }
         }
         let clocks = lock(&self.clocks);
         let apart = clocks.iter().filter(|(_, by)| **by > CLOCKS_APART_MAX);
-        found.extend(apart.map(|(id, by)| Concern::ClockApart(*by).about(Subject::Server(*id))));
+        found.extend(
+            apart.map(|(id, by)| AccessProblem::ClockApart(*by).about(Subject::Server(*id))),
+        );
         found
     }
 }

@@ -279,7 +279,7 @@ impl Consensus {
     }
 
     /// The disk of this server's data folder. The error says why the folder cannot be found.
-    pub(crate) fn disk(&self) -> Result<tenure_core::Disk, String> {
+    pub(crate) fn disk(&self) -> Result<tenure_core::DiskUsage, String> {
         self.0.space.disk()
     }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::controller::{
-    Controller, CopiesProgress, Explanation, Forecast, Hearing, Hold, Moved, OperatorRequest, Site,
+    Controller, CopiesProgress, Explanation, Forecast, Hearing, Hold, Moved, OperatorRequest,
+    ServerContext,
 };
 use tenure_core::copies::ItemName;
 use tenure_core::{
@@ -75,7 +76,7 @@ impl Control {
         raft_lease: Duration,
         runtime: &tokio::runtime::Handle,
     ) -> (Control, JoinHandle<()>) {
-        let site = Site {
+        let site = ServerContext {
             server: consensus.id(),
             raft_lease: Millis(u64::try_from(raft_lease.as_millis()).unwrap_or(u64::MAX)),
         };

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use tenure_core::controller::Input;
+use tenure_core::controller::ControllerInput;
 use tenure_core::{Heartbeat, Member, ServerId};
 use tenure_proto::v1;
 
@@ -53,7 +53,7 @@ pub(crate) struct HeartbeatHub {
     /// The sessions of members with this server.
     pub(crate) sessions: Sessions,
     /// Inputs for the controller. Open while this server leads.
-    pub(crate) heard: CoalescingQueue<Source, Input>,
+    pub(crate) heard: CoalescingQueue<Source, ControllerInput>,
     /// Heartbeats for the leader. Open while a relay to the leader is up.
     pub(crate) outbox: CoalescingQueue<Member, Heartbeat>,
     grants: Mutex<BTreeMap<ServerId, Arc<GrantQueue>>>,
@@ -83,7 +83,7 @@ impl HeartbeatHub {
         let (session, sequence) = (beat.session, beat.sequence);
         self.outbox.insert_with(member, urgent, || beat.clone());
         let via = self.own;
-        let input = Input::Heartbeat { via, member, beat };
+        let input = ControllerInput::Heartbeat { via, member, beat };
         if self
             .heard
             .insert_with(Source::Session(member), urgent, || input)
@@ -94,27 +94,27 @@ impl HeartbeatHub {
 
     /// Notes that a session with this server has ended.
     pub(crate) fn ended(&self, member: Member, session: u64) {
-        let input = Input::SessionEnded { member, session };
+        let input = ControllerInput::SessionEnded { member, session };
         self.heard.insert(Source::Ended(member), input);
     }
 
     /// Notes that another process was refused a session, because the member's own process is still heard.
     pub(crate) fn duplicate(&self, member: Member) {
         self.heard
-            .insert(Source::Duplicate(member), Input::Doubled(member));
+            .insert(Source::Duplicate(member), ControllerInput::Doubled(member));
     }
 
     /// Takes a member's heartbeat that another server relayed.
     pub(crate) fn relayed(&self, via: ServerId, member: Member, beat: Heartbeat) {
         self.disks.hear(member.node, &beat);
-        let input = Input::Heartbeat { via, member, beat };
+        let input = ControllerInput::Heartbeat { via, member, beat };
         self.heard.insert(Source::Relay(via, member), input);
     }
 
     /// Notes that everything a server has heard until now has arrived here.
     pub(crate) fn relay_alive(&self, of: ServerId) {
         self.heard
-            .insert(Source::RelayAlive(of), Input::RelayAlive(of));
+            .insert(Source::RelayAlive(of), ControllerInput::RelayAlive(of));
     }
 
     /// Sends a grant to a member, through the server that heard the member. A grant without a listener is

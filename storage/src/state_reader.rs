@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tenure_core::{Batch, Compacted, Digest, LogIndex, Record, Revision, State};
+use tenure_core::{Compacted, Digest, EventBatch, LogIndex, Record, Revision, State};
 use tokio::sync::watch;
 
 use crate::format::{encode_key, encode_record};
@@ -62,7 +62,11 @@ impl StateReader {
     ///
     /// # Errors
     /// [`Compacted`] when some of the events are no longer kept: start over with the state.
-    pub fn events_after(&self, revision: Revision, max: usize) -> Result<Vec<Batch>, Compacted> {
+    pub fn events_after(
+        &self,
+        revision: Revision,
+        max: usize,
+    ) -> Result<Vec<EventBatch>, Compacted> {
         self.shared.read(|live| live.ring.after(revision, max))
     }
 

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use tenure_client::access::{Enrolled, Invitation, Place, Terms};
 use tenure_client::{Client, Consistency, Error, Login};
-use tenure_core::access::{Principal, Role};
-use tenure_core::{Kind, NodeId, Policy, Revision, ServiceName};
+use tenure_core::access::{AccessRole, Principal};
+use tenure_core::{NodeId, Policy, Revision, ServiceKind, ServiceName};
 use tenure_proto::identity::{LoginFile, PrivateKey, Signer};
 use testkit::cluster::{Cluster, Options, Timing, binary};
 use testkit::site::{config::CLUSTER, operator};
@@ -20,12 +20,12 @@ pub async fn start(options: Options) -> Cluster {
 
 /// What the tests of access do to a cluster. Every failure panics, except that of `join`.
 pub trait Identities {
-    async fn enrol(&self, role: Role, name: &str, services: &[&str]) -> Login;
+    async fn enrol(&self, role: AccessRole, name: &str, services: &[&str]) -> Login;
     async fn invite(&self, terms: Terms) -> String;
     async fn join(&self, line: &str, place: Place, file: &str) -> Result<Enrolled, Error>;
     /// Joins a server that never runs, and returns its login.
     async fn enrol_server(&self) -> Login;
-    async fn add_service(&self, name: &str, kind: Kind);
+    async fn add_service(&self, name: &str, kind: ServiceKind);
     /// The file of a login.
     fn file(&self, name: &str) -> PathBuf;
     /// The cluster's first authority, as stolen by a thief.
@@ -41,7 +41,7 @@ impl Identities for Cluster {
         self.admin().login_file(name)
     }
 
-    async fn enrol(&self, role: Role, name: &str, services: &[&str]) -> Login {
+    async fn enrol(&self, role: AccessRole, name: &str, services: &[&str]) -> Login {
         let login = self.admin().enrol(role, name, services).await;
         login.expect("it joins")
     }
@@ -61,7 +61,7 @@ impl Identities for Cluster {
     }
 
     async fn enrol_server(&self) -> Login {
-        let line = self.invite(Terms::new(Role::Server, "")).await;
+        let line = self.invite(Terms::new(AccessRole::Server, "")).await;
         let place = Place::Server {
             raft: endpoint("127.0.0.1:1"),
             api: endpoint("127.0.0.1:2"),
@@ -72,7 +72,7 @@ impl Identities for Cluster {
             .login
     }
 
-    async fn add_service(&self, name: &str, kind: Kind) {
+    async fn add_service(&self, name: &str, kind: ServiceKind) {
         let added = operator::add_service(
             self.client(),
             &service(name),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tenure_client::access::{Invitation, Place, Terms};
 use tenure_client::{Client, Consistency, Login, Target};
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use tenure_proto::identity::{InviteLine, LoginFile};
 use tenure_proto::secret;
 use testkit::cluster::Options;
@@ -17,7 +17,7 @@ use super::identities::{
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invite_admits_one_key() {
     let cluster = start(Options::servers(1)).await;
-    let line = cluster.invite(Terms::new(Role::Reader, "ann")).await;
+    let line = cluster.invite(Terms::new(AccessRole::Reader, "ann")).await;
     let parsed = InviteLine::parse(&line).expect("a line");
     let join = async |line: &str, file: &str| cluster.join(line, Place::Invited, file).await;
     let applied = async || {
@@ -63,7 +63,7 @@ async fn an_invite_admits_one_key() {
     // The role in the invite line is only a hint for `tenure join`. Editing the role gives no more rights.
     let ann = join(
         &InviteLine {
-            role: Role::Admin,
+            role: AccessRole::Admin,
             ..parsed
         }
         .text(),
@@ -93,7 +93,7 @@ async fn an_invite_admits_one_key() {
 async fn an_expired_invite_admits_no_key() {
     let cluster = start(Options::servers(1)).await;
     let late = cluster
-        .invite(Terms::new(Role::Reader, "late").with_valid(Duration::from_millis(1)))
+        .invite(Terms::new(AccessRole::Reader, "late").with_valid(Duration::from_millis(1)))
         .await;
     findings(cluster.client()).await.expect("a status");
     refused(
@@ -105,7 +105,7 @@ async fn an_expired_invite_admits_no_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_renewal_that_fails_or_is_cut_off_locks_nobody_out() {
     let cluster = start(Options::servers(1)).await;
-    let login = cluster.enrol(Role::Node, "db-1", &[]).await;
+    let login = cluster.enrol(AccessRole::Node, "db-1", &[]).await;
     let (path, old) = (login.path(), cluster.copy(&login, "old"));
     let restarted = || client(&Login::load(path).expect("a login"));
     let chmod =
@@ -140,7 +140,9 @@ async fn a_renewal_that_fails_or_is_cut_off_locks_nobody_out() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_has_missed_a_key_still_serves_its_reads() {
     let mut cluster = start(Options::servers(3)).await;
-    let line = cluster.invite(Terms::new(Role::Operator, "ann")).await;
+    let line = cluster
+        .invite(Terms::new(AccessRole::Operator, "ann"))
+        .await;
     cluster.kill(2).expect("killed");
     let ann = cluster
         .join(&line, Place::Invited, "ann")

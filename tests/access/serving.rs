@@ -181,7 +181,7 @@ async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
     .await;
 
     site.cluster
-        .enrol(tenure_core::access::Role::Reader, "ann", &[])
+        .enrol(tenure_core::access::AccessRole::Reader, "ann", &[])
         .await;
     site.store(0).kill().expect("killed");
     let moved = async || {

@@ -1,6 +1,6 @@
 //! A stream of calls gives its caller no further right.
 
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use testkit::cluster::Options;
 use tonic::Code;
 
@@ -15,8 +15,8 @@ async fn each_call_on_a_stream_is_judged_by_itself() {
         let login = cluster.enrol(role, name, &[]).await;
         opened(raw::channel(cluster.apis()[0], &raw::security(&login))).await
     };
-    let reader = stream_of(Role::Reader, "ann").await;
-    let admin = stream_of(Role::Admin, "bob").await;
+    let reader = stream_of(AccessRole::Reader, "ann").await;
+    let admin = stream_of(AccessRole::Admin, "bob").await;
     let refused = reader.execute(add("web")).await.expect_err("a reader");
     assert_eq!(refused.code(), Code::PermissionDenied);
     admin.execute(add("web")).await.expect("an admin");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use prost::Message;
 use tenure_client::access::{Place, Terms};
 use tenure_client::{Consistency, Login, pledge};
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use tenure_core::{
     Command, Epoch, Filter, Incarnation, Member, Millis, NodeId, Note, PledgeRequest, Record,
     ServerId,
@@ -146,7 +146,7 @@ fn request(method: &str) -> Vec<u8> {
 }
 
 async fn removed_node(cluster: &Cluster) -> Login {
-    let login = cluster.enrol(Role::Node, "gone", &["blobs"]).await;
+    let login = cluster.enrol(AccessRole::Node, "gone", &["blobs"]).await;
     let listed = cluster
         .client()
         .discovery()
@@ -180,37 +180,49 @@ async fn identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
         .remove_server(ServerId(2))
         .await
         .expect("removed");
-    let revoked = cluster.enrol(Role::Admin, "revoked", &[]).await;
+    let revoked = cluster.enrol(AccessRole::Admin, "revoked", &[]).await;
     cluster
         .client()
         .access()
         .revoke("login/revoked", false)
         .await
         .expect("revoked");
-    let short = Terms::new(Role::Admin, "ended").with_lasts(Some(Duration::from_millis(1)));
+    let short = Terms::new(AccessRole::Admin, "ended").with_lasts(Some(Duration::from_millis(1)));
     let ended = cluster
         .join(&cluster.invite(short).await, Place::Invited, "ended")
         .await;
-    let replaced = cluster.copy(&cluster.enrol(Role::Admin, "admin", &[]).await, "replaced");
+    let replaced = cluster.copy(
+        &cluster.enrol(AccessRole::Admin, "admin", &[]).await,
+        "replaced",
+    );
     let mut all = vec![
-        ("reader", cluster.enrol(Role::Reader, "reader", &[]).await),
+        (
+            "reader",
+            cluster.enrol(AccessRole::Reader, "reader", &[]).await,
+        ),
         (
             "service",
-            cluster.enrol(Role::Service, "shop", &["blobs"]).await,
+            cluster.enrol(AccessRole::Service, "shop", &["blobs"]).await,
         ),
         (
             "another service",
-            cluster.enrol(Role::Service, "wiki", &["pages"]).await,
+            cluster.enrol(AccessRole::Service, "wiki", &["pages"]).await,
         ),
         (
             "operator",
-            cluster.enrol(Role::Operator, "operator", &[]).await,
+            cluster.enrol(AccessRole::Operator, "operator", &[]).await,
         ),
-        ("admin", cluster.enrol(Role::Admin, "admin", &[]).await),
-        ("node", cluster.enrol(Role::Node, "own", &["blobs"]).await),
+        (
+            "admin",
+            cluster.enrol(AccessRole::Admin, "admin", &[]).await,
+        ),
+        (
+            "node",
+            cluster.enrol(AccessRole::Node, "own", &["blobs"]).await,
+        ),
         (
             "another node",
-            cluster.enrol(Role::Node, "other", &["pages"]).await,
+            cluster.enrol(AccessRole::Node, "other", &["pages"]).await,
         ),
         ("server", cluster.enrol_server().await),
         ("revoked admin", revoked),
@@ -290,8 +302,8 @@ async fn outcome(channel: tonic::transport::Channel, method: &str) -> char {
 async fn every_call_with_every_identity() {
     let cluster = start(Options::servers(1)).await;
     let logins = identities(&cluster).await;
-    let line =
-        InviteLine::parse(&cluster.invite(Terms::new(Role::Reader, "x")).await).expect("a line");
+    let line = InviteLine::parse(&cluster.invite(Terms::new(AccessRole::Reader, "x")).await)
+        .expect("a line");
     let mut callers = vec![
         ("stranger", Security::Plain),
         ("stranger with TLS", Security::Pinned(line.pin)),

@@ -4,8 +4,8 @@ use prost::Message;
 use tenure_client::access::Terms;
 use tenure_client::pledge::{self, PledgeSender};
 use tenure_client::{Consistency, FailoverOptions, Login};
-use tenure_core::access::Role;
-use tenure_core::{Command, Filter, Incarnation, Kind, NodeId, Record};
+use tenure_core::access::AccessRole;
+use tenure_core::{Command, Filter, Incarnation, NodeId, Record, ServiceKind};
 use tenure_proto::raft;
 use testkit::cluster::{Cluster, Options, admin::server_login};
 
@@ -28,12 +28,12 @@ fn add_instance(name: &str, node: NodeId) -> Command {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_key_of_a_node_speaks_for_that_node_until_it_is_revoked() {
     let cluster = start(Options::servers(1)).await;
-    cluster.add_service("web", Kind::Peers).await;
-    cluster.add_service("sql", Kind::Primary).await;
-    let stolen = cluster.enrol(Role::Node, "web-1", &["web"]).await;
+    cluster.add_service("web", ServiceKind::Peers).await;
+    cluster.add_service("sql", ServiceKind::Primary).await;
+    let stolen = cluster.enrol(AccessRole::Node, "web-1", &["web"]).await;
     let (own, other) = (
         node_of(&stolen),
-        node_of(&cluster.enrol(Role::Node, "db-1", &["sql"]).await),
+        node_of(&cluster.enrol(AccessRole::Node, "db-1", &["sql"]).await),
     );
     let (thief, admin) = (client(&stolen), client(&stolen).admin());
 
@@ -66,7 +66,10 @@ async fn the_key_of_a_node_speaks_for_that_node_until_it_is_revoked() {
         "needs the role operator",
     );
     refused(
-        thief.access().invite(&Terms::new(Role::Node, "db-9")).await,
+        thief
+            .access()
+            .invite(&Terms::new(AccessRole::Node, "db-9"))
+            .await,
         "needs the role admin",
     );
     for _ in 0..20 {
@@ -122,7 +125,7 @@ async fn the_history_names_each_author(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copied_key_is_invalid_after_the_next_renewal_and_its_use_is_critical() {
     let cluster = start(Options::servers(1)).await;
-    let login = cluster.enrol(Role::Operator, "ann", &[]).await;
+    let login = cluster.enrol(AccessRole::Operator, "ann", &[]).await;
     let thief = client(&cluster.copy(&login, "copy"));
     let mut watch = thief.watch(&Filter::default());
     watch.next().await.expect("the copy works");
@@ -147,9 +150,9 @@ async fn a_copied_key_is_invalid_after_the_next_renewal_and_its_use_is_critical(
 #[tokio::test(flavor = "multi_thread")]
 async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
     let cluster = start(Options::servers(1)).await;
-    let primary = cluster.enrol(Role::Node, "db-1", &[]).await;
-    let replica = cluster.enrol(Role::Node, "db-2", &[]).await;
-    let third = cluster.enrol(Role::Node, "db-3", &[]).await;
+    let primary = cluster.enrol(AccessRole::Node, "db-1", &[]).await;
+    let replica = cluster.enrol(AccessRole::Node, "db-2", &[]).await;
+    let third = cluster.enrol(AccessRole::Node, "db-3", &[]).await;
     let false_replica = cluster.forge(&other_authority(), "node/2");
     let request = pledge_request(node_of(&replica), node_of(&primary));
     let pledged = async |asker: Option<&Login>, asked: Option<&Login>| {

@@ -1,6 +1,6 @@
 //! Files, as a person stores them with `tenure` and `curl`.
 
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use tenure_proto::net::Wire;
 use testkit::site::holders::{FILES, Site, Wanted};
 use testkit::small_disk::SmallDisk;
@@ -415,9 +415,9 @@ async fn a_holder_reads_the_rest_of_a_request_that_it_has_refused() {
 async fn a_holder_serves_only_logins_with_the_right_to_its_items() {
     let site = start(Wanted::THREE).await;
     for (role, name, services) in [
-        (Role::Service, "shop", &[FILES][..]),
-        (Role::Service, "other", &[]),
-        (Role::Reader, "reader", &[]),
+        (AccessRole::Service, "shop", &[FILES][..]),
+        (AccessRole::Service, "other", &[]),
+        (AccessRole::Reader, "reader", &[]),
     ] {
         let login = site.cluster.admin().enrol(role, name, services).await;
         login.expect("a login");

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use tenure_client::copies::PlaceItem;
 use tenure_client::{Client, Holder, HolderOptions};
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use tenure_core::copies::{ItemName, Reported};
 use tenure_core::{CopiesPolicy, Endpoint, Policy, ServiceName};
 use testkit::cluster::{Cluster, Options, Timing};
@@ -46,7 +46,7 @@ pub fn append(file: &Path, more: &str) {
 pub async fn tenure(cluster: &Cluster, line: &str) {
     let login = cluster
         .admin()
-        .login_for(Role::Operator, "operator", &[])
+        .login_for(AccessRole::Operator, "operator", &[])
         .await;
     let command = cluster.command(login.expect("a login").as_ref());
     let mut command = tokio::process::Command::from(command);
@@ -162,7 +162,7 @@ impl Monitored for Site {
             let login = self
                 .cluster
                 .admin()
-                .login_for(Role::Node, &node, &["blobs"])
+                .login_for(AccessRole::Node, &node, &["blobs"])
                 .await;
             let own = Timing::Relaxed
                 .client_options()

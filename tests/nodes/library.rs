@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_client::{Client, Lease, Node, NodeError, Role};
-use tenure_core::{Kind, Millis, Note, Policy, access};
+use tenure_core::{Millis, Note, Policy, ServiceKind, access};
 use testkit::failover::network::Host;
 
 use testkit::cluster::{Cluster, Options};
@@ -168,14 +168,14 @@ async fn refused(node: tenure_client::NodeBuilder, advice: &str) {
 async fn each_mistake_of_a_join_is_told_with_what_to_do() {
     let cluster = start(Options::servers(1).production_timing()).await;
     cluster
-        .add_service("db", Policy::default_for(Kind::Primary))
+        .add_service("db", Policy::default_for(ServiceKind::Primary))
         .await;
     cluster
-        .add_service("web", Policy::default_for(Kind::Peers))
+        .add_service("web", Policy::default_for(ServiceKind::Peers))
         .await;
     let login = cluster
         .admin()
-        .enrol(access::Role::Node, "a", &["cron", "db"])
+        .enrol(access::AccessRole::Node, "a", &["cron", "db"])
         .await;
     login.expect("a login");
     let a = cluster.node_client("a", "cron").await;
@@ -222,7 +222,7 @@ async fn each_mistake_of_a_join_is_told_with_what_to_do() {
 async fn a_peer_is_picked_until_it_fails_and_ends_with_its_node() {
     let cluster = start(Options::servers(1)).await;
     cluster
-        .add_service("web", Policy::default_for(Kind::Peers))
+        .add_service("web", Policy::default_for(ServiceKind::Peers))
         .await;
     let peer = cluster
         .node_client("w", "web")
@@ -248,7 +248,7 @@ async fn a_peer_is_picked_until_it_fails_and_ends_with_its_node() {
     let tenure = cluster.program().display().to_string();
     let operator = cluster
         .admin()
-        .login_for(access::Role::Operator, "operator", &[])
+        .login_for(access::AccessRole::Operator, "operator", &[])
         .await;
     let _removal = cluster.spawn(
         &Host::LOOPBACK,

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use tenure_core::access::Role;
-use tenure_core::{Kind, Note, Policy, PrimaryPolicy};
+use tenure_core::access::AccessRole;
+use tenure_core::{Note, Policy, PrimaryPolicy, ServiceKind};
 use testkit::cluster::binary;
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
@@ -57,7 +57,7 @@ async fn a_frozen_holder_does_no_work_after_it_wakes() {
     let cluster = start(Options::servers(1).production_timing()).await;
     let login = cluster
         .admin()
-        .login_for(Role::Service, "follower", &[])
+        .login_for(AccessRole::Service, "follower", &[])
         .await;
     let program = binary::example("follow").expect("it builds");
     let follower = cluster.spawn(HERE, "follow", login.expect("a login"), &program, &["cron"]);
@@ -91,7 +91,7 @@ async fn ask(at: SocketAddr, line: &str) -> Option<String> {
 #[ignore = "slow"]
 async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
     let cluster = start(Options::servers(1).production_timing()).await;
-    let Policy::Primary(usual) = Policy::default_for(Kind::Primary) else {
+    let Policy::Primary(usual) = Policy::default_for(ServiceKind::Primary) else {
         panic!("a primary's policy")
     };
     let policy = PrimaryPolicy {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use tenure_client::{Client, Login};
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use tenure_core::{Policy, PrimaryPolicy, ServiceName, Severity};
 use testkit::cluster::{Cluster, Options, Timing};
 use testkit::failover::network::Host;
@@ -72,7 +72,10 @@ impl Programs for Cluster {
     }
 
     async fn node_login(&self, node: &str, service: &str) -> Option<Login> {
-        let login = self.admin().login_for(Role::Node, node, &[service]).await;
+        let login = self
+            .admin()
+            .login_for(AccessRole::Node, node, &[service])
+            .await;
         login.expect("a login")
     }
 

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 use tokio::{io::AsyncWriteExt, process::Command};
@@ -150,7 +150,7 @@ async fn a_service_can_be_removed_once_its_program_has_ended() {
     cluster.settled("cron", 1).await;
     let operator = cluster
         .admin()
-        .login_for(Role::Operator, "operator", &[])
+        .login_for(AccessRole::Operator, "operator", &[])
         .await;
     let operator = operator.expect("a login");
     let remove = async || {

@@ -15,7 +15,7 @@ use tenure_client::{Client, PrimaryWatcher, Resolved};
 use tenure_core::controller::HoldCode;
 use tenure_core::controller::{Explanation, Hold};
 use tenure_core::decision::Fact;
-use tenure_core::{Assignment, Cause, Note, Policy, PrimaryPolicy, Role, Severity};
+use tenure_core::{Assignment, Cause, InstanceRole, Note, Policy, PrimaryPolicy, Severity};
 use tenure_core::{Attributes, Automation, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
 use testkit::cluster::in_process::Servers;
 use testkit::cluster::{Access, Options, Timing};
@@ -483,8 +483,8 @@ impl<S: Kind> Site<S> {
             let fits = |node: &u64| {
                 let node = NodeId(*node);
                 let role = match node == primary {
-                    true => Role::Primary,
-                    false => Role::Replica,
+                    true => InstanceRole::Primary,
+                    false => InstanceRole::Replica,
                 };
                 let mut instances = resolved.instances.iter();
                 let own = instances.find(|it| it.node == node);

@@ -13,7 +13,7 @@ use tenure_client::{
     ops::{Failure, ForecastView, Ops, ReceiptView, node_name},
 };
 use tenure_core::{
-    Epoch, Health, Kind, NodeRef, Receipt, Record, Service, ServiceName, State,
+    Epoch, Health, NodeRef, Receipt, Record, Service, ServiceKind, ServiceName, State,
     controller::Forecast,
 };
 use tokio::{
@@ -145,7 +145,7 @@ impl Overview<'_> {
             "has_agents": state.is_kept_by_agents(name),
             "since_ms": began.map(|it| it.stamp),
         });
-        if service.kind() == Kind::Copies {
+        if service.kind() == ServiceKind::Copies {
             let items = self.ops.copies(name.clone()).await?.summary;
             summary["items"] = items.items.into();
             summary["under_replicated"] = items.under_replicated.into();

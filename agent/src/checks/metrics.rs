@@ -9,7 +9,7 @@ use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
 use prometheus_client::metrics::{counter::ConstCounter, gauge::ConstGauge};
 use prometheus_client::registry::{Metric, Registry};
 use tenure_core::ServiceName;
-use tenure_core::agent::Standing;
+use tenure_core::agent::WriteRight;
 
 use super::CheckContext;
 use crate::clock;
@@ -138,9 +138,9 @@ impl Page {
 
     fn put_service(&mut self, inner: &Inner, service: &ServiceName) {
         let (left, pledged) = match inner.machine.standing(service, clock::now()) {
-            Standing::Leased(left) => (left.0, false),
-            Standing::Pledged(left) => (left.0, true),
-            Standing::Expired | Standing::Deposed | Standing::Idle => (0, false),
+            WriteRight::Leased(left) => (left.0, false),
+            WriteRight::Pledged(left) => (left.0, true),
+            WriteRight::Expired | WriteRight::Deposed | WriteRight::Idle => (0, false),
         };
         let of = ("service", service as &dyn Display);
         self.put(LEASE, &[of], ConstGauge::new(left as f64 / 1_000.0));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenure_core::agent::{
-    Agent, Input, Observation, Observed, PersistentService, PersistentState, Start,
+    Agent, AgentInput, Observation, Observed, PersistentService, PersistentState, Start,
 };
 use tenure_core::{
     Attributes, Epoch, Health, Incarnation, Moment, NodeId, Note, Presence, ServiceName,
@@ -64,7 +64,7 @@ fn shared(observations: &[(&str, Observation)], at: Moment) -> Arc<SharedState> 
     };
     let shared = SharedState::new(Agent::new(start, at), services.into_iter());
     for (service, seen) in observations {
-        let input = Input::Observed {
+        let input = AgentInput::Observed {
             service: name(service),
             seen: seen.clone(),
         };
@@ -327,9 +327,11 @@ async fn a_drain_and_a_maintenance_reach_http_and_haproxy() {
             lifecycle,
             directives: Vec::new(),
         };
-        shared
-            .lock()
-            .handle(clock::now(), vec![Input::Granted(grant)], &mut Vec::new());
+        shared.lock().handle(
+            clock::now(),
+            vec![AgentInput::Granted(grant)],
+            &mut Vec::new(),
+        );
         let context = context(Some(shared));
         assert_eq!(
             ["/replica/b", "/peer/d"].map(|it| context.check(it).status),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use tenure_core::limits::WEIGHT_MAX;
-use tenure_core::{Attributes, Endpoint, NodeName, Role, ServiceName, Zone};
+use tenure_core::{Attributes, Endpoint, InstanceRole, NodeName, ServiceName, Zone};
 
 use super::file::{self, File};
 use super::{Config, ConfigError, EMBEDDED, OnStop, PledgeAddress, ProxyConfig, ServiceConfig};
@@ -191,7 +191,7 @@ impl Checker<'_> {
             checked.push(ProxyConfig {
                 listen: listen.clone(),
                 service: self.named(&key("service"), service, ServiceName::new(service))?,
-                role: proxy.role.unwrap_or(Role::Primary),
+                role: proxy.role.unwrap_or(InstanceRole::Primary),
                 wait: wait.between(1, 600_000).or_else(out_of_range)?,
                 connections_max: connections,
                 delay_refusals: proxy.delay_refusals.unwrap_or(true),
@@ -213,7 +213,7 @@ impl Checker<'_> {
             return Ok(None);
         };
         let is_beside = services.iter().any(|it| it.name == proxy.service);
-        if !is_beside || proxy.role.is_some_and(|it| it != Role::Primary) {
+        if !is_beside || proxy.role.is_some_and(|it| it != InstanceRole::Primary) {
             let why = "only a proxy to the primary, on a node with an instance of its service, can be published";
             return self.wrong(key, quoted(text), why);
         }

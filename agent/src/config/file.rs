@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use tenure_core::{Period, Role};
+use tenure_core::{InstanceRole, Period};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -48,7 +48,7 @@ pub(super) struct AgentCheck {
 pub(super) struct Proxy {
     pub(super) listen: String,
     pub(super) service: String,
-    pub(super) role: Option<Role>,
+    pub(super) role: Option<InstanceRole>,
     pub(super) wait: Option<Period>,
     pub(super) connections_max: Option<u64>,
     pub(super) delay_refusals: Option<bool>,

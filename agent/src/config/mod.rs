@@ -13,7 +13,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tenure_core::{Attributes, BarrierKind, Endpoint, NodeName, Note, Role, ServiceName, Zone};
+use tenure_core::{
+    Attributes, BarrierKind, Endpoint, InstanceRole, NodeName, Note, ServiceName, Zone,
+};
 
 use crate::driver::Barriers;
 
@@ -90,7 +92,7 @@ pub(crate) struct ProxyConfig {
     /// `IP:PORT`, or else the path of a Unix socket.
     pub(crate) listen: String,
     pub(crate) service: ServiceName,
-    pub(crate) role: Role,
+    pub(crate) role: InstanceRole,
     /// How long a new connection may wait for an instance.
     pub(crate) wait: Duration,
     pub(crate) connections_max: u64,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-use tenure_core::{Millis, Note, agent::Failure};
+use tenure_core::{Millis, Note, agent::ActionError};
 
 /// Why an action failed.
 ///
@@ -123,7 +123,7 @@ impl DriverError {
     }
 }
 
-impl From<&DriverError> for Failure {
+impl From<&DriverError> for ActionError {
     fn from(error: &DriverError) -> Self {
         let why = Note::truncated(&error.to_string());
         match error.is_unknown() {

@@ -8,7 +8,7 @@ pub(crate) use slot::{Order, Slot};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::agent::{ActionResult, Failure, Observation, Observed};
+use tenure_core::agent::{ActionError, ActionResult, Observation, Observed};
 use tenure_core::{Epoch, Health, Millis, Note, Presence, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -35,7 +35,7 @@ pub(crate) enum InstanceEvent {
     /// The result of an order.
     Done {
         action: u64,
-        result: Result<ActionResult, Failure>,
+        result: Result<ActionResult, ActionError>,
     },
 }
 
@@ -183,7 +183,7 @@ impl Instance {
     async fn carry_out(&mut self, order: Order) -> Option<Order> {
         let (action, name) = (order.action, format!("{:?}", order.what));
         if let Some(why) = self.too_late(&order) {
-            let result = Err(Failure::Refused(Note::truncated(why)));
+            let result = Err(ActionError::Refused(Note::truncated(why)));
             self.context
                 .tell(InstanceEvent::Done { action, result })
                 .await;
@@ -221,7 +221,7 @@ impl Instance {
             }
             Err(why) => tracing::warn!(what = name, took_us, %why, "not done"),
         }
-        let result = result.map_err(|why| Failure::from(&why));
+        let result = result.map_err(|why| ActionError::from(&why));
         self.context
             .tell(InstanceEvent::Done { action, result })
             .await;

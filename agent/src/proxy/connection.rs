@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::histogram::Histogram;
 use serde::Serialize;
-use tenure_core::{Endpoint, Role, ServiceName, buckets};
+use tenure_core::{Endpoint, InstanceRole, ServiceName, buckets};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -40,7 +40,7 @@ const NO_BARRIER: &str = "no agent has said which store the primary is, so a dur
 pub(crate) struct Counters {
     pub(crate) listen: String,
     pub(crate) service: ServiceName,
-    pub(crate) role: Role,
+    pub(crate) role: InstanceRole,
     /// The open connections, including those that wait.
     pub(crate) connections: AtomicU64,
     pub(crate) accepted: AtomicU64,

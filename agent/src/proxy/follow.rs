@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tenure_client::Client;
-use tenure_core::{BarrierKind, Digest, Filter, NodeName, RecordKind, Role, ServiceName};
+use tenure_core::{BarrierKind, Digest, Filter, InstanceRole, NodeName, RecordKind, ServiceName};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -23,7 +23,7 @@ const VERSION: u32 = 4;
 
 pub(super) struct Follower {
     service: ServiceName,
-    role: Role,
+    role: InstanceRole,
     node: NodeName,
     may_be_durable: bool,
     file: PathBuf,
@@ -36,7 +36,7 @@ impl Follower {
         proxy: &ProxyConfig,
         publish: watch::Sender<Routes>,
     ) -> Self {
-        let may_be_durable = proxy.durable && proxy.role == Role::Primary;
+        let may_be_durable = proxy.durable && proxy.role == InstanceRole::Primary;
         // A durable proxy must never load what a plain one has saved, not even one that listened at the same address before.
         let kind = if may_be_durable { "durable" } else { "plain" };
         let mut address = Digest::new();
@@ -68,7 +68,7 @@ impl Follower {
             .into(),
             services: [self.service.clone()].into(),
         };
-        if self.role != Role::Primary {
+        if self.role != InstanceRole::Primary {
             filter.kinds.extend([RecordKind::Node, RecordKind::Pin]);
         }
         let (service, mut mirror) = (&self.service, client.mirror(&filter));
@@ -77,7 +77,7 @@ impl Follower {
         loop {
             let news = tokio::select! {
                 records = mirror.next() => match records.map(|records| View { records, service }) {
-                    Ok(view) if self.role != Role::Peer && view.is_recovering() => continue,
+                    Ok(view) if self.role != InstanceRole::Peer && view.is_recovering() => continue,
                     view => view.map(|view| self.routes(&view)),
                 },
                 () = sleep_until(early_until), if routes.is_early => Ok(Routes { is_early: false, ..routes.clone() }),

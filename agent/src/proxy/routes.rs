@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
-    Assignment, BarrierKind, Endpoint, Epoch, Era, Instance, Key, Lifecycle, LossPolicy, Node,
-    NodeName, PinKind, Policy, Record, Role, ServiceName,
+    Assignment, BarrierKind, Endpoint, Epoch, Era, Instance, InstanceRole, Key, Lifecycle,
+    LossPolicy, NodeName, NodeRecord, PinKind, Policy, Record, ServiceName,
 };
 
 /// Where a proxy's connections go.
@@ -64,10 +64,10 @@ pub(super) struct View<'a> {
 
 impl View<'_> {
     /// The routes of a proxy on the node `own`.
-    pub(super) fn routes(&self, role: Role, own: &NodeName) -> Routes {
+    pub(super) fn routes(&self, role: InstanceRole, own: &NodeName) -> Routes {
         match role {
-            Role::Primary => self.to_primary().unwrap_or_default(),
-            Role::Replica | Role::Peer => self.to_nearest(role, own),
+            InstanceRole::Primary => self.to_primary().unwrap_or_default(),
+            InstanceRole::Replica | InstanceRole::Peer => self.to_nearest(role, own),
         }
     }
 
@@ -82,8 +82,8 @@ impl View<'_> {
         let assignment = self.assignment()?;
         let (member, epoch) = (assignment.primary?, assignment.epoch);
         let primary = self.instances().find(|it| it.node == member.node)?;
-        let confirmed = primary.report.role == Some((Role::Primary, epoch));
-        let follows = |it: &&Instance| it.report.role == Some((Role::Replica, epoch));
+        let confirmed = primary.report.role == Some((InstanceRole::Primary, epoch));
+        let follows = |it: &&Instance| it.report.role == Some((InstanceRole::Replica, epoch));
         let replicas = self.instances().filter(follows).count();
         Some(Routes {
             epoch: Some(epoch),
@@ -129,8 +129,8 @@ impl View<'_> {
         0
     }
 
-    fn to_nearest(&self, role: Role, own: &NodeName) -> Routes {
-        let assignment = self.assignment().filter(|_| role == Role::Replica);
+    fn to_nearest(&self, role: InstanceRole, own: &NodeName) -> Routes {
+        let assignment = self.assignment().filter(|_| role == InstanceRole::Replica);
         let primary = assignment.and_then(|it| Some(it.primary?.node));
         let mut nodes = self.records.values().filter_map(node_of);
         let zone = nodes
@@ -167,9 +167,9 @@ impl View<'_> {
             // No instance is known to serve, but perhaps only the agents have failed. So try all that take load, and
             // keep the open connections.
             let node = |it: &Instance| self.records.get(&Key::Node(it.node)).and_then(node_of);
-            let all = self
-                .instances()
-                .filter(|it| role == Role::Peer && node(it).is_some_and(|it| self.takes_load(it)));
+            let all = self.instances().filter(|it| {
+                role == InstanceRole::Peer && node(it).is_some_and(|it| self.takes_load(it))
+            });
             let all: Vec<Endpoint> = all.map(|it| it.endpoint.clone()).collect();
             routes.groups.extend((!all.is_empty()).then_some(all));
             routes.kept = self.instances().map(|it| it.endpoint.clone()).collect();
@@ -177,7 +177,7 @@ impl View<'_> {
         routes
     }
 
-    fn takes_load(&self, node: &Node) -> bool {
+    fn takes_load(&self, node: &NodeRecord) -> bool {
         let pin = self.records.get(&Key::Pin(node.id));
         let is_down = matches!(pin, Some(Record::Pin(pin)) if pin.kind == PinKind::Down);
         node.lifecycle == Lifecycle::Active && node.weight > 0 && !is_down
@@ -201,7 +201,7 @@ impl View<'_> {
     }
 }
 
-fn node_of(record: &Record) -> Option<&Node> {
+fn node_of(record: &Record) -> Option<&NodeRecord> {
     let Record::Node(node) = record else {
         return None;
     };

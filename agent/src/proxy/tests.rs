@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tenure_core::{
-    Attributes, Endpoint, Epoch, Health, Incarnation, Instance, Lifecycle, Node, NodeId, NodeName,
-    Note, Record, Report, Revision, Role, ServiceName, Zone,
+    Attributes, Endpoint, Epoch, Health, Incarnation, Instance, InstanceRole, Lifecycle, NodeId,
+    NodeName, NodeRecord, Note, Record, Report, Revision, ServiceName, Zone,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -53,7 +53,7 @@ impl Rig {
             publish: None,
             listen: "127.0.0.1:0".to_owned(),
             service: ServiceName::new("a").unwrap(),
-            role: Role::Primary,
+            role: InstanceRole::Primary,
             wait,
             connections_max: 2,
             delay_refusals: true,
@@ -298,7 +298,7 @@ fn the_nearest_healthy_peers_come_first_and_take_turns() {
         (5, "near", Health::Failing, Lifecycle::Active),
         (6, "near", Health::Healthy, Lifecycle::Draining),
     ] {
-        let node = Record::Node(Arc::new(Node {
+        let node = Record::Node(Arc::new(NodeRecord {
             id: NodeId(id),
             name: NodeName::new(&format!("n{id}")).unwrap(),
             zone: Zone::new(zone).ok(),
@@ -329,7 +329,7 @@ fn the_nearest_healthy_peers_come_first_and_take_turns() {
         records: &records,
         service,
     };
-    let routes = view.routes(Role::Peer, &NodeName::new("n4").unwrap());
+    let routes = view.routes(InstanceRole::Peer, &NodeName::new("n4").unwrap());
     let order = |number| Vec::from_iter(routes.targets(number).map(Endpoint::as_str));
     assert_eq!(order(0), ["h:4", "h:2", "h:3", "h:1"]);
     assert_eq!(order(1), ["h:4", "h:3", "h:2", "h:1"]);
@@ -345,7 +345,7 @@ fn the_nearest_healthy_peers_come_first_and_take_turns() {
         records: &records,
         service,
     };
-    let routes = view.routes(Role::Peer, &NodeName::new("n4").unwrap());
+    let routes = view.routes(InstanceRole::Peer, &NodeName::new("n4").unwrap());
     let tried = Vec::from_iter(routes.targets(0).map(Endpoint::as_str));
     assert_eq!(
         tried,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_client::{Login, pledge::PledgeSender};
-use tenure_core::agent::{Action, Input, Output, PersistentService, PersistentState};
+use tenure_core::agent::{Action, AgentInput, AgentOutput, PersistentService, PersistentState};
 use tenure_core::{Endpoint, Lifecycle, Moment, NodeId, PledgeRequest, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -33,7 +33,7 @@ pub(crate) struct Effects {
     /// The latest state to save. At first, this is the state that the state machine started with.
     pub(crate) kept: PersistentState,
     /// Takes the answers of other agents.
-    pub(crate) answer: mpsc::Sender<Input>,
+    pub(crate) answer: mpsc::Sender<AgentInput>,
     /// The order books of the instances that hold copies of items.
     pub(crate) books: OrderBooks,
     /// Set to true when the node holds no role any more.
@@ -47,8 +47,8 @@ pub(crate) struct EffectRunner {
     number: u64,
     behind: bool,
     /// The outputs that wait for that state: at most one heartbeat, one action for each instance, and
-    /// [`Output::Left`].
-    held: Vec<Output>,
+    /// [`AgentOutput::Left`].
+    held: Vec<AgentOutput>,
     asker: Arc<PledgeSender>,
     asks: JoinSet<()>,
 }
@@ -87,10 +87,10 @@ impl EffectRunner {
     }
 
     /// Starts to save new state. Returns the outputs that can be carried out now, in order.
-    pub(crate) fn sort(&mut self, out: Vec<Output>) -> Vec<Output> {
+    pub(crate) fn sort(&mut self, out: Vec<AgentOutput>) -> Vec<AgentOutput> {
         let mut ready = self.released();
         for output in out {
-            if let Output::Persist(kept) = output {
+            if let AgentOutput::Persist(kept) = output {
                 self.keep(kept);
             } else if self.behind {
                 ready.extend(self.hold(output));
@@ -102,7 +102,7 @@ impl EffectRunner {
     }
 
     /// Returns the outputs that no longer have to wait.
-    pub(crate) fn released(&mut self) -> Vec<Output> {
+    pub(crate) fn released(&mut self) -> Vec<AgentOutput> {
         if self.behind && self.effects.writer.is_kept(self.number, Duration::ZERO) {
             self.behind = false;
         }
@@ -134,9 +134,9 @@ impl EffectRunner {
     }
 
     /// Keeps an output back until the state is saved. Returns the output if it may be carried out now.
-    fn hold(&mut self, output: Output) -> Option<Output> {
+    fn hold(&mut self, output: AgentOutput) -> Option<AgentOutput> {
         match output {
-            Output::Act {
+            AgentOutput::Act {
                 ref service,
                 ref what,
                 ..
@@ -146,46 +146,50 @@ impl EffectRunner {
                     return Some(output);
                 }
             }
-            Output::Heartbeat(_) => self
+            AgentOutput::Heartbeat(_) => self
                 .held
-                .retain(|held| !matches!(held, Output::Heartbeat(_))),
+                .retain(|held| !matches!(held, AgentOutput::Heartbeat(_))),
             // The agent refuses the pledge, because a restarted agent would not know of it.
-            Output::AnswerPledge { ask, .. } => {
+            AgentOutput::AnswerPledge { ask, .. } => {
                 let pledged = false;
-                return Some(Output::AnswerPledge { ask, pledged });
+                return Some(AgentOutput::AnswerPledge { ask, pledged });
             }
-            Output::AskPledge { .. } | Output::Persist(_) | Output::Orders { .. } => {
+            AgentOutput::AskPledge { .. }
+            | AgentOutput::Persist(_)
+            | AgentOutput::Orders { .. } => {
                 return Some(output);
             }
-            Output::Left => {}
+            AgentOutput::Left => {}
         }
         self.held.push(output);
         None
     }
 
     /// Carries out an output. Heartbeats and answers to other agents are the runner's part.
-    pub(crate) fn carry_out(&mut self, output: Output) {
+    pub(crate) fn carry_out(&mut self, output: AgentOutput) {
         match output {
-            Output::Act {
+            AgentOutput::Act {
                 service,
                 action,
                 what,
             } => self.order(&service, action, what),
-            Output::AskPledge {
+            AgentOutput::AskPledge {
                 request,
                 node,
                 agent,
                 what,
             } => self.ask(request, node, agent, what),
-            Output::Left => {
+            AgentOutput::Left => {
                 self.effects.left.send_replace(true);
             }
-            Output::Orders { service, orders } => {
+            AgentOutput::Orders { service, orders } => {
                 if let Some(book) = self.effects.books.get(&service) {
                     book.take(orders);
                 }
             }
-            Output::Persist(_) | Output::Heartbeat(_) | Output::AnswerPledge { .. } => {}
+            AgentOutput::Persist(_)
+            | AgentOutput::Heartbeat(_)
+            | AgentOutput::AnswerPledge { .. } => {}
         }
     }
 
@@ -229,7 +233,7 @@ impl EffectRunner {
     fn ask(&mut self, request: u64, from: NodeId, agent: Endpoint, what: PledgeRequest) {
         while self.asks.try_join_next().is_some() {}
         let answer = self.effects.answer.clone();
-        let refused = Input::PledgeAnswered {
+        let refused = AgentInput::PledgeAnswered {
             request,
             from,
             pledged: false,
@@ -243,7 +247,7 @@ impl EffectRunner {
         let asker = self.asker.clone();
         self.asks.spawn(async move {
             let pledged = asker.ask(&agent, &what, within).await;
-            let answered = Input::PledgeAnswered {
+            let answered = AgentInput::PledgeAnswered {
                 request,
                 from,
                 pledged,
@@ -287,6 +291,6 @@ fn only_leases_grew(earlier: &PersistentState, later: &PersistentState) -> bool 
         })
 }
 
-fn is_order_for(output: &Output, whom: &ServiceName) -> bool {
-    matches!(output, Output::Act { service, .. } if service == whom)
+fn is_order_for(output: &AgentOutput, whom: &ServiceName) -> bool {
+    matches!(output, AgentOutput::Act { service, .. } if service == whom)
 }

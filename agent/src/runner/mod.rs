@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use tenure_client::Sessions;
 use tenure_client::pledge::{IncomingPledge, PledgeListener};
-use tenure_core::agent::{Input, Output};
+use tenure_core::agent::{AgentInput, AgentOutput};
 use tenure_core::{
     AgentFacts, Endpoint, Grant, Heartbeat, Millis, Moment, Note, ServiceName, Settings,
 };
@@ -101,7 +101,7 @@ enum Event {
     InstanceMessage(InstanceMessage),
     Granted(Grant),
     PledgeHandler(IncomingPledge),
-    Answered(Input),
+    Answered(AgentInput),
     Persisted,
     Wished(Control),
     Rang,
@@ -119,7 +119,7 @@ pub(crate) struct RunnerParts<L> {
     pub(crate) effect_runner: EffectRunner,
     pub(crate) told: mpsc::Receiver<InstanceMessage>,
     pub(crate) questions: Option<PledgeListener>,
-    pub(crate) answers: mpsc::Receiver<Input>,
+    pub(crate) answers: mpsc::Receiver<AgentInput>,
     pub(crate) controls: mpsc::Receiver<Control>,
     pub(crate) pace: watch::Sender<Millis>,
 }
@@ -132,10 +132,10 @@ pub(crate) struct Runner<L> {
     next_ask: u64,
 }
 
-fn told(InstanceMessage { service, what }: InstanceMessage) -> Input {
+fn told(InstanceMessage { service, what }: InstanceMessage) -> AgentInput {
     match what {
-        InstanceEvent::TimedObservation(seen) => Input::Observed { service, seen },
-        InstanceEvent::Done { action, result } => Input::Acted {
+        InstanceEvent::TimedObservation(seen) => AgentInput::Observed { service, seen },
+        InstanceEvent::Done { action, result } => AgentInput::Acted {
             service,
             action,
             result,
@@ -169,7 +169,7 @@ impl<L: Link> Runner<L> {
             // Check the clock first. After a stall of the process or the machine, a lease may have expired.
             let woke = clock::now();
             if woke >= due {
-                self.feed(woke, Input::Tick);
+                self.feed(woke, AgentInput::Tick);
             }
             if let Event::Wished(Control::Stop) = event {
                 return Ok(());
@@ -208,16 +208,16 @@ impl<L: Link> Runner<L> {
             Event::InstanceMessage(told) => return self.take_told(told),
             Event::Granted(grant) => {
                 self.keep_pace(grant.heartbeat);
-                Input::Granted(grant)
+                AgentInput::Granted(grant)
             }
             Event::PledgeHandler(question) => {
                 self.next_ask += 1;
                 let (ask, request) = (self.next_ask, question.request.clone());
                 self.asked.insert(ask, question);
-                Input::PledgeAsked { ask, request }
+                AgentInput::PledgeAsked { ask, request }
             }
             Event::Answered(input) => input,
-            Event::Wished(Control::Leave) => Input::Leave,
+            Event::Wished(Control::Leave) => AgentInput::Leave,
             Event::Wished(Control::Ping(answer)) => return answer.send(()).unwrap_or_default(),
             Event::Persisted => return self.flush(),
             Event::Wished(Control::Stop) | Event::Rang => return,
@@ -243,11 +243,11 @@ impl<L: Link> Runner<L> {
         self.feed_all(clock::now(), inputs);
     }
 
-    fn feed(&mut self, now: Moment, input: Input) {
+    fn feed(&mut self, now: Moment, input: AgentInput) {
         self.feed_all(now, vec![input]);
     }
 
-    fn feed_all(&mut self, now: Moment, inputs: Vec<Input>) {
+    fn feed_all(&mut self, now: Moment, inputs: Vec<AgentInput>) {
         let mut out = Vec::new();
         self.parts.shared.lock().handle(now, inputs, &mut out);
         let ready = self.parts.effect_runner.sort(out);
@@ -259,20 +259,20 @@ impl<L: Link> Runner<L> {
         self.carry_out(ready);
     }
 
-    fn carry_out(&mut self, ready: Vec<Output>) {
+    fn carry_out(&mut self, ready: Vec<AgentOutput>) {
         for output in ready {
             match output {
-                Output::Heartbeat(beat) => self.parts.link.beat(beat),
-                Output::AnswerPledge { ask, pledged } => {
+                AgentOutput::Heartbeat(beat) => self.parts.link.beat(beat),
+                AgentOutput::AnswerPledge { ask, pledged } => {
                     if let Some(question) = self.asked.remove(&ask) {
                         question.answer(pledged);
                     }
                 }
-                Output::Act { .. }
-                | Output::AskPledge { .. }
-                | Output::Left
-                | Output::Persist(_)
-                | Output::Orders { .. } => {
+                AgentOutput::Act { .. }
+                | AgentOutput::AskPledge { .. }
+                | AgentOutput::Left
+                | AgentOutput::Persist(_)
+                | AgentOutput::Orders { .. } => {
                     self.parts.effect_runner.carry_out(output);
                 }
             }

@@ -9,8 +9,8 @@ use rig::{Rig, Setup, member, primary, replica, service};
 use tenure_client::pledge::{self, PledgeSender};
 use tenure_core::agent::{Action, Observed, PersistentService, PersistentState};
 use tenure_core::{
-    ControlLoss, Endpoint, Epoch, Millis, Moment, NodeId, PledgeRequest, Presence, PrimaryState,
-    Role,
+    ControlLoss, Endpoint, Epoch, InstanceRole, Millis, Moment, NodeId, PledgeRequest, Presence,
+    PrimaryState,
 };
 
 use crate::clock;
@@ -42,7 +42,7 @@ async fn a_primary_is_promoted_by_a_grant_and_fenced_when_it_ends() {
         "the lease is saved before the promotion"
     );
     let serves = rig.beat(|status| status.report.role.is_some()).await;
-    assert_eq!(serves.report.role, Some((Role::Primary, Epoch(1))));
+    assert_eq!(serves.report.role, Some((InstanceRole::Primary, Epoch(1))));
     assert_eq!(serves.primary_state, PrimaryState::Primary(Epoch(1)));
     // No server sends grants any more.
     rig.acts(|action| matches!(action, Action::Fence { .. }))

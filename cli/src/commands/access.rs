@@ -14,7 +14,7 @@ use tenure_client::{
     access::{Entry, Terms},
     ops::{DoneView, values},
 };
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use tenure_core::{LoginName, NodeName, ServiceName};
 
 /// An invite to make.
@@ -63,7 +63,7 @@ Example:
         name: LoginName,
         /// reader, service, operator or admin
         #[arg(long, value_parser = role)]
-        role: Role,
+        role: AccessRole,
         /// Services whose items the role `service` may write
         #[arg(long, value_name = "SERVICE,..", value_delimiter = ',')]
         services: Vec<ServiceName>,
@@ -144,29 +144,30 @@ pub enum AuthorityCommand {
     },
 }
 
-fn role(text: &str) -> Result<Role, String> {
-    let role = Role::parse(text).filter(|it| it.is_of_logins());
+fn role(text: &str) -> Result<AccessRole, String> {
+    let role = AccessRole::parse(text).filter(|it| it.is_of_logins());
     role.ok_or_else(|| "it must be reader, service, operator or admin".to_owned())
 }
 
 pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, Failure> {
     let terms = |role, name: &str| Terms::new(role, name).with_valid(args.valid);
     let all = match args.whom {
-        Whom::Server { uses } => vec![terms(Role::Server, "").with_uses(uses)],
+        Whom::Server { uses } => vec![terms(AccessRole::Server, "").with_uses(uses)],
         Whom::Node {
             names,
             services,
             uses,
         } if names.is_empty() => vec![
-            terms(Role::Node, "")
+            terms(AccessRole::Node, "")
                 .with_services(services)
                 .with_uses(uses),
         ],
         Whom::Node {
             names, services, ..
         } => {
-            let one =
-                |name: &NodeName| terms(Role::Node, name.as_str()).with_services(services.clone());
+            let one = |name: &NodeName| {
+                terms(AccessRole::Node, name.as_str()).with_services(services.clone())
+            };
             names.iter().map(one).collect()
         }
         Whom::Login {
@@ -264,7 +265,9 @@ pub(super) async fn access(command: AccessCommand, context: &Context) -> Result<
 }
 
 /// The new role, the services to allow, and those to deny.
-fn parse_rights(given: &[values::Pair]) -> Result<(Option<Role>, [Vec<ServiceName>; 2]), Failure> {
+fn parse_rights(
+    given: &[values::Pair],
+) -> Result<(Option<AccessRole>, [Vec<ServiceName>; 2]), Failure> {
     let (mut new_role, [mut allow, mut deny]) = (None, [vec![], vec![]]);
     for (key, value) in given {
         let wrong = |why: String| Failure::invalid(format!("{key}={value}: {why}"));

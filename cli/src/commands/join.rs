@@ -16,7 +16,7 @@ use std::{
 };
 use tenure_client::access::{Enrolled, Invitation, Place};
 use tenure_client::{Login, Options};
-use tenure_core::access::{Principal, Role};
+use tenure_core::access::{AccessRole, Principal};
 use tenure_core::{Endpoint, NodeName};
 
 /// The usual ports of a server's API, and of an agent's pledges.
@@ -109,9 +109,11 @@ pub(super) async fn join(args: JoinArgs, context: &Context) -> Result<Exit, Fail
         context,
     };
     match joining.invitation.role() {
-        Role::Server => joining.server().await,
-        Role::Node => joining.node().await,
-        Role::Reader | Role::Service | Role::Operator | Role::Admin => joining.login().await,
+        AccessRole::Server => joining.server().await,
+        AccessRole::Node => joining.node().await,
+        AccessRole::Reader | AccessRole::Service | AccessRole::Operator | AccessRole::Admin => {
+            joining.login().await
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_client::ops::{AssignmentView, DoneView, ExplanationView, FailureKind, Ops};
 use tenure_core::{
-    Command, Done, Kind, Lifecycle, Node, RecordKind, ServiceName, State,
+    Command, Done, Lifecycle, NodeRecord, RecordKind, ServiceKind, ServiceName, State,
     controller::{Explanation, Hold},
 };
 
@@ -82,7 +82,7 @@ struct Changing<'a> {
     context: &'a Context,
     ops: Ops,
     args: LifecycleArgs,
-    node: Node,
+    node: NodeRecord,
     /// The services whose primary was seen on the node.
     primaries: BTreeSet<ServiceName>,
     /// The services of the kind `copies` that have an instance on the node.
@@ -105,7 +105,7 @@ impl<'a> Changing<'a> {
             state
                 .services()
                 .get(*name)
-                .is_some_and(|it| it.kind() == Kind::Copies)
+                .is_some_and(|it| it.kind() == ServiceKind::Copies)
         };
         Ok(Self {
             primaries: primaries_on(&state, &node).collect(),
@@ -314,7 +314,10 @@ impl<'a> Changing<'a> {
     }
 }
 
-fn primaries_on<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = ServiceName> + 'a {
+fn primaries_on<'a>(
+    state: &'a State,
+    node: &'a NodeRecord,
+) -> impl Iterator<Item = ServiceName> + 'a {
     let is_here = |name: &&ServiceName| {
         let primary = state.assignment(name).and_then(|now| now.primary);
         primary.is_some_and(|it| it.node == node.id)

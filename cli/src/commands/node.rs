@@ -12,7 +12,7 @@ use crate::{
 use clap::{Subcommand, builder::PossibleValuesParser};
 use tenure_client::ops::{FailureKind, NodeDetail, NodeView, find_node, values};
 use tenure_core::{
-    Command, Node, NodeName, NodeRef, PinKind, RecordKind, Revision, TopologyNode, wording,
+    Command, NodeName, NodeRecord, NodeRef, PinKind, RecordKind, Revision, TopologyNode, wording,
 };
 
 /// Says which command takes a node out of use in which way.
@@ -187,7 +187,7 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
 pub(super) async fn read(
     node: &NodeRef,
     context: &Context,
-) -> Result<(Node, Option<Revision>), Failure> {
+) -> Result<(NodeRecord, Option<Revision>), Failure> {
     let state = context
         .ops()
         .await?

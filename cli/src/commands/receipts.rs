@@ -188,8 +188,8 @@ mod tests {
     use std::{collections::BTreeSet, sync::Arc};
     use tenure_core::{
         Account, Attributes, Cause, Considered, Epoch, FenceProof, Incarnation, Lifecycle, Member,
-        Node, NodeId, NodeName, Note, Position, Record, Rejoin, Returned, Revision, ServiceName,
-        State, Timestamp,
+        NodeId, NodeName, NodeRecord, Note, Position, Record, Rejoin, Returned, Revision,
+        ServiceName, State, Timestamp,
         decision::{Evidence, PassedOver},
     };
 
@@ -201,7 +201,7 @@ mod tests {
     fn nodes() -> State {
         let mut state = State::default();
         for id in 1..=3 {
-            state.put(Record::Node(Arc::new(Node {
+            state.put(Record::Node(Arc::new(NodeRecord {
                 id: NodeId(id),
                 name: NodeName::new(&format!("db-{id}")).unwrap(),
                 zone: None,

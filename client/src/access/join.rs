@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use tenure_core::{Endpoint, NodeId, NodeName};
 use tenure_proto::identity::{InviteLine, LoginFile, PrivateKey};
 use tenure_proto::net::Security;
@@ -60,7 +60,7 @@ impl Invitation {
 
     /// The role of the new identity.
     #[must_use]
-    pub fn role(&self) -> Role {
+    pub fn role(&self) -> AccessRole {
         self.0.role
     }
 

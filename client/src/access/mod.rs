@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use tenure_core::{Done, Revision, ServiceName, Timestamp};
 use tenure_proto::v1;
 
@@ -36,7 +36,7 @@ pub struct Access {
 #[non_exhaustive]
 pub struct Terms {
     /// The role of the new identity.
-    pub role: Role,
+    pub role: AccessRole,
     /// The name of the node or login. Empty for servers, and for nodes that name themselves.
     pub name: String,
     /// The services that a node may run, or whose items a service may write.
@@ -52,7 +52,7 @@ pub struct Terms {
 impl Terms {
     /// A single-use invite, valid for an hour.
     #[must_use]
-    pub fn new(role: Role, name: &str) -> Self {
+    pub fn new(role: AccessRole, name: &str) -> Self {
         Self {
             role,
             name: name.to_owned(),
@@ -134,7 +134,7 @@ impl Access {
     pub async fn set_rights(
         &self,
         target: &str,
-        role: Option<Role>,
+        role: Option<AccessRole>,
         allow: &[ServiceName],
         deny: &[ServiceName],
     ) -> Result<Done, Error> {

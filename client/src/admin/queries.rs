@@ -86,14 +86,14 @@ impl Admin {
         &self,
         topology: &Topology,
         remove: bool,
-    ) -> Result<tenure_core::Plan, Error> {
+    ) -> Result<tenure_core::TopologyPlan, Error> {
         let request = v1::PlanRequest {
             topology: Some(topology.into()),
             remove,
         };
         let plan = read_plan(&self.shared, Consistency::Linearizable);
         let wire = call::ask(&self.shared, &plan, request).await?;
-        Ok(tenure_core::Plan {
+        Ok(tenure_core::TopologyPlan {
             steps: all_parsed("steps", wire.steps)?,
             holds: wire.holds.into_iter().map(v1::Reason::read).collect(),
         })

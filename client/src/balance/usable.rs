@@ -48,12 +48,12 @@ mod tests {
     use super::*;
     use std::sync::Arc;
     use tenure_core::{
-        Attributes, Health, Incarnation, Instance, Node, NodeName, Note, Pin, Report, Revision,
-        ServiceName,
+        Attributes, Health, Incarnation, Instance, NodeName, NodeRecord, Note, Pin, Report,
+        Revision, ServiceName,
     };
 
-    fn node(id: u64, change: impl FnOnce(&mut Node)) -> Record {
-        let mut node = Node {
+    fn node(id: u64, change: impl FnOnce(&mut NodeRecord)) -> Record {
+        let mut node = NodeRecord {
             id: NodeId(id),
             name: NodeName::new(&format!("web-{id}")).unwrap(),
             zone: None,

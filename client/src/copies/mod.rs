@@ -10,7 +10,9 @@ pub use operate::{Balanced, BalancedNode, Obstacles, RebalanceAction};
 pub use status::{
     CopiesStatus, Differing, HolderSummary, RebalanceStatus, RepairStatus, VerifyStatus,
 };
-pub use tenure_core::copies::{Checksum, CopyState, ItemName, Refusal as ItemRefusal, Reported};
+pub use tenure_core::copies::{
+    Checksum, CopiesRefusal as ItemRefusal, CopyState, ItemName, Reported,
+};
 pub use tenure_core::{CopyOrder, OrderKind, StoredCopy};
 pub use types::{CopyOf, HolderAt, ItemCopies, Items, Located, Locations, PlaceItem};
 

@@ -2,7 +2,7 @@
 
 use super::{Primacy, Primary};
 use crate::watch::Records;
-use tenure_core::{Instance, Key, Member, Record, Role};
+use tenure_core::{Instance, InstanceRole, Key, Member, Record};
 
 /// The state of the primary. `records` has the assignment and the instances of one service.
 pub(super) fn primacy_of(records: &Records) -> Primacy {
@@ -38,7 +38,8 @@ fn confirms(instance: &Instance, primary: &Primary) -> bool {
         node: instance.node,
         incarnation: instance.reported_in,
     };
-    speaker == primary.member && instance.report.role == Some((Role::Primary, primary.epoch))
+    speaker == primary.member
+        && instance.report.role == Some((InstanceRole::Primary, primary.epoch))
 }
 
 #[cfg(test)]
@@ -65,7 +66,7 @@ mod tests {
         }))
     }
 
-    fn says(node: u64, incarnation: u64, role: Option<(Role, u64)>) -> Record {
+    fn says(node: u64, incarnation: u64, role: Option<(InstanceRole, u64)>) -> Record {
         Record::Instance(Arc::new(Instance {
             service: redis(),
             node: NodeId(node),
@@ -91,7 +92,7 @@ mod tests {
 
     #[test]
     fn only_its_own_report_with_the_same_epoch_and_incarnation_confirms_a_primary() {
-        let primary = |epoch| Some((Role::Primary, epoch));
+        let primary = |epoch| Some((InstanceRole::Primary, epoch));
         let table = [
             (vec![], ("nobody", 0)),
             (vec![says(1, 1, primary(1))], ("nobody", 0)),
@@ -106,7 +107,10 @@ mod tests {
                 ("moved", 2),
             ),
             (
-                vec![assigned(1, 1, 2), says(1, 1, Some((Role::Replica, 2)))],
+                vec![
+                    assigned(1, 1, 2),
+                    says(1, 1, Some((InstanceRole::Replica, 2))),
+                ],
                 ("moved", 2),
             ),
             (

@@ -9,7 +9,7 @@ use std::{
 };
 use tenure_core::{
     Automation, Health, HolderStatus, Member, Millis, Moment, Note, Presence, ServiceName,
-    agent::{Agent, Input, Observation, Observed, Output, PersistentState, Start},
+    agent::{Agent, AgentInput, AgentOutput, Observation, Observed, PersistentState, Start},
 };
 
 /// Minimum time between two ticks. An overdue tick could otherwise cause a busy loop.
@@ -65,12 +65,12 @@ impl Runner {
             let wait = due.saturating_sub(self.origin.elapsed()).max(SHORTEST);
             let input = tokio::select! {
                 biased;
-                () = tokio::time::sleep(wait) => Input::Tick,
+                () = tokio::time::sleep(wait) => AgentInput::Tick,
                 grant = self.sessions.next() => match grant {
-                    Some(grant) => Input::Granted(grant),
+                    Some(grant) => AgentInput::Granted(grant),
                     None => return,
                 },
-                () = self.book.told() => Input::Tick,
+                () = self.book.told() => AgentInput::Tick,
             };
             self.tell();
             self.feed(input);
@@ -83,14 +83,14 @@ impl Runner {
             let service = self.service.clone();
             let (health, note) = self.book.health();
             let seen = self.observation(health, note);
-            self.feed(Input::Observed { service, seen });
+            self.feed(AgentInput::Observed { service, seen });
             self.feed(self.stored(holder));
         }
     }
 
-    fn stored(&self, holder: HolderStatus) -> Input {
+    fn stored(&self, holder: HolderStatus) -> AgentInput {
         let service = self.service.clone();
-        Input::Stored { service, holder }
+        AgentInput::Stored { service, holder }
     }
 
     fn observation(&self, health: Health, note: Note) -> Observation {
@@ -104,18 +104,18 @@ impl Runner {
         }
     }
 
-    fn feed(&mut self, input: Input) {
+    fn feed(&mut self, input: AgentInput) {
         let mut out = Vec::new();
         self.machine.handle(self.now(), input, &mut out);
         for output in out {
             match output {
-                Output::Heartbeat(beat) => self.sessions.heartbeat(beat),
-                Output::Orders { orders, .. } => self.book.take(orders),
-                Output::Act { .. }
-                | Output::AskPledge { .. }
-                | Output::AnswerPledge { .. }
-                | Output::Persist(_)
-                | Output::Left => {}
+                AgentOutput::Heartbeat(beat) => self.sessions.heartbeat(beat),
+                AgentOutput::Orders { orders, .. } => self.book.take(orders),
+                AgentOutput::Act { .. }
+                | AgentOutput::AskPledge { .. }
+                | AgentOutput::AnswerPledge { .. }
+                | AgentOutput::Persist(_)
+                | AgentOutput::Left => {}
             }
         }
     }

@@ -4,7 +4,7 @@ use crate::{Client, Consistency, Error, Refusal};
 use std::{sync::Arc, time::Duration};
 use tenure_core::{
     Attributes, Automation, Command, Created, Detail, Era, Filter, Incarnation, Member, Millis,
-    Node, NodeId, NodeName, NodeRef, Record, RecordKind, Reject, Zone,
+    NodeId, NodeName, NodeRecord, NodeRef, Record, RecordKind, Reject, Zone,
 };
 
 /// The pauses between attempts. They double each time.
@@ -54,7 +54,7 @@ pub enum JoinError {
         /// The id from the earlier join.
         id: NodeId,
         /// The cluster's record of that id.
-        found: Option<Arc<Node>>,
+        found: Option<Arc<NodeRecord>>,
     },
     /// A call is invalid.
     #[error("the cluster refuses this node: {0}")]
@@ -182,7 +182,7 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
     })
 }
 
-async fn read(client: &Client) -> Result<(Vec<Arc<Node>>, Automation, Era), Failure> {
+async fn read(client: &Client) -> Result<(Vec<Arc<NodeRecord>>, Automation, Era), Failure> {
     let filter = Filter {
         kinds: [RecordKind::Node, RecordKind::Automation].into(),
         ..Filter::default()
@@ -202,8 +202,8 @@ async fn read(client: &Client) -> Result<(Vec<Arc<Node>>, Automation, Era), Fail
 }
 
 /// The cluster's record of the node, if there is one.
-fn find(spec: &NodeSpec, nodes: Vec<Arc<Node>>) -> Result<Option<Arc<Node>>, Failure> {
-    let named = |node: &Arc<Node>| node.is_present() && node.name == spec.name;
+fn find(spec: &NodeSpec, nodes: Vec<Arc<NodeRecord>>) -> Result<Option<Arc<NodeRecord>>, Failure> {
+    let named = |node: &Arc<NodeRecord>| node.is_present() && node.name == spec.name;
     let Some(id) = spec.id else {
         return Ok(nodes.into_iter().find(named));
     };
@@ -229,7 +229,7 @@ async fn add(client: &Client, spec: &NodeSpec) -> Result<NodeId, Failure> {
 }
 
 /// The command that sets zone, labels and weight as configured. None if the node has them already.
-fn update(spec: &NodeSpec, node: &Node) -> Option<Command> {
+fn update(spec: &NodeSpec, node: &NodeRecord) -> Option<Command> {
     let zone = spec.zone.clone().or_else(|| node.zone.clone());
     let labels = spec.labels.as_ref().unwrap_or(&node.labels).clone();
     let weight = spec.weight.unwrap_or(node.weight);

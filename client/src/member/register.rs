@@ -4,7 +4,7 @@ use crate::{Client, Error, SessionStates, Watch, WatchEvent};
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 use tenure_core::{
     Command, Done, Endpoint, Era, Event, Filter, Incarnation, Instance, Key, Lifecycle, Member,
-    Node, NodeName, NodeRef, Record, RecordKind, RejectCode, Revision, ServiceName,
+    NodeName, NodeRecord, NodeRef, Record, RecordKind, RejectCode, Revision, ServiceName,
 };
 use tokio::{task::JoinSet, time::timeout};
 
@@ -33,7 +33,7 @@ pub struct InstanceSpec {
 pub enum Problem {
     /// An operator has removed the node.
     #[error("node {} was removed from the cluster ({})", .0.name, .0.reason)]
-    Removed(Arc<Node>),
+    Removed(Arc<NodeRecord>),
     /// Another process has joined as the same node.
     #[error(
         "another agent has joined as node {} (incarnation {}, this one is {own}): two agents have the same \
@@ -41,7 +41,7 @@ pub enum Problem {
     )]
     Displaced {
         /// The cluster's record of the node.
-        node: Arc<Node>,
+        node: Arc<NodeRecord>,
         /// The incarnation of this process.
         own: Incarnation,
     },
@@ -72,7 +72,7 @@ impl Problem {
 struct Cache {
     /// The revision up to which the records are complete.
     revision: Revision,
-    node: Option<Arc<Node>>,
+    node: Option<Arc<NodeRecord>>,
     /// The configured services that exist in the cluster, each with this node's instance.
     services: BTreeMap<ServiceName, Option<Arc<Instance>>>,
     /// The revision of each instance's registration. An entry stays until the cache has reached its revision.

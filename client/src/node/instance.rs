@@ -2,7 +2,7 @@
 
 use super::{Facts, Goal, Mode, Validity, store::AnyStore};
 use std::{future::pending, io, time::Duration};
-use tenure_core::agent::{Action, ActionResult, Failure, Input, Observation, Observed};
+use tenure_core::agent::{Action, ActionError, ActionResult, AgentInput, Observation, Observed};
 use tenure_core::{
     BarrierKind, Health, InstanceFacts, Millis, Note, Position, Presence, Rejoin, ServiceName,
     Writes,
@@ -31,7 +31,7 @@ pub(super) struct Instance {
     service: ServiceName,
     store: Box<dyn AnyStore>,
     is_peer: bool,
-    tell: mpsc::UnboundedSender<Vec<Input>>,
+    tell: mpsc::UnboundedSender<Vec<AgentInput>>,
     /// The latest goal that the store was given.
     goal: Goal,
     /// When a pause ends by itself.
@@ -47,7 +47,7 @@ impl Instance {
         service: ServiceName,
         store: Box<dyn AnyStore>,
         is_peer: bool,
-        tell: mpsc::UnboundedSender<Vec<Input>>,
+        tell: mpsc::UnboundedSender<Vec<AgentInput>>,
     ) -> io::Result<Self> {
         let (goal, seen) = (idle(), Observation::nothing());
         let mut this = Self {
@@ -119,7 +119,7 @@ impl Instance {
 
     async fn act(&mut self, action: u64, what: Action, lease: Option<Validity>) {
         let result = self.carry_out(&what, lease).await;
-        let result = result.map_err(|why| Failure::Unknown(Note::truncated(&why.to_string())));
+        let result = result.map_err(|why| ActionError::Unknown(Note::truncated(&why.to_string())));
         if let Err(failure) = &result {
             tracing::warn!(service = %self.service, ?what, why = %failure.why(), "not done");
         }
@@ -128,7 +128,7 @@ impl Instance {
         // The result then replaces a part of the observation by what the core assumes.
         self.tell(vec![
             self.observed(),
-            Input::Acted {
+            AgentInput::Acted {
                 service,
                 action,
                 result,
@@ -279,14 +279,14 @@ impl Instance {
         self.tell(vec![self.observed()]);
     }
 
-    fn observed(&self) -> Input {
-        Input::Observed {
+    fn observed(&self) -> AgentInput {
+        AgentInput::Observed {
             service: self.service.clone(),
             seen: self.seen.clone(),
         }
     }
 
-    fn tell(&self, inputs: Vec<Input>) {
+    fn tell(&self, inputs: Vec<AgentInput>) {
         // The receiver is gone when the node has ended.
         let _ended = self.tell.send(inputs);
     }

@@ -5,7 +5,7 @@ use super::{NodeError, Validity};
 use crate::pledge::{IncomingPledge, PledgeListener, PledgeSender};
 use crate::{Sessions, clock};
 use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
-use tenure_core::agent::{Action, Agent, Input, Observed, Output, Standing, Start};
+use tenure_core::agent::{Action, Agent, AgentInput, AgentOutput, Observed, Start, WriteRight};
 use tenure_core::{Health, Moment, ServiceName, lease};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -34,11 +34,11 @@ pub(super) struct Runner {
     links: BTreeMap<ServiceName, Link>,
     /// The task of each instance that has not stopped for good.
     instances: JoinSet<()>,
-    told: mpsc::UnboundedReceiver<Vec<Input>>,
+    told: mpsc::UnboundedReceiver<Vec<AgentInput>>,
     pace: watch::Sender<Duration>,
     questions: Option<PledgeListener>,
     asker: Arc<PledgeSender>,
-    asks: JoinSet<Input>,
+    asks: JoinSet<AgentInput>,
     /// Until then the pledges of the node's earlier process may run, and the core refuses a promotion.
     ready_at: Moment,
     /// The number of the latest heartbeat, and of the latest one that a leader has answered.
@@ -51,7 +51,7 @@ impl Runner {
     pub(super) fn new(
         start: Start,
         sessions: Sessions,
-        (instances, told): (Vec<Instance>, mpsc::UnboundedReceiver<Vec<Input>>),
+        (instances, told): (Vec<Instance>, mpsc::UnboundedReceiver<Vec<AgentInput>>),
         (questions, asker): (Option<PledgeListener>, PledgeSender),
     ) -> Self {
         let now = clock::now();
@@ -97,7 +97,7 @@ impl Runner {
 
     /// Asks for a switchover of these services, and waits for it. You may drop the future.
     pub(super) async fn hand_over(&mut self, services: &[ServiceName]) {
-        self.feed(Input::Leave, None);
+        self.feed(AgentInput::Leave, None);
         if services
             .iter()
             .any(|it| self.machine.primary_of(it, clock::now()).is_some())
@@ -137,32 +137,32 @@ impl Runner {
                 Some(grant) = self.sessions.next() => {
                     self.answered = self.answered.max(grant.answers);
                     self.pace.send_replace(Duration::from_millis(grant.heartbeat.0 / 2).max(SHORTEST));
-                    self.feed(Input::Granted(grant), None);
+                    self.feed(AgentInput::Granted(grant), None);
                 }
                 Some(question) = asked => {
                     let request = question.request.clone();
-                    self.feed(Input::PledgeAsked { ask: 0, request }, Some(question));
+                    self.feed(AgentInput::PledgeAsked { ask: 0, request }, Some(question));
                 }
                 Some(Ok(answer)) = self.asks.join_next() => self.feed(answer, None),
                 Some(_) = self.instances.join_next() => {}
-                () = sleep(clock::until(self.machine.next_tick()).max(SHORTEST)) => self.feed(Input::Tick, None),
+                () = sleep(clock::until(self.machine.next_tick()).max(SHORTEST)) => self.feed(AgentInput::Tick, None),
             }
         }
     }
 
-    fn feed(&mut self, input: Input, question: Option<IncomingPledge>) {
+    fn feed(&mut self, input: AgentInput, question: Option<IncomingPledge>) {
         self.feed_all(vec![input], question);
     }
 
-    fn feed_all(&mut self, mut inputs: Vec<Input>, mut question: Option<IncomingPledge>) {
+    fn feed_all(&mut self, mut inputs: Vec<AgentInput>, mut question: Option<IncomingPledge>) {
         let (now, mut out) = (clock::now(), Vec::new());
         // After a stall, the core must see the end of a lease before it sees a late grant.
         if now >= self.machine.next_tick() {
-            inputs.insert(0, Input::Tick);
+            inputs.insert(0, AgentInput::Tick);
         }
         for input in &mut inputs {
             // Otherwise the leader would choose this instance, and the service would wait for it.
-            if let Input::Observed { seen, .. } = input
+            if let AgentInput::Observed { seen, .. } = input
                 && now < self.ready_at
                 && seen.role != Observed::Peer
                 && seen.health == Health::Healthy
@@ -174,11 +174,11 @@ impl Runner {
         self.update_leases(now, &out);
         for output in out {
             match output {
-                Output::Heartbeat(beat) => {
+                AgentOutput::Heartbeat(beat) => {
                     self.sent = beat.sequence;
                     self.sessions.heartbeat(beat);
                 }
-                Output::Act {
+                AgentOutput::Act {
                     service,
                     action: id,
                     what,
@@ -191,7 +191,7 @@ impl Runner {
                         });
                     }
                 }
-                Output::AskPledge {
+                AgentOutput::AskPledge {
                     request,
                     node: from,
                     agent,
@@ -201,37 +201,37 @@ impl Runner {
                         (self.asker.clone(), Duration::from_millis(what.lasting.0));
                     self.asks.spawn(async move {
                         let pledged = asker.ask(&agent, &what, within.min(PLEDGED_WITHIN)).await;
-                        Input::PledgeAnswered {
+                        AgentInput::PledgeAnswered {
                             request,
                             from,
                             pledged,
                         }
                     });
                 }
-                Output::AnswerPledge { pledged, .. } => question
+                AgentOutput::AnswerPledge { pledged, .. } => question
                     .take()
                     .into_iter()
                     .for_each(|it| it.answer(pledged)),
-                Output::Left => self.has_handed_over = true,
-                Output::Orders { .. } | Output::Persist(_) => {}
+                AgentOutput::Left => self.has_handed_over = true,
+                AgentOutput::Orders { .. } | AgentOutput::Persist(_) => {}
             }
         }
     }
 
     /// Makes each lease what the core says. Only a promotion begins one.
-    fn update_leases(&mut self, now: Moment, out: &[Output]) {
+    fn update_leases(&mut self, now: Moment, out: &[AgentOutput]) {
         for (service, link) in &mut self.links {
             let term = match (
                 self.machine.primary_of(service, now),
                 self.machine.standing(service, now),
             ) {
-                (Some(epoch), Standing::Leased(left) | Standing::Pledged(left)) => {
+                (Some(epoch), WriteRight::Leased(left) | WriteRight::Pledged(left)) => {
                     Some((epoch, now.after(left)))
                 }
                 _ => None,
             };
             let acts = |is_it: fn(&Action) -> bool| {
-                out.iter().any(|it| matches!(it, Output::Act { service: of, what, .. } if of == service && is_it(what)))
+                out.iter().any(|it| matches!(it, AgentOutput::Act { service: of, what, .. } if of == service && is_it(what)))
             };
             let is_fenced = acts(|it| matches!(it, Action::Fence { .. }));
             let is_over = |lease: &mut Validity| {

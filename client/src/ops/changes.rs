@@ -14,8 +14,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tenure_core::{
-    Command, Created, Done, Epoch, Health, NodeId, NodeRef, Note, Period, Plan, Problem,
-    RecordKind, Revision, Scope, ServiceName, State, Subject, Timestamp, Topology,
+    Command, Created, Done, Epoch, Health, NodeId, NodeRef, Note, Period, Problem, RecordKind,
+    Revision, Scope, ServiceName, State, Subject, Timestamp, Topology, TopologyPlan,
     decision::{Hold, PlanHold, PlanStep},
     limits::{BATCH_COMMANDS_MAX, RECEIPTS_PER_SERVICE_MAX},
     wording::{self, Worded},
@@ -86,7 +86,7 @@ pub struct PlanView {
     /// The revision after the steps; null when they were not carried out.
     pub revision: Option<Revision>,
     #[serde(skip)]
-    plan: Plan,
+    plan: TopologyPlan,
 }
 
 /// What a pause covers.

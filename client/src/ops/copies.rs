@@ -13,7 +13,7 @@ use crate::{Consistency, Copies, Error};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{
-    Endpoint, Kind, NodeId, NodeRef, RecordKind, ServiceName, Severity, Zone,
+    Endpoint, NodeId, NodeRef, RecordKind, ServiceKind, ServiceName, Severity, Zone,
     copies::{CopyState, ITEMS_PER_REQUEST_MAX, ItemName, Summary},
     wording::join,
 };
@@ -137,7 +137,7 @@ impl Ops {
         let services = state
             .services()
             .values()
-            .filter(|it| it.kind() == Kind::Copies);
+            .filter(|it| it.kind() == ServiceKind::Copies);
         Ok(services.map(|it| it.name.clone()).collect())
     }
 

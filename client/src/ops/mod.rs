@@ -43,7 +43,7 @@ pub use upgrade::{VersionView, VersionsView};
 use crate::{Client, Consistency, Error, Refusal, Target, access::Entry, admin::VERDICT_WITHIN};
 use std::time::Duration;
 use tenure_core::{
-    Endpoint, Epoch, Filter, HistoryEntry, Node, NodeRef, Phase, Problem, Record, RecordKind,
+    Endpoint, Epoch, Filter, HistoryEntry, NodeRecord, NodeRef, Phase, Problem, Record, RecordKind,
     Service, ServiceName, Severity, State, limits::RECEIPTS_PER_SERVICE_MAX,
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -368,7 +368,7 @@ impl Ops {
 ///
 /// # Errors
 /// `NotFound`, with the names of some nodes that exist.
-pub fn find_node<'a>(state: &'a State, node: &NodeRef) -> Result<&'a Node, Error> {
+pub fn find_node<'a>(state: &'a State, node: &NodeRef) -> Result<&'a NodeRecord, Error> {
     const SHOWN_MAX: usize = 12;
     state.find_node(node).map(AsRef::as_ref).ok_or_else(|| {
         let known = state.nodes().values().filter(|it| it.is_present());

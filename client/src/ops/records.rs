@@ -9,8 +9,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::{collections::BTreeSet, fmt, sync::Arc};
 use tenure_core::{
-    Assignment, Attributes, Automation, Endpoint, Epoch, Instance, InstanceFacts, Key, Node,
-    NodeId, Note, Pause, Pin, Position, Record, Revision, Scope, ServerRecord, Service,
+    Assignment, Attributes, Automation, Endpoint, Epoch, Instance, InstanceFacts, Key, NodeId,
+    NodeRecord, Note, Pause, Pin, Position, Record, Revision, Scope, ServerRecord, Service,
     ServiceName, Settings, State, Subject, Timestamp, controller::Hearing,
 };
 
@@ -220,7 +220,7 @@ impl InstanceView {
 #[non_exhaustive]
 pub struct NodeView {
     #[serde(flatten)]
-    pub node: Node,
+    pub node: NodeRecord,
     pub pin: Option<PinView>,
     /// Time since the leader last heard the agent; null when the node has none.
     pub silent_ms: Option<u64>,
@@ -231,7 +231,7 @@ pub struct NodeView {
 }
 
 impl NodeView {
-    pub(super) fn new(state: &State, node: &Node, heard: &[Hearing]) -> Self {
+    pub(super) fn new(state: &State, node: &NodeRecord, heard: &[Hearing]) -> Self {
         let heard = heard.iter().find(|it| it.node == node.id);
         Self {
             node: node.clone(),
@@ -358,7 +358,7 @@ pub struct NamedRecord {
 pub enum RecordView {
     Settings(Arc<Settings>),
     Server(Arc<ServerRecord>),
-    Node(Arc<Node>),
+    Node(Arc<NodeRecord>),
     Service(ServiceView),
     Assignment(AssignmentView),
     Instance(InstanceView),

@@ -6,7 +6,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::decision::NodeTrouble;
 use tenure_core::{
-    Instance, NodeId, NodeRef, Policy, Problem, Role, ServerId, Service, Severity, State, Subject,
+    Instance, InstanceRole, NodeId, NodeRef, Policy, Problem, ServerId, Service, Severity, State,
+    Subject,
 };
 
 /// Whether a server and a node may stop now.
@@ -116,7 +117,7 @@ pub(super) fn serving(
                 && Some(&it.subject.reason) == own.as_ref()
         };
         let has_role = state.assignment(name).map_or(state.takes_load(it.node), |now| {
-            now.in_sync.contains(&it.node) && matches!(it.report.role, Some((Role::Primary | Role::Replica, epoch)) if epoch == now.epoch)
+            now.in_sync.contains(&it.node) && matches!(it.report.role, Some((InstanceRole::Primary | InstanceRole::Replica, epoch)) if epoch == now.epoch)
         });
         has_role && state.health(it).serves() && !status.findings.iter().any(is_unheard)
     };

@@ -5,7 +5,7 @@ use crate::Error;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use tenure_core::{
-    Endpoint, Kind, NodeName, ServiceName, State, Topology, TopologyInstance, TopologyNode,
+    Endpoint, NodeName, ServiceKind, ServiceName, State, Topology, TopologyInstance, TopologyNode,
     TopologyService, limits::WEIGHT_MAX,
 };
 
@@ -130,7 +130,7 @@ fn service(service: Service) -> Result<TopologyService, Error> {
         .collect();
     let policy = values::new_policy(&given)?;
     if let Some(node) = &service.first_primary
-        && (policy.kind() != Kind::Primary || !service.instances.contains_key(node))
+        && (policy.kind() != ServiceKind::Primary || !service.instances.contains_key(node))
     {
         return Err(Error::Invalid(format!(
             "first_primary = \"{node}\": it must be among the instances of a service of kind primary"

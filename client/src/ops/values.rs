@@ -7,7 +7,7 @@
 use crate::Error;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
-use tenure_core::{Kind, LossPolicy, Period, Policy};
+use tenure_core::{LossPolicy, Period, Policy, ServiceKind};
 
 /// A key and its value, as people write them.
 pub type Pair = (String, String);
@@ -143,7 +143,8 @@ pub fn new_policy(given: &[Pair]) -> Result<Policy, Error> {
             "kind={text}: a service needs the kind primary, peers or copies"
         ))
     };
-    let mut base = Policy::default_for(serde_json::from_value::<Kind>(text.into()).map_err(wrong)?);
+    let mut base =
+        Policy::default_for(serde_json::from_value::<ServiceKind>(text.into()).map_err(wrong)?);
     if let (Policy::Primary(primary), Some("true")) = (&mut base, get(given, "stateless")) {
         *primary = tenure_core::PrimaryPolicy::stateless();
     }
@@ -231,7 +232,7 @@ mod tests {
             )),
             Ok(policy)
         );
-        let default = Policy::default_for(Kind::Primary);
+        let default = Policy::default_for(ServiceKind::Primary);
         assert_eq!(
             changed_policy(policy, &pairs(&of_policy(&default))),
             Ok(default)

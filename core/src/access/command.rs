@@ -1,6 +1,6 @@
 //! Commands on identities, invites and authorities. A retry is harmless, so these commands have no request id.
 
-use super::{Authority, Fingerprint, Invite, KeyEntry, Principal, Rights};
+use super::{Authority, Fingerprint, JoinTokenRecord, KeyEntry, Principal, Rights};
 use crate::{Endpoint, NodeId, NodeName, Revision, ServerId};
 use minicbor::{Decode, Encode};
 
@@ -16,7 +16,7 @@ pub enum AccessCommand {
     /// Records the key of a server that started from the authority's file.
     #[n(2)] BindServer { #[n(0)] id: ServerId, #[n(1)] key: KeyEntry },
     /// Adds an invite.
-    #[n(3)] Invite(#[n(0)] Invite),
+    #[n(3)] Invite(#[n(0)] JoinTokenRecord),
     /// Removes an invite.
     #[n(4)] Withdraw(#[n(0)] Fingerprint),
     /// Creates an identity from an invite. A node may supply its name. A server supplies its Raft and API addresses.

@@ -12,8 +12,10 @@ mod registry;
 
 pub use command::AccessCommand;
 pub use principal::{Fingerprint, Principal};
-pub use reasons::{Concern, Denied};
-pub use records::{AccessKey, AccessRecord, Authority, Identity, Invite, KeyEntry, Rights, Role};
+pub use reasons::{AccessProblem, Denied};
+pub use records::{
+    AccessKey, AccessRecord, AccessRole, Authority, Identity, JoinTokenRecord, KeyEntry, Rights,
+};
 pub use registry::Registry;
 
 use crate::Millis;

@@ -1,6 +1,6 @@
 //! Why a caller is refused, and what an admin should look at.
 
-use super::Role;
+use super::AccessRole;
 use crate::{Millis, NodeName, ServiceName, Timestamp};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub enum Denied {
     /// The login or invite has expired by the server's clock.
     #[n(6)] Ended { #[n(0)] until: Timestamp, #[n(1)] now: Timestamp },
     /// The caller's role is not enough.
-    #[n(7)] NeedsRole { #[n(0)] has: Role, #[n(1)] needs: Role },
+    #[n(7)] NeedsRole { #[n(0)] has: AccessRole, #[n(1)] needs: AccessRole },
     /// The caller tried to act as another identity.
     #[n(8)] NotOwn,
     /// The caller has no rights for this service.
@@ -47,7 +47,7 @@ pub enum Denied {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the comment of a variant explains its values")]
-pub enum Concern {
+pub enum AccessProblem {
     /// The server accepts every caller, and listens on more than loopback.
     Open,
     /// The login expires after this time.

@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
 #[rustfmt::skip]
-pub enum Role {
+pub enum AccessRole {
     /// Sees topology, history and receipts.
     #[n(0)] Reader,
     /// Sees the topology, and writes the items of its own services.
@@ -26,7 +26,7 @@ pub enum Role {
     #[n(5)] Server,
 }
 
-impl Role {
+impl AccessRole {
     /// Every role.
     pub const ALL: [Self; 6] = [
         Self::Reader,
@@ -50,7 +50,7 @@ impl Role {
     }
 }
 
-impl fmt::Display for Role {
+impl fmt::Display for AccessRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Reader => "reader",
@@ -68,7 +68,7 @@ impl fmt::Display for Role {
 #[rustfmt::skip]
 pub struct Rights {
     /// The role, which decides the commands that the identity may use.
-    #[n(0)] pub role: Role,
+    #[n(0)] pub role: AccessRole,
     /// The services that a node may run, or whose items a login of the role `service` may write.
     #[n(1)] pub services: BTreeSet<ServiceName>,
 }
@@ -132,7 +132,7 @@ impl Identity {
 /// The permission to join.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
-pub struct Invite {
+pub struct JoinTokenRecord {
     /// The hash of the invite's secret.
     #[n(0)] pub id: Fingerprint,
     /// The name of the login or node. None for servers, and for nodes that name themselves.
@@ -194,7 +194,7 @@ pub enum AccessRecord {
     /// An identity.
     Identity(Arc<Identity>),
     /// An invite.
-    Invite(Arc<Invite>),
+    Invite(Arc<JoinTokenRecord>),
 }
 
 impl AccessRecord {

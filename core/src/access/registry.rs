@@ -1,6 +1,8 @@
 //! The part of the state that is about access.
 
-use super::{AccessKey, AccessRecord, Authority, Fingerprint, Identity, Invite, Principal};
+use super::{
+    AccessKey, AccessRecord, Authority, Fingerprint, Identity, JoinTokenRecord, Principal,
+};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Authorities, identities and invites. Empty in an open cluster.
@@ -11,7 +13,7 @@ pub struct Registry {
     /// The identities, revoked ones included.
     pub identities: BTreeMap<Principal, Arc<Identity>>,
     /// The invites. Each new invite removes the expired ones.
-    pub invites: BTreeMap<Fingerprint, Arc<Invite>>,
+    pub invites: BTreeMap<Fingerprint, Arc<JoinTokenRecord>>,
 }
 
 impl Registry {

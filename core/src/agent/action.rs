@@ -2,8 +2,8 @@
 //! kind of store.
 
 use crate::{
-    Attributes, Endpoint, Epoch, Health, InstanceFacts, Millis, NodeId, Note, Position, Presence,
-    Rejoin, Role, Writes,
+    Attributes, Endpoint, Epoch, Health, InstanceFacts, InstanceRole, Millis, NodeId, Note,
+    Position, Presence, Rejoin, Writes,
 };
 use std::{collections::BTreeMap, fmt};
 
@@ -88,14 +88,14 @@ pub enum ActionResult {
 
 /// Why an action has no result. The text is for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Failure {
+pub enum ActionError {
     /// The action has changed nothing, and never will.
     Refused(Note),
     /// The action may have taken effect, wholly or in part. It may also take effect later.
     Unknown(Note),
 }
 
-impl Failure {
+impl ActionError {
     /// The text.
     #[must_use]
     pub fn why(&self) -> &Note {
@@ -261,12 +261,12 @@ impl Observation {
 
     /// The role that the agent reports.
     #[must_use]
-    pub fn shown_role(&self) -> Option<Role> {
+    pub fn shown_role(&self) -> Option<InstanceRole> {
         match self.role {
             Observed::Nothing | Observed::Fenced => None,
-            Observed::Writable => Some(Role::Primary),
-            Observed::Following { .. } => Some(Role::Replica),
-            Observed::Peer => Some(Role::Peer),
+            Observed::Writable => Some(InstanceRole::Primary),
+            Observed::Following { .. } => Some(InstanceRole::Replica),
+            Observed::Peer => Some(InstanceRole::Peer),
         }
     }
 }

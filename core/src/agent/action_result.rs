@@ -1,8 +1,8 @@
 //! Handles the result of a driver's action.
 
 use super::instance::{Instance, Link};
-use super::{Action, ActionResult, Failure, Observed};
-use crate::{Moment, NodeId, Position, PrimaryState, Returned, Surveyed, Wanted};
+use super::{Action, ActionError, ActionResult, Observed};
+use crate::{DesiredRole, Moment, NodeId, Position, PrimaryState, Returned, Surveyed};
 
 impl Instance {
     pub(super) fn did(
@@ -89,12 +89,12 @@ impl Instance {
     }
 
     /// Handles an action that has failed.
-    pub(super) fn failed(&mut self, now: Moment, what: &Action, failure: &Failure) {
+    pub(super) fn failed(&mut self, now: Moment, what: &Action, failure: &ActionError) {
         self.sight.seen.note = failure.why().clone();
         if matches!(what, Action::Probe { .. }) {
             self.answers.sees_primary = None;
         }
-        if matches!(failure, Failure::Unknown(_)) {
+        if matches!(failure, ActionError::Unknown(_)) {
             self.may_have_done(now, what);
         }
         self.wait(now, what);
@@ -129,8 +129,8 @@ impl Instance {
 
     fn wanted_primary(&self) -> Option<NodeId> {
         match self.directive.as_ref()?.wanted {
-            Wanted::Replica { primary, .. } => Some(primary),
-            Wanted::Primary { .. } | Wanted::Standby | Wanted::Peer => None,
+            DesiredRole::Replica { primary, .. } => Some(primary),
+            DesiredRole::Primary { .. } | DesiredRole::Standby | DesiredRole::Peer => None,
         }
     }
 

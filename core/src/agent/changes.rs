@@ -1,14 +1,14 @@
 //! Finds what changed since the last heartbeat and since the last save. The cost of a step depends on the
 //! instances that it concerns, not on all instances of the node.
 
-use super::{Agent, Input, Leaving, Output, instance::Instance};
+use super::{Agent, AgentInput, AgentOutput, Leaving, instance::Instance};
 use crate::{Epoch, Heartbeat, InstanceStatus, Millis, Moment, PrimaryState, ServiceName};
 use std::collections::{BTreeMap, BTreeSet, btree_map::RangeMut};
 
 /// How many sent heartbeats the agent remembers. A grant that answers an older one extends no lease.
 const SENT_MAX: usize = 128;
 
-impl Input {
+impl AgentInput {
     /// The one service that this input concerns. None if it may concern others too.
     pub(super) fn scope(&self) -> Option<&ServiceName> {
         match self {
@@ -73,7 +73,7 @@ impl Agent {
     }
 
     /// Sends a heartbeat when it is due, or at once if there is news. Returns whether it sent one.
-    pub(super) fn beat(&mut self, now: Moment, done: &mut Vec<Output>) -> bool {
+    pub(super) fn beat(&mut self, now: Moment, done: &mut Vec<AgentOutput>) -> bool {
         if now < self.next_beat && !self.has_news {
             return false;
         }
@@ -96,7 +96,7 @@ impl Agent {
         if self.sent.len() > SENT_MAX {
             self.sent.pop_front();
         }
-        done.push(Output::Heartbeat(Heartbeat {
+        done.push(AgentOutput::Heartbeat(Heartbeat {
             session: self.start.session,
             sequence,
             heard: self.heard,

@@ -1,9 +1,9 @@
 //! Handles a grant. Its lease counts from the time when the agent sent the answered heartbeat. Its
 //! directives say what each instance should be.
 
-use super::{Agent, Output, instance::Instance};
+use super::{Agent, AgentOutput, instance::Instance};
 use crate::{
-    Directive, Endpoint, Epoch, Grant, Member, Millis, Moment, NodeId, Pledger, Wanted, lease,
+    DesiredRole, Directive, Endpoint, Epoch, Grant, Member, Millis, Moment, NodeId, Pledger, lease,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ struct Allowed {
 }
 
 impl Agent {
-    pub(super) fn granted(&mut self, now: Moment, grant: Grant, done: &mut Vec<Output>) {
+    pub(super) fn granted(&mut self, now: Moment, grant: Grant, done: &mut Vec<AgentOutput>) {
         let meant = grant.member == self.start.member && grant.session == self.start.session;
         let (ballot, term) = (grant.horizon.ballot(), grant.horizon.term);
         if !meant || (ballot, (term, grant.number)) <= (self.horizon.ballot(), self.heard) {
@@ -66,7 +66,7 @@ impl Agent {
                 if directive.orders != instance.orders {
                     instance.orders.clone_from(&directive.orders);
                     let (service, orders) = (directive.service.clone(), directive.orders.clone());
-                    done.push(Output::Orders { service, orders });
+                    done.push(AgentOutput::Orders { service, orders });
                 }
                 instance.direct(directive, allowed);
             }
@@ -76,7 +76,7 @@ impl Agent {
     /// Forgets what the leaders of the earlier era have asked. A primary goes on by pledges until the roll call has ended.
     ///
     /// The new leader does not know how long the leases of the earlier era were. So none outlasts `lease_end`.
-    fn enter_era(&mut self, lease_end: Moment, done: &mut Vec<Output>) {
+    fn enter_era(&mut self, lease_end: Moment, done: &mut Vec<AgentOutput>) {
         self.heard = (0, 0);
         for instance in self.instances.values_mut() {
             // An instance without a directive may keep its role. One that was told to stop has no lease left.
@@ -91,7 +91,7 @@ impl Agent {
     /// Otherwise the agent would keep obeying them. A replica that lost its link would follow the old primary
     /// again. It could then lose data that an operator has put there since. A holder would keep its orders, and
     /// would later mistake equal orders for done.
-    fn forget_left_out(&mut self, directives: &[Directive], done: &mut Vec<Output>) {
+    fn forget_left_out(&mut self, directives: &[Directive], done: &mut Vec<AgentOutput>) {
         let named: BTreeSet<_> = directives.iter().map(|it| &it.service).collect();
         let instances = self.instances.iter_mut();
         for (service, instance) in instances.filter(|(service, _)| !named.contains(service)) {
@@ -99,7 +99,7 @@ impl Agent {
             if !instance.orders.is_empty() {
                 instance.orders.clear();
                 let (service, orders) = (service.clone(), Vec::new());
-                done.push(Output::Orders { service, orders });
+                done.push(AgentOutput::Orders { service, orders });
             }
         }
     }
@@ -121,18 +121,18 @@ impl Instance {
         self.pledge.leaseholder = directive.leaseholder;
         self.roster.clone_from(&directive.roster);
         match &directive.wanted {
-            Wanted::Primary { members, .. } => {
+            DesiredRole::Primary { members, .. } => {
                 self.lease.pledgers = directive.leaseholder.and(self.whom_to_ask(members));
                 self.allow(allowed);
             }
-            Wanted::Replica { .. } => {
+            DesiredRole::Replica { .. } => {
                 self.forbid();
                 // The leader keeps this primary after all, so the instance may pledge to it again.
                 if directive.survey.is_none() && self.pledge.refuses >= directive.epoch {
                     self.pledge.refuses = Epoch(directive.epoch.0.saturating_sub(1));
                 }
             }
-            Wanted::Standby | Wanted::Peer => self.forbid(),
+            DesiredRole::Standby | DesiredRole::Peer => self.forbid(),
         }
         if !directive.probe {
             self.answers.sees_primary = None;
@@ -174,7 +174,7 @@ impl Instance {
     /// a lease holder meanwhile.
     pub(super) fn is_adopted(&self, now: Moment) -> bool {
         let wanted = self.directive.as_ref();
-        let wanted = wanted.is_some_and(|it| matches!(it.wanted, Wanted::Primary { .. }));
+        let wanted = wanted.is_some_and(|it| matches!(it.wanted, DesiredRole::Primary { .. }));
         now < self.lease.adopted_until && self.epoch == FIRST && wanted
     }
 

@@ -5,10 +5,10 @@ mod running;
 
 use super::{Action, Observed, PersistentService};
 use crate::{
-    CopyOrder, Directive, Endpoint, Epoch, Health, HolderStatus, Millis, Moment, NodeId, Presence,
-    PrimaryState, Roster, Wanted,
+    CopyOrder, DesiredRole, Directive, Endpoint, Epoch, Health, HolderStatus, Millis, Moment,
+    NodeId, Presence, PrimaryState, Roster,
 };
-use parts::{Answers, Effects, Lease, Pledge, Sight, Work};
+use parts::{Answers, DriverObservation, Effects, Lease, Pledge, Work};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) use parts::Link;
@@ -35,7 +35,7 @@ pub(super) struct Instance {
     pub(super) primary_state: PrimaryState,
     /// The latest epoch in which the instance took writes.
     wrote_in: Option<Epoch>,
-    pub(super) sight: Sight,
+    pub(super) sight: DriverObservation,
     pub(super) lease: Lease,
     pub(super) pledge: Pledge,
     pub(super) effects: Effects,
@@ -58,7 +58,7 @@ impl Instance {
                 None => PrimaryState::Idle(kept.epoch),
             },
             wrote_in: kept.wrote_in,
-            sight: Sight::new(&kept),
+            sight: DriverObservation::new(&kept),
             lease: Lease {
                 until: kept.leased_until,
                 ..Lease::default()
@@ -108,7 +108,7 @@ impl Instance {
     pub(super) fn is_wanted_primary(&self) -> bool {
         self.directive
             .as_ref()
-            .is_none_or(|directive| matches!(directive.wanted, Wanted::Primary { .. }))
+            .is_none_or(|directive| matches!(directive.wanted, DesiredRole::Primary { .. }))
     }
 
     /// The instance takes no more writes. The heartbeat `next` is the first one to report this.
@@ -157,18 +157,18 @@ impl Instance {
         }
         let directive = self.directive.as_ref()?;
         match &directive.wanted {
-            Wanted::Primary { .. } => self.as_primary(now, directive),
-            Wanted::Replica { .. } | Wanted::Standby
+            DesiredRole::Primary { .. } => self.as_primary(now, directive),
+            DesiredRole::Replica { .. } | DesiredRole::Standby
                 if self.sight.seen.presence != Presence::Running =>
             {
                 None
             }
-            Wanted::Replica { .. } | Wanted::Standby if self.must_harden(now) => {
+            DesiredRole::Replica { .. } | DesiredRole::Standby if self.must_harden(now) => {
                 Some(Action::Fence { orderly: false })
             }
-            Wanted::Replica { .. } => self.as_replica(now, directive, in_maintenance),
-            Wanted::Standby => self.as_standby(directive),
-            Wanted::Peer => None,
+            DesiredRole::Replica { .. } => self.as_replica(now, directive, in_maintenance),
+            DesiredRole::Standby => self.as_standby(directive),
+            DesiredRole::Peer => None,
         }
     }
 
@@ -191,7 +191,7 @@ impl Instance {
     }
 
     fn as_primary(&self, now: Moment, directive: &Directive) -> Option<Action> {
-        let Wanted::Primary {
+        let DesiredRole::Primary {
             write_acks,
             strict,
             members,
@@ -235,7 +235,7 @@ impl Instance {
     pub(super) fn reported_permits(&self) -> Vec<NodeId> {
         let mut nodes: BTreeSet<NodeId> = self.effects.permits.keys().copied().collect();
         let wanted = self.directive.as_ref().map(|it| &it.wanted);
-        if let Some(Wanted::Primary { detached, .. }) = wanted
+        if let Some(DesiredRole::Primary { detached, .. }) = wanted
             && self.effects.permit_open
             && !nodes.is_empty()
         {
@@ -266,7 +266,7 @@ impl Instance {
         directive: &Directive,
         in_maintenance: bool,
     ) -> Option<Action> {
-        let Wanted::Replica { primary, endpoint } = &directive.wanted else {
+        let DesiredRole::Replica { primary, endpoint } = &directive.wanted else {
             return None;
         };
         let follows = self.effects.link == Link::To(directive.epoch, *primary, endpoint.clone());

@@ -1,6 +1,6 @@
 //! The inputs and the outputs of the agent's state machine.
 
-use super::{Action, ActionResult, Failure, Observation};
+use super::{Action, ActionError, ActionResult, Observation};
 use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, HolderStatus, Horizon, Lifecycle,
     Member, Millis, Moment, NodeId, PledgeRequest, Roster, ServiceName,
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
     clippy::large_enum_variant,
     reason = "the large variant is the frequent one, and a box would allocate for each"
 )]
-pub enum Input {
+pub enum AgentInput {
     /// A server sent a grant.
     Granted(Grant),
     /// A driver observed its instance. After you pass an action's result, never pass an observation from before
@@ -37,21 +37,21 @@ pub enum Input {
     Acted {
         /// The service of the instance on which the driver acted.
         service: ServiceName,
-        /// The number of the action in [`Output::Act`].
+        /// The number of the action in [`AgentOutput::Act`].
         action: u64,
         /// The result, or why there is none.
-        result: Result<ActionResult, Failure>,
+        result: Result<ActionResult, ActionError>,
     },
     /// Another agent asks for a pledge.
     PledgeAsked {
-        /// Identifies the request in [`Output::AnswerPledge`].
+        /// Identifies the request in [`AgentOutput::AnswerPledge`].
         ask: u64,
         /// The pledge that the other agent asks for.
         request: PledgeRequest,
     },
     /// Another agent answered a request for a pledge.
     PledgeAnswered {
-        /// The number of the request in [`Output::AskPledge`].
+        /// The number of the request in [`AgentOutput::AskPledge`].
         request: u64,
         /// The node that answered.
         from: NodeId,
@@ -66,7 +66,7 @@ pub enum Input {
 
 /// What the agent's state machine wants done. The order matters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Output {
+pub enum AgentOutput {
     /// Send a heartbeat to every server.
     Heartbeat(Heartbeat),
     /// Start an action of a driver. It replaces an action for the same instance that has not begun. A
@@ -74,7 +74,7 @@ pub enum Output {
     Act {
         /// The service of the instance to act on.
         service: ServiceName,
-        /// Identifies the action in [`Input::Acted`].
+        /// Identifies the action in [`AgentInput::Acted`].
         action: u64,
         /// What the driver must do.
         what: Action,
@@ -89,7 +89,7 @@ pub enum Output {
     },
     /// Ask another agent for a pledge.
     AskPledge {
-        /// Identifies the request in [`Input::PledgeAnswered`].
+        /// Identifies the request in [`AgentInput::PledgeAnswered`].
         request: u64,
         /// The node to ask.
         node: NodeId,
@@ -100,7 +100,7 @@ pub enum Output {
     },
     /// Answer another agent that asked for a pledge.
     AnswerPledge {
-        /// The number of the request in [`Input::PledgeAsked`].
+        /// The number of the request in [`AgentInput::PledgeAsked`].
         ask: u64,
         /// Whether this agent pledges.
         pledged: bool,
@@ -108,7 +108,7 @@ pub enum Output {
     /// Save this state for the next agent process in the same boot of the machine. Finish the save before
     /// you carry out any later output. Otherwise a restarted agent could break a pledge.
     Persist(PersistentState),
-    /// The node holds no role any more. This follows [`Input::Leave`].
+    /// The node holds no role any more. This follows [`AgentInput::Leave`].
     Left,
 }
 

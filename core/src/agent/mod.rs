@@ -2,7 +2,7 @@
 //! and gives actions to the drivers. The leader makes all choices but one: the agent itself stops an
 //! instance in time.
 //!
-//! Feed it with [`Agent::handle`], and carry out the outputs in order. Call it with [`Input::Tick`] when
+//! Feed it with [`Agent::handle`], and carry out the outputs in order. Call it with [`AgentInput::Tick`] when
 //! [`Agent::next_tick`] is due. After a stall, call it before you do anything else: a lease may have
 //! expired.
 
@@ -16,9 +16,9 @@ mod observation;
 mod pledges;
 mod standing;
 
-pub use action::{Action, ActionResult, Failure, Observation, Observed, Shape};
-pub use io::{Input, Output, PersistentRules, PersistentService, PersistentState, Start};
-pub use standing::Standing;
+pub use action::{Action, ActionError, ActionResult, Observation, Observed, Shape};
+pub use io::{AgentInput, AgentOutput, PersistentRules, PersistentService, PersistentState, Start};
+pub use standing::WriteRight;
 
 use crate::{
     ControlLoss, Epoch, Horizon, InstanceStatus, Lifecycle, Millis, Moment, PledgeRequest,
@@ -125,7 +125,7 @@ impl Agent {
     }
 
     /// Handles one input, and appends the outputs to `out` in order.
-    pub fn handle(&mut self, now: Moment, input: Input, out: &mut Vec<Output>) {
+    pub fn handle(&mut self, now: Moment, input: AgentInput, out: &mut Vec<AgentOutput>) {
         self.handle_all(now, [input], out);
     }
 
@@ -134,8 +134,8 @@ impl Agent {
     pub fn handle_all(
         &mut self,
         now: Moment,
-        inputs: impl IntoIterator<Item = Input>,
-        out: &mut Vec<Output>,
+        inputs: impl IntoIterator<Item = AgentInput>,
+        out: &mut Vec<AgentOutput>,
     ) {
         let (mut done, mut scopes) = (Vec::new(), Vec::new());
         let mut has_seen_all = false;
@@ -166,30 +166,30 @@ impl Agent {
         if keeps {
             // The save comes first. Otherwise a restarted agent could forget a pledge or a role that it
             // has reported.
-            out.push(Output::Persist(self.kept.clone()));
+            out.push(AgentOutput::Persist(self.kept.clone()));
         }
         out.append(&mut done);
     }
 
-    fn take(&mut self, now: Moment, input: Input, done: &mut Vec<Output>) {
+    fn take(&mut self, now: Moment, input: AgentInput, done: &mut Vec<AgentOutput>) {
         match input {
-            Input::Granted(grant) => self.granted(now, grant, done),
-            Input::Observed { service, seen } => self.observed(now, &service, seen),
-            Input::Stored { service, holder } => {
+            AgentInput::Granted(grant) => self.granted(now, grant, done),
+            AgentInput::Observed { service, seen } => self.observed(now, &service, seen),
+            AgentInput::Stored { service, holder } => {
                 if let Some(instance) = self.instances.get_mut(&service) {
                     instance.holder = Some(holder);
                 }
             }
-            Input::Acted {
+            AgentInput::Acted {
                 service,
                 action,
                 result,
             } => self.acted(now, &service, action, result),
-            Input::PledgeAsked { ask, request } => {
+            AgentInput::PledgeAsked { ask, request } => {
                 let pledged = self.pledge(now, &request);
-                done.push(Output::AnswerPledge { ask, pledged });
+                done.push(AgentOutput::AnswerPledge { ask, pledged });
             }
-            Input::PledgeAnswered {
+            AgentInput::PledgeAnswered {
                 request,
                 from,
                 pledged,
@@ -198,12 +198,12 @@ impl Agent {
                     instance.lease.pledges.answered(request, from, pledged);
                 }
             }
-            Input::Leave => self.leaving = self.leaving.max(Leaving::Asked),
-            Input::Tick => {}
+            AgentInput::Leave => self.leaving = self.leaving.max(Leaving::Asked),
+            AgentInput::Tick => {}
         }
     }
 
-    /// When [`Input::Tick`] is due.
+    /// When [`AgentInput::Tick`] is due.
     #[must_use]
     pub fn next_tick(&self) -> Moment {
         self.due
@@ -258,7 +258,12 @@ impl Agent {
 
     /// Asks for pledges once no leader has granted anything for half a lease. Each primary asks all members that could
     /// replace it.
-    fn ask_pledges(&mut self, now: Moment, scope: Option<&ServiceName>, done: &mut Vec<Output>) {
+    fn ask_pledges(
+        &mut self,
+        now: Moment,
+        scope: Option<&ServiceName>,
+        done: &mut Vec<AgentOutput>,
+    ) {
         if self.rules.control_loss == ControlLoss::Fence {
             return;
         }
@@ -281,22 +286,26 @@ impl Agent {
             self.next_id = self.next_id.saturating_add(1);
             let nodes = pledgers.keys().copied().collect();
             instance.lease.pledges.ask(request, now, lasting, nodes);
-            done.extend(pledgers.into_iter().map(|(node, agent)| Output::AskPledge {
-                request,
-                node,
-                agent,
-                what: PledgeRequest {
-                    service: service.clone(),
-                    of: node,
-                    leaseholder: member,
-                    epoch,
-                    lasting,
-                },
-            }));
+            done.extend(
+                pledgers
+                    .into_iter()
+                    .map(|(node, agent)| AgentOutput::AskPledge {
+                        request,
+                        node,
+                        agent,
+                        what: PledgeRequest {
+                            service: service.clone(),
+                            of: node,
+                            leaseholder: member,
+                            epoch,
+                            lasting,
+                        },
+                    }),
+            );
         }
     }
 
-    fn act(&mut self, now: Moment, scope: Option<&ServiceName>, done: &mut Vec<Output>) {
+    fn act(&mut self, now: Moment, scope: Option<&ServiceName>, done: &mut Vec<AgentOutput>) {
         let in_maintenance = self.rules.lifecycle == Some(Lifecycle::Maintenance);
         for (service, instance) in within(&mut self.instances, scope) {
             let Some(what) = instance.next(now, in_maintenance) else {
@@ -305,7 +314,7 @@ impl Agent {
             let action = self.next_id;
             self.next_id = self.next_id.saturating_add(1);
             instance.began(now, action, what.clone());
-            done.push(Output::Act {
+            done.push(AgentOutput::Act {
                 service: service.clone(),
                 action,
                 what,
@@ -313,11 +322,11 @@ impl Agent {
         }
     }
 
-    fn leave(&mut self, done: &mut Vec<Output>) {
+    fn leave(&mut self, done: &mut Vec<AgentOutput>) {
         if self.leaving == Leaving::Asked && self.instances.values().all(Instance::has_handed_over)
         {
             self.leaving = Leaving::Done;
-            done.push(Output::Left);
+            done.push(AgentOutput::Left);
         }
     }
 
@@ -326,7 +335,7 @@ impl Agent {
         now: Moment,
         service: &ServiceName,
         action: u64,
-        result: Result<ActionResult, Failure>,
+        result: Result<ActionResult, ActionError>,
     ) {
         let next = self.sequence;
         let Some(instance) = self.instances.get_mut(service) else {
@@ -351,17 +360,17 @@ impl Agent {
 
     /// The standing of a service's instance now.
     #[must_use]
-    pub fn standing(&self, service: &ServiceName, now: Moment) -> Standing {
+    pub fn standing(&self, service: &ServiceName, now: Moment) -> WriteRight {
         let instance = self.instances.get(service);
         let Some(instance) = instance.filter(|it| it.primary_state.writes_in().is_some()) else {
-            return Standing::Idle;
+            return WriteRight::Idle;
         };
         let left = instance.may_write_until().since(now);
         match instance.primary_by(now) {
-            Some(_) if now < instance.lease.until => Standing::Leased(left),
-            Some(_) => Standing::Pledged(left),
-            None if instance.is_wanted_primary() => Standing::Expired,
-            None => Standing::Deposed,
+            Some(_) if now < instance.lease.until => WriteRight::Leased(left),
+            Some(_) => WriteRight::Pledged(left),
+            None if instance.is_wanted_primary() => WriteRight::Expired,
+            None => WriteRight::Deposed,
         }
     }
 }

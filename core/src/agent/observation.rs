@@ -2,8 +2,8 @@
 
 use super::{Observation, Observed, instance::Instance};
 use crate::{
-    Epoch, Health, InstanceFacts, InstanceStatus, Millis, Moment, Position, Presence, PrimaryState,
-    Report, Role, ServiceName, Surveyed, Writes,
+    Epoch, Health, InstanceFacts, InstanceRole, InstanceStatus, Millis, Moment, Position, Presence,
+    PrimaryState, Report, ServiceName, Surveyed, Writes,
 };
 
 /// A driver that hangs makes no new observation. So the test write of an older one counts as unknown.
@@ -55,7 +55,7 @@ impl Instance {
     }
 
     /// The part of the status that goes into the log.
-    fn report(&self, role: Option<(Role, Epoch)>) -> Report {
+    fn report(&self, role: Option<(InstanceRole, Epoch)>) -> Report {
         Report {
             health: self.sight.seen.health,
             role,
@@ -80,13 +80,13 @@ impl Instance {
             (_, PrimaryState::Primary(epoch) | PrimaryState::Quiesced(epoch), _)
                 if self.effects.promoted == Some(epoch) =>
             {
-                Some((Role::Primary, epoch))
+                Some((InstanceRole::Primary, epoch))
             }
-            (Some(Role::Replica), PrimaryState::Idle(_), Some(epoch)) => {
-                Some((Role::Replica, epoch))
+            (Some(InstanceRole::Replica), PrimaryState::Idle(_), Some(epoch)) => {
+                Some((InstanceRole::Replica, epoch))
             }
-            (Some(Role::Peer), _, _) => Some((Role::Peer, Epoch(0))),
-            (Some(Role::Primary | Role::Replica) | None, _, _) => None,
+            (Some(InstanceRole::Peer), _, _) => Some((InstanceRole::Peer, Epoch(0))),
+            (Some(InstanceRole::Primary | InstanceRole::Replica) | None, _, _) => None,
         };
         let surveyed = self.answers.surveyed.clone().map(|surveyed| Surveyed {
             pledged: now_to(now, self.pledge.until),

@@ -4,7 +4,7 @@ use crate::Millis;
 
 /// An instance's right to take writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum WriteRight {
     /// A leader's grant allows writes for this much longer.
     Leased(Millis),
     /// Only the pledges of the other instances allow writes, for this much longer.

@@ -2,9 +2,9 @@
 
 use super::{Verdict, at_most, node, server, unchanged, within_limit};
 use crate::access::{
-    AUTHORITIES_MAX, AccessCommand, AccessKey, AccessRecord, Authority, Denied, Fingerprint,
-    IDENTITIES_MAX, INVITES_MAX, Identity, Invite, KeyEntry, Principal, RIGHTS_SERVICES_MAX,
-    Rights, Role,
+    AUTHORITIES_MAX, AccessCommand, AccessKey, AccessRecord, AccessRole, Authority, Denied,
+    Fingerprint, IDENTITIES_MAX, INVITES_MAX, Identity, JoinTokenRecord, KeyEntry, Principal,
+    RIGHTS_SERVICES_MAX, Rights,
 };
 use crate::{
     Attributes, Detail, Endpoint, Incarnation, Key, Member, NodeId, NodeName, NodeRef, Record,
@@ -100,7 +100,7 @@ fn changeable(change: &Change<'_>, of: &Principal) -> Result<(Subject, Identity)
     let subject = change.state.subject(of);
     match change.state.access.identities.get(of) {
         None => Err(Reject::new(RejectCode::NotFound, subject)),
-        Some(it) if it.rights.role == Role::Server => {
+        Some(it) if it.rights.role == AccessRole::Server => {
             Err(Reject::new(RejectCode::Invalid, subject))
         }
         Some(it) => Ok((subject, (**it).clone())),
@@ -182,7 +182,7 @@ fn bind(change: &mut Change<'_>, id: ServerId, key: KeyEntry) -> Verdict {
     if change.state.access.identities.contains_key(&principal) {
         return Err(Reject::new(RejectCode::AlreadyExists, Subject::Server(id)));
     }
-    let (role, services) = (Role::Server, BTreeSet::new());
+    let (role, services) = (AccessRole::Server, BTreeSet::new());
     let identity = Identity {
         principal,
         rights: Rights { role, services },
@@ -196,10 +196,10 @@ fn bind(change: &mut Change<'_>, id: ServerId, key: KeyEntry) -> Verdict {
     put(change, identity)
 }
 
-fn invite(change: &mut Change<'_>, now: Timestamp, invite: &Invite) -> Verdict {
+fn invite(change: &mut Change<'_>, now: Timestamp, invite: &JoinTokenRecord) -> Verdict {
     let role = invite.rights.role;
     let fits = match invite.name {
-        Some(_) => invite.uses == 1 && role != Role::Server,
+        Some(_) => invite.uses == 1 && role != AccessRole::Server,
         None => invite.uses > 0 && !role.is_of_logins(),
     };
     // Promise 7: the identity of a node or a server must never expire.
@@ -226,7 +226,7 @@ fn invite(change: &mut Change<'_>, now: Timestamp, invite: &Invite) -> Verdict {
     Ok(None)
 }
 
-fn withdraw(change: &mut Change<'_>, is_void: impl Fn(&Invite) -> bool) {
+fn withdraw(change: &mut Change<'_>, is_void: impl Fn(&JoinTokenRecord) -> bool) {
     let void = change
         .state
         .access
@@ -257,8 +257,8 @@ fn redeem(
         .checked_sub(1)
         .ok_or_else(|| refused(Denied::InviteUsed))?;
     let principal = match (invite.rights.role, &invite.name, addresses) {
-        (Role::Server, _, Some((raft, api))) => new_server(change, raft, api)?,
-        (Role::Node, _, None) => invited_node(change, &invite, node)?,
+        (AccessRole::Server, _, Some((raft, api))) => new_server(change, raft, api)?,
+        (AccessRole::Node, _, None) => invited_node(change, &invite, node)?,
         (role, Some(name), None) if role.is_of_logins() => Principal::Login(name.clone()),
         (_, _, _) => return Err(Reject::new(RejectCode::Invalid, Subject::Invite)),
     };
@@ -306,7 +306,7 @@ fn new_server(
 
 fn invited_node(
     change: &mut Change<'_>,
-    invite: &Invite,
+    invite: &JoinTokenRecord,
     (asked, was): (Option<&NodeName>, Option<NodeId>),
 ) -> Result<Principal, Reject> {
     let invited = invite

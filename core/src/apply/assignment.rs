@@ -2,8 +2,8 @@
 
 use super::{Verdict, at_most, instance::instance, known_service, present_node, unchanged};
 use crate::{
-    Assignment, Command, Created, Detail, Epoch, Instance, Kind, LossPolicy, Node, NodeId, NodeRef,
-    Note, PinKind, Policy, Record, Reject, RejectCode, Revision, ServiceName, Subject,
+    Assignment, Command, Created, Detail, Epoch, Instance, LossPolicy, NodeId, NodeRecord, NodeRef,
+    Note, PinKind, Policy, Record, Reject, RejectCode, Revision, ServiceKind, ServiceName, Subject,
     change::Change, limits::IN_SYNC_MAX,
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -99,7 +99,7 @@ fn beside_agents(change: &Change<'_>, name: &ServiceName, what: Detail) -> Resul
 
 pub(super) fn may_be_primary(
     change: &Change<'_>,
-    node: &Node,
+    node: &NodeRecord,
     candidate: &Instance,
 ) -> Result<(), Reject> {
     if !node.lifecycle.accepts_placement() {
@@ -122,7 +122,7 @@ pub(super) fn may_be_primary(
 fn allow_loss(
     change: &Change<'_>,
     name: &ServiceName,
-    node: &Node,
+    node: &NodeRecord,
     accept_loss: bool,
 ) -> Result<(), Reject> {
     let subject = Subject::instance(name, &node.name);
@@ -184,7 +184,7 @@ pub(super) fn assignment(
 ) -> Result<Arc<Assignment>, Reject> {
     let service = known_service(change.state, name)?;
     let none = || Reject::new(RejectCode::NotAPrimaryService, name);
-    if service.kind() != Kind::Primary {
+    if service.kind() != ServiceKind::Primary {
         return Err(none());
     }
     change.state.assignment(name).cloned().ok_or_else(none)

@@ -4,7 +4,7 @@ use super::Verdict;
 use crate::access::Principal;
 use crate::change::Change;
 use crate::limits::NOTE_BYTES_MAX;
-use crate::{Client, ClientId, Created, Key, Record};
+use crate::{ClientId, ClientRecord, Created, Key, Record};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub(super) fn open(change: &mut Change<'_>, owner: Option<Principal>) -> Verdict
     let (id, index) = (ClientId(change.revision.0), change.state.applied);
     let others = change.state.settings.clients_max.saturating_sub(1);
     keep_at_most(change, others);
-    let client = Client {
+    let client = ClientRecord {
         id,
         last_active: index,
         first_incomplete: 1,

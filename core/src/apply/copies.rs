@@ -3,19 +3,19 @@
 
 use super::{Verdict, at_most, known_service, present_node};
 use crate::copies::{
-    Accepted, CopiesCommand, HolderRecord, ItemName, Ledger, Obstacles, OneCopy, Placing,
-    Rebalance, RebalanceStep, Refusal, Removing,
+    Accepted, CopiesCommand, CopiesRefusal, HolderRecord, ItemName, Ledger, Obstacles, OneCopy,
+    Placing, Rebalance, RebalanceStep, Removing,
 };
 use crate::{
-    Detail, Instance, Key, Member, Node, NodeId, NodeRef, Record, Reject, RejectCode, ServiceName,
-    State, Subject, change::Change, copies::ITEMS_PER_REQUEST_MAX,
+    Detail, Instance, Key, Member, NodeId, NodeRecord, NodeRef, Record, Reject, RejectCode,
+    ServiceName, State, Subject, change::Change, copies::ITEMS_PER_REQUEST_MAX,
 };
 use std::sync::Arc;
 
 /// The maximum number of items that a reject names. The reject's detail has no room for more.
 const NAMED: usize = 8;
 
-type Answer = Result<Accepted, Refusal>;
+type Answer = Result<Accepted, CopiesRefusal>;
 
 pub(super) fn run(change: &mut Change<'_>, name: &ServiceName, what: &CopiesCommand) -> Verdict {
     if change.state.ledger(name).is_none() {
@@ -80,11 +80,11 @@ fn take(change: &mut Change<'_>, name: &ServiceName, batch: &CopiesCommand) {
         }
         CopiesCommand::Verify(items) => {
             let answers = ledger.verify(items).unwrap_or_default().into_iter();
-            let same = |(one, same): (&crate::copies::Checked, Result<bool, Refusal>)| {
+            let same = |(one, same): (&crate::copies::Checked, Result<bool, CopiesRefusal>)| {
                 let (item, version) = (one.item.clone(), one.version);
                 match same? {
                     true => Ok(Accepted::default()),
-                    false => Err(Refusal::ChecksumDiffers { item, version }),
+                    false => Err(CopiesRefusal::ChecksumDiffers { item, version }),
                 }
             };
             let answers = items.iter().zip(answers).map(same).collect();
@@ -107,7 +107,8 @@ fn take(change: &mut Change<'_>, name: &ServiceName, batch: &CopiesCommand) {
     if ledger.floor != floor {
         change.touched.push(Key::Floor(name.clone()));
     }
-    let changed = |answer: &Answer| matches!(answer, Ok(_) | Err(Refusal::ChecksumDiffers { .. }));
+    let changed =
+        |answer: &Answer| matches!(answer, Ok(_) | Err(CopiesRefusal::ChecksumDiffers { .. }));
     for (answer, item) in answers.iter().zip(names) {
         if changed(answer) {
             change.touched.push(Key::Item(name.clone(), item.clone()));
@@ -123,7 +124,7 @@ fn nothing<T>(_: T) -> Accepted {
 fn each<'a>(
     ledger: &mut Ledger,
     copies: &'a [OneCopy],
-    act: impl Fn(&mut Ledger, &ItemName, NodeId) -> Result<(), Refusal>,
+    act: impl Fn(&mut Ledger, &ItemName, NodeId) -> Result<(), CopiesRefusal>,
 ) -> (Vec<Answer>, Vec<&'a ItemName>) {
     let one = |copy: &OneCopy| act(ledger, &copy.item, copy.node).map(nothing);
     let answers = copies.iter().map(one).collect();
@@ -131,7 +132,11 @@ fn each<'a>(
 }
 
 /// The node of a member, if the node is still in that incarnation and is a holder of copies.
-fn member(change: &Change<'_>, name: &ServiceName, member: Member) -> Result<Arc<Node>, Reject> {
+fn member(
+    change: &Change<'_>,
+    name: &ServiceName,
+    member: Member,
+) -> Result<Arc<NodeRecord>, Reject> {
     let node = present_node(change.state, &NodeRef::Id(member.node))?;
     if node.incarnation != member.incarnation {
         let reject = Reject::new(RejectCode::WrongIncarnation, &node.name);
@@ -141,7 +146,11 @@ fn member(change: &Change<'_>, name: &ServiceName, member: Member) -> Result<Arc
     Ok(node)
 }
 
-fn instance(change: &Change<'_>, name: &ServiceName, node: &Node) -> Result<Arc<Instance>, Reject> {
+fn instance(
+    change: &Change<'_>,
+    name: &ServiceName,
+    node: &NodeRecord,
+) -> Result<Arc<Instance>, Reject> {
     let found = change.state.instance(name, node.id).cloned();
     found.ok_or_else(|| Reject::new(RejectCode::NotFound, Subject::instance(name, &node.name)))
 }
@@ -181,7 +190,9 @@ fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, folder: u64) -
     let Some(ledger) = change.state.ledger_mut(name) else {
         return Ok(None);
     };
-    let known = ledger.holder(node).map_or(0, crate::copies::Holder::folder);
+    let known = ledger
+        .holder(node)
+        .map_or(0, crate::copies::HolderState::folder);
     if known == folder {
         return Ok(None);
     }
@@ -255,7 +266,7 @@ fn rebalance(change: &mut Change<'_>, name: &ServiceName, step: RebalanceStep) -
 }
 
 /// Promise 9: refuses a drain that would leave items with too few fresh copies, and names the items.
-pub(super) fn check_drain(state: &State, node: &Node) -> Result<(), Reject> {
+pub(super) fn check_drain(state: &State, node: &NodeRecord) -> Result<(), Reject> {
     for service in state.services_on(node.id) {
         if let Some(ledger) = state.ledger(service) {
             let obstacles = ledger.drain_obstacles(node.id, NAMED);
@@ -267,7 +278,11 @@ pub(super) fn check_drain(state: &State, node: &Node) -> Result<(), Reject> {
 
 /// Promise 9: refuses to remove an instance while the ledger has copies on its node. There is no
 /// exception.
-pub(super) fn check_removal(state: &State, name: &ServiceName, node: &Node) -> Result<(), Reject> {
+pub(super) fn check_removal(
+    state: &State,
+    name: &ServiceName,
+    node: &NodeRecord,
+) -> Result<(), Reject> {
     let Some(holder) = state.ledger(name).and_then(|ledger| ledger.holder(node.id)) else {
         return Ok(());
     };
@@ -289,7 +304,7 @@ pub(super) fn check_service(state: &State, name: &ServiceName) -> Result<(), Rej
     Err(reject.values(0, items))
 }
 
-fn refuse(node: &Node, service: &ServiceName, obstacles: Obstacles) -> Result<(), Reject> {
+fn refuse(node: &NodeRecord, service: &ServiceName, obstacles: Obstacles) -> Result<(), Reject> {
     if obstacles.count == 0 {
         return Ok(());
     }

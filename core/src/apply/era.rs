@@ -4,8 +4,8 @@ use super::{Verdict, assignment::assignment, failover, unchanged, within_limit};
 use crate::access::{AccessKey, Principal};
 use crate::{
     Assignment, Attributes, Command, Detail, Endpoint, Envelope, Epoch, Era, Health, Incarnation,
-    Instance, Key, Lifecycle, LogIndex, Member, Node, NodeId, NodeName, NodeRef, Note, Outcome,
-    Pause, Policy, Record, Reject, RejectCode, Report, Revision, Roster, Scope, ServerId,
+    Instance, Key, Lifecycle, LogIndex, Member, NodeId, NodeName, NodeRecord, NodeRef, Note,
+    Outcome, Pause, Policy, Record, Reject, RejectCode, Report, Revision, Roster, Scope, ServerId,
     ServerRecord, ServerStatus, ServiceName, Settings, State, Subject, Timestamp, Topology,
     change::Change, limits::NODES_MAX, topology,
 };
@@ -52,7 +52,10 @@ pub(super) fn next_epoch(change: &Change<'_>, now: &Assignment) -> Result<Epoch,
 }
 
 /// The incarnation of a node that joins again.
-pub(super) fn next_incarnation(change: &Change<'_>, node: &Node) -> Result<Incarnation, Reject> {
+pub(super) fn next_incarnation(
+    change: &Change<'_>,
+    node: &NodeRecord,
+) -> Result<Incarnation, Reject> {
     let incarnation = change.state.era().incarnation_after(node.incarnation);
     within_era(change, Subject::from(&node.name), incarnation.0).map(|()| incarnation)
 }
@@ -172,11 +175,11 @@ pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeNa
 }
 
 /// Adds a node under its earlier id. A topology file may have declared it under another id, and that record goes.
-fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<Node, Reject> {
+fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<NodeRecord, Reject> {
     within_limit(Subject::Nodes, change.state.nodes.len(), NODES_MAX)?;
     let (created, modified) = (change.revision, change.revision);
     let Some(declared) = change.state.find_node(&NodeRef::from(name)).cloned() else {
-        return Ok(Node {
+        return Ok(NodeRecord {
             id,
             name: name.clone(),
             zone: None,
@@ -203,12 +206,12 @@ fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<Node
     {
         return Err(Reject::new(RejectCode::AlreadyExists, name));
     }
-    let node = Node {
+    let node = NodeRecord {
         id,
         modified,
         ..(*declared).clone()
     };
-    let removed = Node {
+    let removed = NodeRecord {
         lifecycle: Lifecycle::Removed,
         modified,
         ..(*declared).clone()

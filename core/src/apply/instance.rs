@@ -2,9 +2,9 @@
 
 use super::{Verdict, known_service, node, present_node, unchanged, within_limit};
 use crate::{
-    Assignment, Command, Detail, Endpoint, Incarnation, Instance, Key, Kind, Member, Node, NodeId,
-    NodeRef, Record, Reject, RejectCode, Report, Revision, ServiceName, State, Subject,
-    change::Change, copies::HOLDERS_MAX, limits::INSTANCES_MAX,
+    Assignment, Command, Detail, Endpoint, Incarnation, Instance, Key, Member, NodeId, NodeRecord,
+    NodeRef, Record, Reject, RejectCode, Report, Revision, ServiceKind, ServiceName, State,
+    Subject, change::Change, copies::HOLDERS_MAX, limits::INSTANCES_MAX,
 };
 use std::sync::Arc;
 
@@ -113,7 +113,7 @@ fn update(
 fn check_endpoint(
     state: &State,
     name: &ServiceName,
-    node: &Node,
+    node: &NodeRecord,
     endpoint: &Endpoint,
 ) -> Result<(), Reject> {
     let kind = |service: &ServiceName| state.services().get(service).map(|it| it.kind());
@@ -122,15 +122,15 @@ fn check_endpoint(
         matches!(policy, Some(crate::Policy::Primary(it)) if !it.stateless)
     };
     let clashes = |(service, _): &&(ServiceName, NodeId)| match kind(name) {
-        Some(Kind::Primary) => has_data(name) && has_data(service),
-        Some(Kind::Copies) => service == name,
-        Some(Kind::Peers) | None => false,
+        Some(ServiceKind::Primary) => has_data(name) && has_data(service),
+        Some(ServiceKind::Copies) => service == name,
+        Some(ServiceKind::Peers) | None => false,
     };
     let there = state
         .derived
         .endpoints
         .get(endpoint)
-        .filter(|_| kind(name) != Some(Kind::Peers));
+        .filter(|_| kind(name) != Some(ServiceKind::Peers));
     match there.into_iter().flatten().find(clashes) {
         None => Ok(()),
         Some((service, owner)) => {

@@ -23,8 +23,8 @@ pub use era::Restore;
 use crate::change::Change;
 use crate::limits::{BATCH_COMMANDS_MAX, CLIENT_TEXT_BYTES_MAX, CLIENT_WINDOW_MAX};
 use crate::{
-    Applied, Ask, Command, Created, Detail, Done, Envelope, Key, LogIndex, Node, NodeRef, Outcome,
-    Record, Reject, RejectCode, RequestId, Revision, Service, ServiceName, State, Subject,
+    Applied, Ask, Command, Created, Detail, Done, Envelope, Key, LogIndex, NodeRecord, NodeRef,
+    Outcome, Record, Reject, RejectCode, RequestId, Revision, Service, ServiceName, State, Subject,
 };
 use client::ANSWER_TEXT_BYTES_MAX;
 use std::sync::Arc;
@@ -288,13 +288,13 @@ fn batch(change: &mut Change<'_>, envelope: &Envelope, commands: &[Command]) -> 
 }
 
 /// The node that a command names, present or removed.
-fn node(state: &State, node: &NodeRef) -> Result<Arc<Node>, Reject> {
+fn node(state: &State, node: &NodeRef) -> Result<Arc<NodeRecord>, Reject> {
     let missing = || Reject::new(RejectCode::NotFound, Subject::Node(node.clone()));
     state.find_node(node).cloned().ok_or_else(missing)
 }
 
 /// The present node that a command names.
-fn present_node(state: &State, wanted: &NodeRef) -> Result<Arc<Node>, Reject> {
+fn present_node(state: &State, wanted: &NodeRef) -> Result<Arc<NodeRecord>, Reject> {
     let found = node(state, wanted)?;
     if found.is_present() {
         Ok(found)

@@ -2,9 +2,9 @@
 
 use super::{Verdict, copies, node, present_node, unchanged, within_limit};
 use crate::{
-    Assignment, Attributes, Command, Created, Detail, Incarnation, Key, Lifecycle, Member, Node,
-    NodeName, NodeRef, Note, Record, Reject, RejectCode, Revision, Scope, ServiceName, Subject,
-    Zone,
+    Assignment, Attributes, Command, Created, Detail, Incarnation, Key, Lifecycle, Member,
+    NodeName, NodeRecord, NodeRef, Note, Record, Reject, RejectCode, Revision, Scope, ServiceName,
+    Subject, Zone,
     change::Change,
     limits::{NODES_MAX, WEIGHT_MAX},
     policy::within,
@@ -65,7 +65,7 @@ pub(super) fn add(
     within_limit(Subject::Nodes, change.state.nodes.len(), NODES_MAX)?;
     check_weight(name, weight)?;
     let id = change.state.next_node();
-    let node = Node {
+    let node = NodeRecord {
         id,
         name: name.clone(),
         zone: zone.cloned(),
@@ -92,7 +92,7 @@ fn update(
     let now = present_node(change.state, wanted)?;
     unchanged(&Subject::Node(now.id.into()), expected, now.modified)?;
     check_weight(&now.name, weight)?;
-    let next = Node {
+    let next = NodeRecord {
         zone: zone.cloned(),
         labels: labels.clone(),
         weight,
@@ -116,7 +116,7 @@ fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> Verdict
         | Lifecycle::Maintenance
         | Lifecycle::Removed) => kept,
     };
-    let next = Node {
+    let next = NodeRecord {
         incarnation: super::era::next_incarnation(change, &now)?,
         lifecycle,
         ..(*now).clone()
@@ -166,7 +166,7 @@ fn set_lifecycle(
     if to == Lifecycle::Maintenance {
         holds_no_primary(change, &now)?;
     }
-    let next = Node {
+    let next = NodeRecord {
         lifecycle: to,
         reason: reason.clone(),
         ..(*now).clone()
@@ -177,7 +177,7 @@ fn set_lifecycle(
 
 /// A primary on a node under maintenance would fail unnoticed, because the node's silence raises no
 /// alarm. So the node must hand its primaries over first.
-pub(super) fn holds_no_primary(change: &Change<'_>, node: &Node) -> Result<(), Reject> {
+pub(super) fn holds_no_primary(change: &Change<'_>, node: &NodeRecord) -> Result<(), Reject> {
     let is_primary = |name: &&ServiceName| {
         let primary = change.state.assignment(name).and_then(|now| now.primary);
         primary.is_some_and(|primary| primary.node == node.id)
@@ -203,7 +203,7 @@ fn remove(change: &mut Change<'_>, wanted: &NodeRef, expected: Revision, reason:
     }
     change.delete(&Key::Pin(now.id));
     change.delete(&Key::Pause(Scope::Node(now.id)));
-    let next = Node {
+    let next = NodeRecord {
         lifecycle: Lifecycle::Removed,
         reason: reason.clone(),
         ..(*now).clone()
@@ -220,9 +220,9 @@ fn check_weight(name: &NodeName, weight: u32) -> Result<(), Reject> {
     })
 }
 
-fn put_if_other(change: &mut Change<'_>, now: &Node, next: Node) {
+fn put_if_other(change: &mut Change<'_>, now: &NodeRecord, next: NodeRecord) {
     if next != *now {
         let modified = change.revision;
-        change.put(Record::Node(Arc::new(Node { modified, ..next })));
+        change.put(Record::Node(Arc::new(NodeRecord { modified, ..next })));
     }
 }

@@ -2,9 +2,9 @@
 
 use super::{Verdict, copies, known_service, unchanged, within_limit};
 use crate::{
-    Assignment, Command, Detail, Health, Key, Kind, LossPolicy, NodeId, Policy, Record, Reject,
-    RejectCode, Revision, Role, Scope, Service, ServiceName, State, Subject, change::Change,
-    limits::SERVICES_MAX, status::count,
+    Assignment, Command, Detail, Health, InstanceRole, Key, LossPolicy, NodeId, Policy, Record,
+    Reject, RejectCode, Revision, Scope, Service, ServiceKind, ServiceName, State, Subject,
+    change::Change, limits::SERVICES_MAX, status::count,
 };
 use std::sync::Arc;
 
@@ -31,7 +31,8 @@ fn add(change: &mut Change<'_>, name: &ServiceName, policy: Policy) -> Verdict {
     }
     within_limit(Subject::Services, change.state.services.len(), SERVICES_MAX)?;
     check(name, &policy)?;
-    let vacant = policy.kind() == Kind::Primary && !change.state.assignments.contains_key(name);
+    let vacant =
+        policy.kind() == ServiceKind::Primary && !change.state.assignments.contains_key(name);
     if vacant {
         // The assignments of removed services stay in the state, and could pile up. So they need their own limit.
         let known = change.state.assignments.len();
@@ -113,7 +114,8 @@ fn check_acks(
         Policy::Primary(_) | Policy::Peers(_) | Policy::Copies(_) => 0,
     };
     let instances = change.state.instances(name);
-    let have = count(instances.filter(|it| matches!(it.report.role, Some((Role::Replica, _)))));
+    let have =
+        count(instances.filter(|it| matches!(it.report.role, Some((InstanceRole::Replica, _)))));
     let need = needed(next);
     if need > needed(now).max(have) && change.state.has_confirmed_primary(name) {
         return Err(

@@ -1,8 +1,8 @@
 //! What every part of the leader may read during one step: the time, and the replicated state.
 
 use crate::{
-    Automation, Horizon, Kind, Member, Millis, Moment, NodeId, NodeName, Note, PinKind, Scope,
-    ServerId, State, Timestamp, Zone, lease,
+    Automation, Horizon, Member, Millis, Moment, NodeId, NodeName, Note, PinKind, Scope, ServerId,
+    ServiceKind, State, Timestamp, Zone, lease,
 };
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ const NODES_PER_MS: u64 = 3;
 
 /// What the controller knows about this server, besides the state and the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Site {
+pub struct ServerContext {
     /// This server's id.
     pub server: ServerId,
     /// How long after a quorum's acknowledgement no other leader can be elected.
@@ -23,7 +23,7 @@ pub struct Site {
 /// The time of one step, and the replicated state at that time.
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
-    pub site: Site,
+    pub site: ServerContext,
     pub now: Moment,
     pub wall: Timestamp,
     pub state: &'a State,
@@ -69,7 +69,7 @@ impl<'a> Context<'a> {
     pub fn is_fast(&self, node: NodeId) -> bool {
         let names = self.state.services_on(node);
         let mut services = names.filter_map(|name| self.state.services().get(name));
-        services.any(|service| service.kind() == Kind::Primary)
+        services.any(|service| service.kind() == ServiceKind::Primary)
     }
 
     /// The configured lease and the heartbeat interval. `is_fast` selects the short pair, otherwise the long pair.

@@ -1,6 +1,6 @@
 //! The leader's only way to act. Every grant, proposal, answer and log line passes through [`Effects`].
 
-use super::io::{Moved, Output};
+use super::io::{ControllerOutput, Moved};
 use crate::decision::{Hold, Notice};
 use crate::{Command, Grant, NodeId, OrderKind, ServerId, ServiceName, copies::ItemName};
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ pub(super) struct OrderKey {
 /// The outputs of the current step, and the proposals that have no outcome yet.
 #[derive(Debug, Clone)]
 pub(super) struct Effects {
-    outputs: Vec<Output>,
+    outputs: Vec<ControllerOutput>,
     proposals: BTreeMap<u64, Proposal>,
     /// Last number given to a grant, a proposal or a survey. Numbers are unique across terms, so a reply to
     /// an earlier leader is never mistaken for one to this leader.
@@ -76,13 +76,14 @@ impl Effects {
     }
 
     pub fn grant(&mut self, via: ServerId, grant: Grant) {
-        self.outputs.push(Output::Grant { via, grant });
+        self.outputs.push(ControllerOutput::Grant { via, grant });
     }
 
     pub fn propose(&mut self, purpose: Proposal, command: Command) {
         let proposal = self.next_number();
         self.proposals.insert(proposal, purpose);
-        self.outputs.push(Output::Propose { proposal, command });
+        self.outputs
+            .push(ControllerOutput::Propose { proposal, command });
     }
 
     /// Whether the pin of a node is proposed, and has no outcome yet.
@@ -97,15 +98,15 @@ impl Effects {
     }
 
     pub fn answer(&mut self, ask: u64, answer: Result<Moved, Hold>) {
-        self.outputs.push(Output::Answer { ask, answer });
+        self.outputs.push(ControllerOutput::Answer { ask, answer });
     }
 
     pub fn log(&mut self, notice: Notice) {
-        self.outputs.push(Output::Note(notice));
+        self.outputs.push(ControllerOutput::Note(notice));
     }
 
     /// Hands the outputs of this step to the driver.
-    pub fn flush(&mut self, out: &mut Vec<Output>) {
+    pub fn flush(&mut self, out: &mut Vec<ControllerOutput>) {
         out.append(&mut self.outputs);
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// An input of the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Input {
+pub enum ControllerInput {
     /// This server leads from now on.
     Lead {
         /// The term in which it leads.
@@ -46,14 +46,14 @@ pub enum Input {
     Applied,
     /// The outcome of a proposal.
     Outcome {
-        /// The proposal's number, from [`Output::Propose`].
+        /// The proposal's number, from [`ControllerOutput::Propose`].
         proposal: u64,
         /// None when it is unknown whether the proposal was committed.
         outcome: Option<Outcome>,
     },
     /// An operator asks for a change of primary.
     Ask {
-        /// The request's number. [`Output::Answer`] repeats it.
+        /// The request's number. [`ControllerOutput::Answer`] repeats it.
         ask: u64,
         /// The change that the operator asks for.
         request: OperatorRequest,
@@ -105,7 +105,7 @@ impl OperatorRequest {
     clippy::large_enum_variant,
     reason = "the large variant is the frequent one, and a box would allocate for each"
 )]
-pub enum Output {
+pub enum ControllerOutput {
     /// Send a grant to a member.
     Grant {
         /// The server that forwards the grant to the member.
@@ -113,7 +113,7 @@ pub enum Output {
         /// The grant, which names the member.
         grant: Grant,
     },
-    /// Propose a command to the log. The driver reports the result by [`Input::Outcome`].
+    /// Propose a command to the log. The driver reports the result by [`ControllerInput::Outcome`].
     Propose {
         /// The proposal's number.
         proposal: u64,
@@ -122,7 +122,7 @@ pub enum Output {
     },
     /// Answer an operator's request.
     Answer {
-        /// The request's number, from [`Input::Ask`].
+        /// The request's number, from [`ControllerInput::Ask`].
         ask: u64,
         /// Where the primary has moved, or why it has not.
         answer: Result<Moved, Hold>,

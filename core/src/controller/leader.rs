@@ -1,7 +1,7 @@
 //! Routes each input to the state machines that it concerns, and assembles their directives into grants.
 
 use super::{
-    Context, Input, OperatorRequest, Output, TICK,
+    Context, ControllerInput, ControllerOutput, OperatorRequest, TICK,
     cluster::{Cluster, MemberState, Taken},
     copies::Copies,
     effects::{Effects, Proposal},
@@ -9,8 +9,8 @@ use super::{
     service::{RETRY_AFTER, ServiceState, View},
 };
 use crate::{
-    Directive, Epoch, Grant, Heartbeat, Lifecycle, Member, Millis, Moment, NodeId, Outcome,
-    Revision, ServerId, ServiceName, Wanted, decision::Hold,
+    DesiredRole, Directive, Epoch, Grant, Heartbeat, Lifecycle, Member, Millis, Moment, NodeId,
+    Outcome, Revision, ServerId, ServiceName, decision::Hold,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,26 +61,38 @@ impl LeaderState {
         }
     }
 
-    pub fn handle(&mut self, ctx: Context<'_>, input: Input, out: &mut Vec<Output>) {
+    pub fn handle(
+        &mut self,
+        ctx: Context<'_>,
+        input: ControllerInput,
+        out: &mut Vec<ControllerOutput>,
+    ) {
         self.cluster.lease.count_stalls(ctx);
         match input {
-            Input::Quorum(acked) => self.cluster.lease.quorum(acked),
-            Input::RelayAlive(server) => self.cluster.lease.relay_alive(server, ctx.now),
-            Input::Heartbeat { via, member, beat } => self.on_heartbeat(ctx, via, member, beat),
-            Input::SessionEnded { member, session } => self.cluster.members.end(member, session),
-            Input::Doubled(member) => self.cluster.members.double(ctx.now, member),
-            Input::Outcome { proposal, outcome } => self.on_outcome(ctx, proposal, outcome),
-            Input::Ask { ask, request } => self.on_request(ctx, ask, request),
-            Input::Applied => self.on_applied(ctx),
-            Input::Tick => self.on_tick(ctx),
-            Input::Lead { .. } | Input::Follow | Input::Voters(_) => {}
+            ControllerInput::Quorum(acked) => self.cluster.lease.quorum(acked),
+            ControllerInput::RelayAlive(server) => self.cluster.lease.relay_alive(server, ctx.now),
+            ControllerInput::Heartbeat { via, member, beat } => {
+                self.on_heartbeat(ctx, via, member, beat)
+            }
+            ControllerInput::SessionEnded { member, session } => {
+                self.cluster.members.end(member, session)
+            }
+            ControllerInput::Doubled(member) => self.cluster.members.double(ctx.now, member),
+            ControllerInput::Outcome { proposal, outcome } => {
+                self.on_outcome(ctx, proposal, outcome)
+            }
+            ControllerInput::Ask { ask, request } => self.on_request(ctx, ask, request),
+            ControllerInput::Applied => self.on_applied(ctx),
+            ControllerInput::Tick => self.on_tick(ctx),
+            ControllerInput::Lead { .. } | ControllerInput::Follow | ControllerInput::Voters(_) => {
+            }
         }
         self.effects.flush(out);
     }
 
     /// Sends one grant to each member whose directives have changed. Otherwise the member would learn of the
     /// change only after its next heartbeat.
-    pub fn grant_changes(&mut self, ctx: Context<'_>, out: &mut Vec<Output>) {
+    pub fn grant_changes(&mut self, ctx: Context<'_>, out: &mut Vec<ControllerOutput>) {
         while let Some(node) = self.outdated.pop_first() {
             self.grant(ctx, node, &[]);
         }
@@ -311,7 +323,7 @@ impl LeaderState {
                 let copies = self.copies.get(service).filter(|_| may_grant);
                 grant.directives.push(Directive {
                     orders: copies.map(|it| it.orders_for(node)).unwrap_or_default(),
-                    ..Directive::plain(service, Epoch(0), Wanted::Peer)
+                    ..Directive::plain(service, Epoch(0), DesiredRole::Peer)
                 });
             }
         }

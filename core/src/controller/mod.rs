@@ -28,9 +28,12 @@ mod service;
 
 pub use crate::decision::{Hold, HoldCode};
 pub use cluster::Hearing;
-pub use context::Site;
+pub use context::ServerContext;
 pub use copies::{CopiesProgress, RebalanceProgress, RepairProgress, VerifyProgress};
-pub use io::{Explanation, Forecast, Input, Moved, OperatorRequest, Output, ServiceForecast};
+pub use io::{
+    ControllerInput, ControllerOutput, Explanation, Forecast, Moved, OperatorRequest,
+    ServiceForecast,
+};
 
 use crate::copies::ItemName;
 use crate::{Command, Millis, Moment, NodeId, Reject, ServerId, ServiceName, State, Timestamp};
@@ -45,7 +48,7 @@ const TICK: Millis = Millis(20);
 /// The leader's half of the failover protocol.
 #[derive(Debug, Clone)]
 pub struct Controller {
-    site: Site,
+    site: ServerContext,
     voters: BTreeSet<ServerId>,
     leader: Option<LeaderState>,
 }
@@ -53,7 +56,7 @@ pub struct Controller {
 impl Controller {
     /// A controller that does not lead.
     #[must_use]
-    pub fn new(site: Site) -> Self {
+    pub fn new(site: ServerContext) -> Self {
         Self {
             site,
             voters: BTreeSet::new(),
@@ -69,8 +72,8 @@ impl Controller {
         now: Moment,
         wall: Timestamp,
         state: &State,
-        input: Input,
-        out: &mut Vec<Output>,
+        input: ControllerInput,
+        out: &mut Vec<ControllerOutput>,
     ) {
         self.handle_all(now, wall, state, [input], out);
     }
@@ -82,8 +85,8 @@ impl Controller {
         now: Moment,
         wall: Timestamp,
         state: &State,
-        inputs: impl IntoIterator<Item = Input>,
-        out: &mut Vec<Output>,
+        inputs: impl IntoIterator<Item = ControllerInput>,
+        out: &mut Vec<ControllerOutput>,
     ) {
         for input in inputs {
             self.take(now, wall, state, input, out);
@@ -108,8 +111,8 @@ impl Controller {
         now: Moment,
         wall: Timestamp,
         state: &State,
-        input: Input,
-        out: &mut Vec<Output>,
+        input: ControllerInput,
+        out: &mut Vec<ControllerOutput>,
     ) {
         // All that the leader remembers rests on a log that has turned out to be old.
         if let Some(leader) = &self.leader
@@ -120,25 +123,25 @@ impl Controller {
             self.leader = Some(next);
         }
         let input = match input {
-            Input::Voters(voters) => {
+            ControllerInput::Voters(voters) => {
                 self.voters = voters;
                 return;
             }
-            Input::Lead { term } => {
+            ControllerInput::Lead { term } => {
                 self.stop_leading(out);
                 self.leader = Some(LeaderState::new(term, now, state.revision()));
                 return;
             }
-            Input::Follow => return self.stop_leading(out),
-            other @ (Input::Quorum(_)
-            | Input::RelayAlive(_)
-            | Input::Heartbeat { .. }
-            | Input::SessionEnded { .. }
-            | Input::Doubled(_)
-            | Input::Applied
-            | Input::Outcome { .. }
-            | Input::Ask { .. }
-            | Input::Tick) => other,
+            ControllerInput::Follow => return self.stop_leading(out),
+            other @ (ControllerInput::Quorum(_)
+            | ControllerInput::RelayAlive(_)
+            | ControllerInput::Heartbeat { .. }
+            | ControllerInput::SessionEnded { .. }
+            | ControllerInput::Doubled(_)
+            | ControllerInput::Applied
+            | ControllerInput::Outcome { .. }
+            | ControllerInput::Ask { .. }
+            | ControllerInput::Tick) => other,
         };
         let ctx = Context {
             site: self.site,
@@ -153,7 +156,7 @@ impl Controller {
         }
     }
 
-    fn stop_leading(&mut self, out: &mut Vec<Output>) {
+    fn stop_leading(&mut self, out: &mut Vec<ControllerOutput>) {
         if let Some(leader) = self.leader.take() {
             for ask in leader
                 .services
@@ -161,12 +164,12 @@ impl Controller {
                 .filter_map(ServiceState::open_request)
             {
                 let answer = Err(Hold::NotLeading);
-                out.push(Output::Answer { ask, answer });
+                out.push(ControllerOutput::Answer { ask, answer });
             }
         }
     }
 
-    /// Latest moment for the next [`Input::Tick`]. More frequent ticks do no harm.
+    /// Latest moment for the next [`ControllerInput::Tick`]. More frequent ticks do no harm.
     #[must_use]
     pub fn next_tick(&self, now: Moment) -> Moment {
         now.after(TICK)
@@ -343,9 +346,9 @@ fn read<T>(
     Some(question(state.unwrap_or(&ServiceState::default()), &view))
 }
 
-fn refuse(input: Input, out: &mut Vec<Output>) {
-    if let Input::Ask { ask, .. } = input {
+fn refuse(input: ControllerInput, out: &mut Vec<ControllerOutput>) {
+    if let ControllerInput::Ask { ask, .. } = input {
         let answer = Err(Hold::NotLeading);
-        out.push(Output::Answer { ask, answer });
+        out.push(ControllerOutput::Answer { ask, answer });
     }
 }

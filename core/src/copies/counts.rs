@@ -1,6 +1,6 @@
 //! Counts the endangered items. The counters follow each change, so no query needs a full scan.
 
-use super::holders::{Holder, Holders};
+use super::holders::{HolderState, Holders};
 use super::row::Row;
 use super::slots::SlotSet;
 use std::{cmp::Reverse, collections::BTreeMap};
@@ -147,7 +147,7 @@ fn lacking(size: u64, tally: Tally) -> u64 {
     size.saturating_mul(tally.missing.into())
 }
 
-impl Holder {
+impl HolderState {
     pub(super) fn count_fresh(&mut self, size: u64, more: bool) {
         (self.fresh, self.fresh_bytes) = if more {
             (

@@ -2,13 +2,13 @@
 
 use super::row::{Cell, HOLDERS_MAX};
 use super::slots::SlotSet;
-use super::{CopyState, Counted, Refusal};
+use super::{CopiesRefusal, CopyState, Counted};
 use crate::{NodeId, Zone};
 use std::collections::BTreeMap;
 
 /// A node as a holder of copies.
 #[derive(Debug, Clone)]
-pub struct Holder {
+pub struct HolderState {
     pub(super) node: NodeId,
     pub(super) zone: Option<Zone>,
     pub(super) weight: u32,
@@ -20,7 +20,7 @@ pub struct Holder {
     pub(super) folder: u64,
 }
 
-impl Holder {
+impl HolderState {
     /// The id of the holder's node.
     #[must_use]
     pub fn node(&self) -> NodeId {
@@ -93,21 +93,21 @@ impl Holder {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Holders {
-    by_number: Vec<Option<Holder>>,
+    by_number: Vec<Option<HolderState>>,
     by_node: BTreeMap<NodeId, u16>,
 }
 
 impl Holders {
-    pub(super) fn number(&self, node: NodeId) -> Result<u16, Refusal> {
+    pub(super) fn number(&self, node: NodeId) -> Result<u16, CopiesRefusal> {
         let number = self.by_node.get(&node).copied();
-        number.ok_or(Refusal::NoSuchNode(node))
+        number.ok_or(CopiesRefusal::NoSuchNode(node))
     }
 
-    pub(super) fn get(&self, number: u16) -> Option<&Holder> {
+    pub(super) fn get(&self, number: u16) -> Option<&HolderState> {
         self.by_number.get(usize::from(number))?.as_ref()
     }
 
-    pub(super) fn get_mut(&mut self, number: u16) -> Option<&mut Holder> {
+    pub(super) fn get_mut(&mut self, number: u16) -> Option<&mut HolderState> {
         self.by_number.get_mut(usize::from(number))?.as_mut()
     }
 
@@ -118,7 +118,7 @@ impl Holders {
     }
 
     /// All stores with their numbers, in the order of their nodes' ids.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u16, &Holder)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u16, &HolderState)> {
         let numbers = self.by_node.values();
         numbers.filter_map(|number| Some((*number, self.get(*number)?)))
     }
@@ -128,15 +128,15 @@ impl Holders {
         node: NodeId,
         zone: Option<Zone>,
         weight: u32,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CopiesRefusal> {
         if self.by_node.contains_key(&node) {
-            return Err(Refusal::NodeKnown(node));
+            return Err(CopiesRefusal::NodeKnown(node));
         }
         let vacant = self.by_number.iter().position(Option::is_none);
         let at = vacant.unwrap_or(self.by_number.len());
         let number = u16::try_from(at).unwrap_or(u16::MAX);
         if at >= HOLDERS_MAX {
-            return Err(Refusal::TooMany {
+            return Err(CopiesRefusal::TooMany {
                 what: Counted::Holders,
                 given: at.saturating_add(1),
                 max: HOLDERS_MAX,
@@ -145,7 +145,7 @@ impl Holders {
         if at == self.by_number.len() {
             self.by_number.push(None);
         }
-        self.by_number[at] = Some(Holder {
+        self.by_number[at] = Some(HolderState {
             node,
             zone,
             weight,

@@ -1,6 +1,6 @@
 //! The name of an item, the checksum of its data, and the states of items and copies.
 
-use super::{NameFault, Refusal};
+use super::{CopiesRefusal, NameFault};
 use crate::stored::validated;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -34,9 +34,9 @@ impl std::str::FromStr for ItemName {
 }
 
 impl TryFrom<String> for ItemName {
-    type Error = Refusal;
+    type Error = CopiesRefusal;
 
-    fn try_from(text: String) -> Result<Self, Refusal> {
+    fn try_from(text: String) -> Result<Self, CopiesRefusal> {
         Self::new(&text)
     }
 }
@@ -51,8 +51,8 @@ impl ItemName {
     /// Checks that a text is a valid item name.
     ///
     /// # Errors
-    /// [`Refusal::BadName`] says which rule was broken; a retry cannot help.
-    pub fn new(text: &str) -> Result<Self, Refusal> {
+    /// [`CopiesRefusal::BadName`] says which rule was broken; a retry cannot help.
+    pub fn new(text: &str) -> Result<Self, CopiesRefusal> {
         let fault = if text.is_empty() {
             Some(NameFault::Empty)
         } else if text.len() > ITEM_NAME_BYTES_MAX {
@@ -62,7 +62,7 @@ impl ItemName {
             control.map(|(at, _)| NameFault::Control(at))
         };
         match fault {
-            Some(fault) => Err(Refusal::BadName(fault)),
+            Some(fault) => Err(CopiesRefusal::BadName(fault)),
             None => Ok(Self(text.into())),
         }
     }
@@ -94,9 +94,9 @@ impl Checksum {
     /// Takes a checksum of 1 to [`CHECKSUM_BYTES_MAX`] bytes.
     ///
     /// # Errors
-    /// [`Refusal::ChecksumLength`] when it is empty or longer; a retry cannot help.
-    pub fn new(given: &[u8]) -> Result<Self, Refusal> {
-        let wrong = Refusal::ChecksumLength {
+    /// [`CopiesRefusal::ChecksumLength`] when it is empty or longer; a retry cannot help.
+    pub fn new(given: &[u8]) -> Result<Self, CopiesRefusal> {
+        let wrong = CopiesRefusal::ChecksumLength {
             given: given.len(),
             expected: CHECKSUM_BYTES_MAX,
         };

@@ -2,11 +2,11 @@
 //! search.
 
 use super::counts::{Counts, Danger, Tally};
-use super::holders::{Holder, Holders};
+use super::holders::{HolderState, Holders};
 use super::item::COPIES_MAX;
 use super::names::Names;
 use super::row::{Cell, Row, Slab};
-use super::{CopyState, Counted, ItemId, ItemName, Obstacles, Refusal};
+use super::{CopiesRefusal, CopyState, Counted, ItemId, ItemName, Obstacles};
 use crate::{CopiesPolicy, NodeId, Zone};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,13 +43,13 @@ pub struct Summary {
 }
 
 /// The copies of an item before a change.
-struct Held {
+struct PreviousCopies {
     cells: [Cell; COPIES_MAX],
     count: usize,
     size: u64,
 }
 
-impl Held {
+impl PreviousCopies {
     fn of(row: &Row) -> Self {
         let mut cells = [Cell::new(0, CopyState::InSync); COPIES_MAX];
         let held = row.cells();
@@ -115,26 +115,26 @@ impl Ledger {
     /// Adds a node as a holder of copies.
     ///
     /// # Errors
-    /// [`Refusal::NodeKnown`]; [`Refusal::TooMany`] if the service has 16,384 holders.
+    /// [`CopiesRefusal::NodeKnown`]; [`CopiesRefusal::TooMany`] if the service has 16,384 holders.
     pub fn add_node(
         &mut self,
         node: NodeId,
         zone: Option<Zone>,
         weight: u32,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CopiesRefusal> {
         self.holders.add(node, zone, weight)
     }
 
     /// Sets a node's zone and weight. This alone moves no copy.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchNode`].
+    /// [`CopiesRefusal::NoSuchNode`].
     pub fn set_node(
         &mut self,
         node: NodeId,
         zone: Option<Zone>,
         weight: u32,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CopiesRefusal> {
         let number = self.holders.number(node)?;
         if let Some(holder) = self.holders.get_mut(number) {
             (holder.zone, holder.weight) = (zone, weight);
@@ -143,13 +143,13 @@ impl Ledger {
     }
 
     /// The nodes that hold copies or may hold some, by id.
-    pub fn holders(&self) -> impl Iterator<Item = &Holder> {
+    pub fn holders(&self) -> impl Iterator<Item = &HolderState> {
         self.holders.iter().map(|(_, holder)| holder)
     }
 
     /// The given node as a holder of copies.
     #[must_use]
-    pub fn holder(&self, node: NodeId) -> Option<&Holder> {
+    pub fn holder(&self, node: NodeId) -> Option<&HolderState> {
         self.holders.get(self.holders.number(node).ok()?)
     }
 
@@ -218,7 +218,7 @@ impl Ledger {
         if let Some(row) = self.slab.get(slot) {
             let tally = Tally::of(row, &self.holders);
             self.counts.add(slot, row.size, tally);
-            let held = Held::of(row);
+            let held = PreviousCopies::of(row);
             self.count_copies(slot, None, Some(&held));
         }
         ItemId(slot)
@@ -228,7 +228,7 @@ impl Ledger {
         if let Some(row) = self.slab.get(slot) {
             let tally = Tally::of(row, &self.holders);
             self.counts.subtract(slot, row.size, tally);
-            let held = Held::of(row);
+            let held = PreviousCopies::of(row);
             self.count_copies(slot, Some(&held), None);
         }
         self.names.remove(&self.slab, slot);
@@ -240,9 +240,9 @@ impl Ledger {
         let Some(row) = self.slab.get_mut(slot) else {
             return;
         };
-        let (before, old) = (Held::of(row), Tally::of(row, &self.holders));
+        let (before, old) = (PreviousCopies::of(row), Tally::of(row, &self.holders));
         change(row);
-        let (after, new) = (Held::of(row), Tally::of(row, &self.holders));
+        let (after, new) = (PreviousCopies::of(row), Tally::of(row, &self.holders));
         if (old, before.size) != (new, after.size) {
             self.counts.subtract(slot, before.size, old);
             self.counts.add(slot, after.size, new);
@@ -250,7 +250,12 @@ impl Ledger {
         self.count_copies(slot, Some(&before), Some(&after));
     }
 
-    fn count_copies(&mut self, slot: u32, before: Option<&Held>, after: Option<&Held>) {
+    fn count_copies(
+        &mut self,
+        slot: u32,
+        before: Option<&PreviousCopies>,
+        after: Option<&PreviousCopies>,
+    ) {
         for (held, other, more) in [(before, after, false), (after, before, true)] {
             let Some(held) = held else { continue };
             for cell in held.cells() {
@@ -270,15 +275,15 @@ impl Ledger {
         }
     }
 
-    pub(super) fn row(&self, name: &ItemName) -> Result<(u32, &Row), Refusal> {
+    pub(super) fn row(&self, name: &ItemName) -> Result<(u32, &Row), CopiesRefusal> {
         let slot = self.names.find(&self.slab, name.as_str().as_bytes());
         let found = slot.and_then(|slot| Some((slot, self.slab.get(slot)?)));
         let found = found.filter(|(_, row)| !row.is_removed());
-        found.ok_or_else(|| Refusal::NoSuchItem(name.clone()))
+        found.ok_or_else(|| CopiesRefusal::NoSuchItem(name.clone()))
     }
 
     /// The number of copies that are wanted of an item. If `asked` is 0, the policy decides.
-    pub(super) fn wanted(&self, asked: u8) -> Result<u8, Refusal> {
+    pub(super) fn wanted(&self, asked: u8) -> Result<u8, CopiesRefusal> {
         let wanted = match asked {
             0 => u8::try_from(self.policy.copies).unwrap_or(u8::MAX),
             some => some,
@@ -294,16 +299,16 @@ impl Ledger {
     /// Marks a node as lost. Its copies no longer count and are not read, but the ledger keeps them.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchNode`].
-    pub fn lose(&mut self, node: NodeId) -> Result<(), Refusal> {
+    /// [`CopiesRefusal::NoSuchNode`].
+    pub fn lose(&mut self, node: NodeId) -> Result<(), CopiesRefusal> {
         self.turn(node, |holder| holder.lost = true)
     }
 
     /// Marks a lost node as back. Its copies count again, except those that missed a write.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchNode`].
-    pub fn regain(&mut self, node: NodeId) -> Result<(), Refusal> {
+    /// [`CopiesRefusal::NoSuchNode`].
+    pub fn regain(&mut self, node: NodeId) -> Result<(), CopiesRefusal> {
         self.turn(node, |holder| holder.lost = false)
     }
 
@@ -311,9 +316,9 @@ impl Ledger {
     /// exists before the old copy goes.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchNode`]; [`Refusal::WouldLeaveTooFew`] if an item wants more copies than the other
+    /// [`CopiesRefusal::NoSuchNode`]; [`CopiesRefusal::WouldLeaveTooFew`] if an item wants more copies than the other
     /// nodes can take.
-    pub fn drain(&mut self, node: NodeId, too_few: TooFew) -> Result<(), Refusal> {
+    pub fn drain(&mut self, node: NodeId, too_few: TooFew) -> Result<(), CopiesRefusal> {
         if let TooFew::Refuse { name } = too_few {
             self.refuse(node, self.drain_obstacles(node, name)?)?;
         }
@@ -323,13 +328,13 @@ impl Ledger {
     /// Ends the drain of a node.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchNode`].
-    pub fn stop_drain(&mut self, node: NodeId) -> Result<(), Refusal> {
+    /// [`CopiesRefusal::NoSuchNode`].
+    pub fn stop_drain(&mut self, node: NodeId) -> Result<(), CopiesRefusal> {
         self.turn(node, |holder| holder.draining = false)
     }
 
     /// Restores the id of a node's data from its record. This changes no copy.
-    pub(crate) fn set_folder(&mut self, node: NodeId, folder: u64) -> Result<(), Refusal> {
+    pub(crate) fn set_folder(&mut self, node: NodeId, folder: u64) -> Result<(), CopiesRefusal> {
         let number = self.holders.number(node)?;
         if let Some(holder) = self.holders.get_mut(number) {
             holder.folder = folder;
@@ -341,10 +346,10 @@ impl Ledger {
     /// Then its copies must be made again.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchNode`].
-    pub fn renew(&mut self, node: NodeId, folder: u64) -> Result<(), Refusal> {
+    /// [`CopiesRefusal::NoSuchNode`].
+    pub fn renew(&mut self, node: NodeId, folder: u64) -> Result<(), CopiesRefusal> {
         let number = self.holders.number(node)?;
-        let known = self.holders.get(number).map_or(0, Holder::folder);
+        let known = self.holders.get(number).map_or(0, HolderState::folder);
         if let Some(holder) = self.holders.get_mut(number) {
             holder.folder = folder;
         }
@@ -384,9 +389,9 @@ impl Ledger {
     /// Removes a node for good, with its copies.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchNode`]; [`Refusal::WouldLeaveTooFew`] if one of its copies is needed: repair
+    /// [`CopiesRefusal::NoSuchNode`]; [`CopiesRefusal::WouldLeaveTooFew`] if one of its copies is needed: repair
     /// first, or accept the loss.
-    pub fn remove_node(&mut self, node: NodeId, too_few: TooFew) -> Result<(), Refusal> {
+    pub fn remove_node(&mut self, node: NodeId, too_few: TooFew) -> Result<(), CopiesRefusal> {
         if let TooFew::Refuse { name } = too_few {
             self.refuse(node, self.removal_obstacles(node, name)?)?;
         }
@@ -396,7 +401,7 @@ impl Ledger {
     }
 
     /// Forgets all copies on a node. The caller has checked that none is needed, or accepted the loss.
-    pub(crate) fn empty(&mut self, node: NodeId) -> Result<(), Refusal> {
+    pub(crate) fn empty(&mut self, node: NodeId) -> Result<(), CopiesRefusal> {
         let number = self.holders.number(node)?;
         for slot in self.slots_of(number) {
             self.change(slot, |row| row.remove(number));
@@ -409,18 +414,18 @@ impl Ledger {
     /// left, or too few zones where there were enough before.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchNode`].
-    pub fn drain_obstacles(&self, node: NodeId, name: usize) -> Result<Obstacles, Refusal> {
-        let takers: Vec<&Holder> = self
+    /// [`CopiesRefusal::NoSuchNode`].
+    pub fn drain_obstacles(&self, node: NodeId, name: usize) -> Result<Obstacles, CopiesRefusal> {
+        let takers: Vec<&HolderState> = self
             .holders()
             .filter(|holder| holder.takes_copies())
             .collect();
-        let zones = |left: &[&Holder]| {
+        let zones = |left: &[&HolderState]| {
             let zones: BTreeSet<_> = left.iter().map(|holder| holder.zone()).collect();
             zones.len()
         };
         let before = zones(&takers);
-        let left: Vec<&Holder> = takers.into_iter().filter(|it| it.node != node).collect();
+        let left: Vec<&HolderState> = takers.into_iter().filter(|it| it.node != node).collect();
         let (nodes, after) = (left.len(), zones(&left));
         let spread = self.policy.spread_zones;
         self.obstacles(node, name, |row, number| {
@@ -434,8 +439,8 @@ impl Ledger {
     /// The items that block a removal: they would have too few fresh copies without the node.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchNode`].
-    pub fn removal_obstacles(&self, node: NodeId, name: usize) -> Result<Obstacles, Refusal> {
+    /// [`CopiesRefusal::NoSuchNode`].
+    pub fn removal_obstacles(&self, node: NodeId, name: usize) -> Result<Obstacles, CopiesRefusal> {
         self.obstacles(node, name, |row, number| self.is_needed(row, number))
     }
 
@@ -444,7 +449,7 @@ impl Ledger {
         node: NodeId,
         name: usize,
         stands_in_the_way: impl Fn(&Row, u16) -> bool,
-    ) -> Result<Obstacles, Refusal> {
+    ) -> Result<Obstacles, CopiesRefusal> {
         let number = self.holders.number(node)?;
         let mut count = 0_u64;
         let mut first: BTreeSet<&[u8]> = BTreeSet::new();
@@ -467,11 +472,11 @@ impl Ledger {
         Ok(Obstacles { count, first })
     }
 
-    fn refuse(&self, node: NodeId, obstacles: Obstacles) -> Result<(), Refusal> {
+    fn refuse(&self, node: NodeId, obstacles: Obstacles) -> Result<(), CopiesRefusal> {
         if obstacles.count == 0 {
             return Ok(());
         }
-        Err(Refusal::WouldLeaveTooFew { node, obstacles })
+        Err(CopiesRefusal::WouldLeaveTooFew { node, obstacles })
     }
 
     fn slots_of(&self, number: u16) -> Vec<u32> {
@@ -481,7 +486,7 @@ impl Ledger {
 
     /// Changes the status of a node, and the counters of every item with a copy there. This writes no
     /// item. It reads each item once, in memory order.
-    fn turn(&mut self, node: NodeId, turn: impl Fn(&mut Holder)) -> Result<(), Refusal> {
+    fn turn(&mut self, node: NodeId, turn: impl Fn(&mut HolderState)) -> Result<(), CopiesRefusal> {
         let number = self.holders.number(node)?;
         let slots = self.slots_of(number);
         let Some(holder) = self.holders.get_mut(number) else {
@@ -512,16 +517,16 @@ pub(super) fn name_of(row: &Row) -> Option<ItemName> {
     ItemName::new(text).ok()
 }
 
-pub(super) fn check_wanted(wanted: u8) -> Result<(), Refusal> {
+pub(super) fn check_wanted(wanted: u8) -> Result<(), CopiesRefusal> {
     if wanted == 0 || wanted > super::item::WANTED_MAX {
-        return Err(Refusal::BadWanted(wanted));
+        return Err(CopiesRefusal::BadWanted(wanted));
     }
     Ok(())
 }
 
-pub(super) fn check_copies(given: usize) -> Result<(), Refusal> {
+pub(super) fn check_copies(given: usize) -> Result<(), CopiesRefusal> {
     if given > COPIES_MAX {
-        return Err(Refusal::TooMany {
+        return Err(CopiesRefusal::TooMany {
             what: Counted::Copies,
             given,
             max: COPIES_MAX,

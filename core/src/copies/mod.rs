@@ -2,7 +2,7 @@
 //! Plans say which copies to make, to move and to drop.
 //!
 //! [`Ledger`] is the agreed state. Its methods that take `&mut self` are the transitions; each succeeds
-//! or returns a [`Refusal`]. [`placement`] computes where the copies of an item belong. [`repair`] and
+//! or returns a [`CopiesRefusal`]. [`placement`] computes where the copies of an item belong. [`repair`] and
 //! [`rebalance`](rebalance::rebalance) compare the two and return what to do. Neither changes anything.
 //!
 //! The ledger notes once for each node whether it is lost or draining. So the loss of a node writes no
@@ -49,14 +49,14 @@ pub use attempts::Attempts;
 pub use check::{check, check_step};
 pub use command::{CopiesCommand, OneCopy, Placing, RebalanceStep, Removing};
 pub use counts::Danger;
-pub use holders::Holder;
+pub use holders::HolderState;
 pub use item::{
     CHECKSUM_BYTES_MAX, COPIES_MAX, Checksum, CopyState, ITEM_NAME_BYTES_MAX,
     ITEMS_PER_REQUEST_MAX, ItemId, ItemName, Stage, WANTED_MAX,
 };
 pub use ledger::{Ledger, Summary, TooFew};
 pub use records::{Floor, HolderRecord, ItemRecord, Rebalance};
-pub use refusal::{Counted, NameFault, Obstacles, Refusal};
+pub use refusal::{CopiesRefusal, Counted, NameFault, Obstacles};
 pub(crate) use row::HOLDERS_MAX;
 pub use told::{Item, Located, Reader};
 pub use writes::{Accepted, Checked, Reported};

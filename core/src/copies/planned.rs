@@ -5,7 +5,7 @@ use crate::{Millis, Moment, NodeId};
 
 /// What the leader knows about a node, in addition to the ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct NodeView {
+pub struct NodeCondition {
     /// Bytes free for copies, if the node reports them.
     pub free: Option<u64>,
     /// The load of the node, in thousandths of its capacity.
@@ -111,7 +111,7 @@ pub struct Waiting {
 
 /// What to do now, and what is left.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Plan {
+pub struct RepairPlan {
     /// Copies to assign. A later plan orders the transfer, once the assignment is committed.
     pub assign: Vec<Assign>,
     /// Transfers to order.

@@ -4,7 +4,7 @@
 //! Then [`repair`](super::repair) drops the copy that is placed worst. So a move never reduces the
 //! redundancy, and it can stop at any time.
 
-use super::repair::{Assign, NodeView, Planner};
+use super::repair::{Assign, NodeCondition, Planner};
 use super::{ItemId, Ledger, placement};
 use crate::NodeId;
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ pub struct Moves {
 #[must_use]
 pub fn rebalance(
     ledger: &Ledger,
-    views: &BTreeMap<NodeId, NodeView>,
+    views: &BTreeMap<NodeId, NodeCondition>,
     from: Option<ItemId>,
     look: u32,
     most: usize,
@@ -63,7 +63,9 @@ pub fn rebalance(
         }
         let fresh = row.cells().iter().filter(|cell| cell.is_fresh());
         let on = fresh.filter_map(|cell| ledger.holders.get(cell.holder()));
-        let leave = on.map(super::Holder::node).filter(|to| !ideal.contains(to));
+        let leave = on
+            .map(super::HolderState::node)
+            .filter(|to| !ideal.contains(to));
         let item = ItemId(slot);
         moves.leave.extend(leave.map(|to| Assign { item, to }));
         for to in ideal {

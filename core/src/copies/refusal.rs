@@ -17,7 +17,7 @@ pub struct Obstacles {
 /// the state changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
-pub enum Refusal {
+pub enum CopiesRefusal {
     /// A reason that only a newer server knows.
     Unknown(Unknown),
     /// The name of an item breaks a rule.
@@ -114,13 +114,13 @@ pub enum Refusal {
     },
 }
 
-impl From<Unknown> for Refusal {
+impl From<Unknown> for CopiesRefusal {
     fn from(unknown: Unknown) -> Self {
         Self::Unknown(unknown)
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for CopiesRefusal {}
 
 /// The rule that the name of an item breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,17 +9,17 @@ use super::{CopyState, ItemId, Ledger};
 use crate::{Moment, NodeId};
 use std::collections::BTreeMap;
 
-pub use super::planned::{Assign, Limits, NodeView, Plan, Transfer, Waiting};
+pub use super::planned::{Assign, Limits, NodeCondition, RepairPlan, Transfer, Waiting};
 
 /// Makes the plan: first the most endangered items, then the copies to drop.
 #[must_use]
 pub fn plan(
     ledger: &Ledger,
-    views: &BTreeMap<NodeId, NodeView>,
+    views: &BTreeMap<NodeId, NodeCondition>,
     limits: &Limits,
     attempts: &Attempts,
     now: Moment,
-) -> Plan {
+) -> RepairPlan {
     plan_on(ledger, views, limits, attempts, now, &mut Cursor::default())
 }
 
@@ -29,12 +29,12 @@ pub fn plan(
 #[must_use]
 pub fn plan_on(
     ledger: &Ledger,
-    views: &BTreeMap<NodeId, NodeView>,
+    views: &BTreeMap<NodeId, NodeCondition>,
     limits: &Limits,
     attempts: &Attempts,
     now: Moment,
     cursor: &mut Cursor,
-) -> Plan {
+) -> RepairPlan {
     let mut planner = Planner::new(ledger, views, limits, attempts, now);
     let summary = ledger.summary();
     planner.plan.items = summary.under_replicated;
@@ -82,7 +82,7 @@ pub struct Cursor {
 
 pub(super) struct Planner<'a> {
     pub(super) ledger: &'a Ledger,
-    pub(super) views: &'a BTreeMap<NodeId, NodeView>,
+    pub(super) views: &'a BTreeMap<NodeId, NodeCondition>,
     limits: &'a Limits,
     attempts: &'a Attempts,
     now: Moment,
@@ -92,7 +92,7 @@ pub(super) struct Planner<'a> {
     left: u32,
     /// How many nodes may receive one more transfer.
     open: usize,
-    pub(super) plan: Plan,
+    pub(super) plan: RepairPlan,
 }
 
 /// Whether the plan still tries to give a node its copy.
@@ -105,7 +105,7 @@ pub(super) enum Step {
 impl<'a> Planner<'a> {
     fn new(
         ledger: &'a Ledger,
-        views: &'a BTreeMap<NodeId, NodeView>,
+        views: &'a BTreeMap<NodeId, NodeCondition>,
         limits: &'a Limits,
         attempts: &'a Attempts,
         now: Moment,
@@ -121,7 +121,7 @@ impl<'a> Planner<'a> {
             receiving: BTreeMap::new(),
             left: limits.cluster,
             open: ledger.holders().filter(|holder| holder.counts()).count(),
-            plan: Plan::default(),
+            plan: RepairPlan::default(),
         };
         for ((_, to), attempt) in &attempts.0 {
             if let Some(from) = attempt.from {
@@ -178,7 +178,11 @@ impl<'a> Planner<'a> {
         self.left > 0 && receiving < self.limits.per_node
     }
 
-    pub(super) fn has_room(views: &BTreeMap<NodeId, NodeView>, node: NodeId, size: u64) -> bool {
+    pub(super) fn has_room(
+        views: &BTreeMap<NodeId, NodeCondition>,
+        node: NodeId,
+        size: u64,
+    ) -> bool {
         let free = views.get(&node).and_then(|view| view.free);
         free.is_none_or(|free| free >= size)
     }

@@ -5,7 +5,8 @@ use super::ledger::{check_copies, name_of};
 use super::row::{Cell, Row};
 use super::writes::check_request;
 use super::{
-    Checksum, CopyState, Counted, Holder, ItemId, ItemName, Ledger, Refusal, Stage, placement,
+    Checksum, CopiesRefusal, CopyState, Counted, HolderState, ItemId, ItemName, Ledger, Stage,
+    placement,
 };
 use crate::{NodeId, Zone};
 use minicbor::{Decode, Encode};
@@ -76,7 +77,7 @@ impl Ledger {
     /// An item as clients see it.
     #[must_use]
     pub fn item(&self, id: ItemId) -> Option<Item> {
-        self.told(id.0, Holder::shown)
+        self.told(id.0, HolderState::shown)
     }
 
     /// An item as it is stored, even if it was removed. The status of the nodes is not part of it.
@@ -129,7 +130,7 @@ impl Ledger {
         (row.name() == name.as_str().as_bytes()).then(|| holder.shown(cell))
     }
 
-    fn told(&self, slot: u32, state: impl Fn(&Holder, Cell) -> CopyState) -> Option<Item> {
+    fn told(&self, slot: u32, state: impl Fn(&HolderState, Cell) -> CopyState) -> Option<Item> {
         let row = self.slab.get(slot)?;
         let shown = |cell: &Cell| {
             let holder = self.holders.get(cell.holder())?;
@@ -169,15 +170,15 @@ impl Ledger {
     /// Restores an item from its stored form, such as from a snapshot.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchNode`] if a copy's node was not added first; [`Refusal::BadWanted`];
-    /// [`Refusal::TooMany`] copies; [`Refusal::AlreadyACopy`] if a node is named twice;
-    /// [`Refusal::Changed`] if the item exists already.
-    pub fn restore(&mut self, item: &Item) -> Result<ItemId, Refusal> {
+    /// [`CopiesRefusal::NoSuchNode`] if a copy's node was not added first; [`CopiesRefusal::BadWanted`];
+    /// [`CopiesRefusal::TooMany`] copies; [`CopiesRefusal::AlreadyACopy`] if a node is named twice;
+    /// [`CopiesRefusal::Changed`] if the item exists already.
+    pub fn restore(&mut self, item: &Item) -> Result<ItemId, CopiesRefusal> {
         let wanted = self.wanted(if item.follows { 0 } else { item.wanted })?;
         check_copies(item.copies.len())?;
         if let Some(known) = self.stored(&item.name) {
             let (item, expected, actual) = (item.name.clone(), 0, known.version);
-            return Err(Refusal::Changed {
+            return Err(CopiesRefusal::Changed {
                 item,
                 expected,
                 actual,
@@ -191,7 +192,7 @@ impl Ledger {
             let number = self.holders.number(*node)?;
             if row.cell(number).is_some() {
                 let (item, node) = (item.name.clone(), *node);
-                return Err(Refusal::AlreadyACopy { item, node });
+                return Err(CopiesRefusal::AlreadyACopy { item, node });
             }
             let fresh = matches!(state, CopyState::InSync | CopyState::Leaving);
             row.set(
@@ -209,12 +210,12 @@ impl Ledger {
     /// Says where items are. Each item gets its own answer.
     ///
     /// # Errors
-    /// [`Refusal::TooMany`] for more than 4,096 items. For each item: [`Refusal::NoSuchItem`].
+    /// [`CopiesRefusal::TooMany`] for more than 4,096 items. For each item: [`CopiesRefusal::NoSuchItem`].
     pub fn locate(
         &self,
         items: &[ItemName],
         reader: Reader<'_>,
-    ) -> Result<Vec<Result<Located, Refusal>>, Refusal> {
+    ) -> Result<Vec<Result<Located, CopiesRefusal>>, CopiesRefusal> {
         check_request(Counted::Items, items.len())?;
         Ok(items
             .iter()
@@ -225,8 +226,12 @@ impl Ledger {
     /// Says where one item is.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchItem`].
-    pub fn locate_item(&self, item: &ItemName, reader: Reader<'_>) -> Result<Located, Refusal> {
+    /// [`CopiesRefusal::NoSuchItem`].
+    pub fn locate_item(
+        &self,
+        item: &ItemName,
+        reader: Reader<'_>,
+    ) -> Result<Located, CopiesRefusal> {
         let (_, row) = self.row(item)?;
         let key = placement::key_of(row.name());
         let mut fresh = Vec::with_capacity(row.cells().len());
@@ -266,7 +271,7 @@ impl Ledger {
 impl PartialEq for Ledger {
     fn eq(&self, other: &Self) -> bool {
         let holders = |ledger: &Self| -> Vec<_> {
-            let stand = |holder: &Holder| {
+            let stand = |holder: &HolderState| {
                 let ways = (holder.is_lost(), holder.is_draining(), holder.folder());
                 (holder.node(), holder.zone().cloned(), holder.weight(), ways)
             };

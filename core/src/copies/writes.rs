@@ -4,7 +4,7 @@ use super::item::ITEMS_PER_REQUEST_MAX;
 use super::ledger::check_copies;
 use super::placement::{Chooser, key_of};
 use super::row::{Cell, Row};
-use super::{Checksum, CopyState, Counted, ItemId, ItemName, Ledger, Refusal, Stage};
+use super::{Checksum, CopiesRefusal, CopyState, Counted, ItemId, ItemName, Ledger, Stage};
 use crate::NodeId;
 use minicbor::{Decode, Encode};
 use std::collections::BTreeSet;
@@ -60,15 +60,15 @@ impl Ledger {
     /// safe. One without data gets some of `nodes` in place of those that are lost or drain.
     ///
     /// # Errors
-    /// [`Refusal::BadWanted`]; [`Refusal::TooMany`] nodes; [`Refusal::TooFewCopies`] if `nodes` are fewer
-    /// than a write must reach; [`Refusal::NoSuchNode`]; [`Refusal::NodeTakesNone`];
-    /// [`Refusal::AlreadyACopy`] if a node is named twice.
+    /// [`CopiesRefusal::BadWanted`]; [`CopiesRefusal::TooMany`] nodes; [`CopiesRefusal::TooFewCopies`] if `nodes` are fewer
+    /// than a write must reach; [`CopiesRefusal::NoSuchNode`]; [`CopiesRefusal::NodeTakesNone`];
+    /// [`CopiesRefusal::AlreadyACopy`] if a node is named twice.
     pub fn place(
         &mut self,
         item: &ItemName,
         wanted: u8,
         nodes: &[NodeId],
-    ) -> Result<ItemId, Refusal> {
+    ) -> Result<ItemId, CopiesRefusal> {
         if let Some(known) = self.find(item) {
             self.fill_up(known.0, nodes);
             return Ok(known);
@@ -78,7 +78,7 @@ impl Ledger {
         if nodes.len() > usize::from(wanted) {
             let (given, max) = (nodes.len(), wanted.into());
             let what = Counted::Nodes;
-            return Err(Refusal::TooMany { what, given, max });
+            return Err(CopiesRefusal::TooMany { what, given, max });
         }
         self.check_minimum(item, wanted, nodes.len())?;
         let mut numbers = Vec::with_capacity(nodes.len());
@@ -86,7 +86,7 @@ impl Ledger {
             let number = self.taker(*node)?;
             if numbers.contains(&number) {
                 let (item, node) = (item.clone(), *node);
-                return Err(Refusal::AlreadyACopy { item, node });
+                return Err(CopiesRefusal::AlreadyACopy { item, node });
             }
             numbers.push(number);
         }
@@ -122,7 +122,7 @@ impl Ledger {
                     && self
                         .holders
                         .get(it.holder())
-                        .is_some_and(super::Holder::counts)
+                        .is_some_and(super::HolderState::counts)
             };
             let have = row.cells().iter().filter(counts).count();
             if have < row.wanted.into() && row.cells().len() < super::COPIES_MAX {
@@ -135,12 +135,12 @@ impl Ledger {
     /// their copies. Later items begin above its version, so a repeated request removes none of them.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchItem`]; [`Refusal::Changed`] if the item is at another version.
-    pub fn remove_item(&mut self, item: &ItemName, version: u64) -> Result<(), Refusal> {
+    /// [`CopiesRefusal::NoSuchItem`]; [`CopiesRefusal::Changed`] if the item is at another version.
+    pub fn remove_item(&mut self, item: &ItemName, version: u64) -> Result<(), CopiesRefusal> {
         let (slot, row) = self.row(item)?;
         if row.version != version {
             let (expected, actual, item) = (version, row.version, item.clone());
-            return Err(Refusal::Changed {
+            return Err(CopiesRefusal::Changed {
                 item,
                 expected,
                 actual,
@@ -170,26 +170,26 @@ impl Ledger {
     /// as a report of nodes that caught up.
     ///
     /// # Errors
-    /// [`Refusal::TooMany`] if the batch has more than 4,096 reports. Then none was handled. For each
-    /// report: [`Refusal::NoSuchItem`], [`Refusal::OldVersion`], [`Refusal::Changed`],
-    /// [`Refusal::ChecksumLength`], [`Refusal::ChecksumDiffers`], [`Refusal::TooMany`] holders,
-    /// [`Refusal::NoSuchNode`], [`Refusal::NotACopy`], [`Refusal::TooFewCopies`].
+    /// [`CopiesRefusal::TooMany`] if the batch has more than 4,096 reports. Then none was handled. For each
+    /// report: [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::OldVersion`], [`CopiesRefusal::Changed`],
+    /// [`CopiesRefusal::ChecksumLength`], [`CopiesRefusal::ChecksumDiffers`], [`CopiesRefusal::TooMany`] holders,
+    /// [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`], [`CopiesRefusal::TooFewCopies`].
     pub fn report(
         &mut self,
         batch: &[Reported],
-    ) -> Result<Vec<Result<Accepted, Refusal>>, Refusal> {
+    ) -> Result<Vec<Result<Accepted, CopiesRefusal>>, CopiesRefusal> {
         check_request(Counted::Reports, batch.len())?;
         Ok(batch.iter().map(|one| self.report_one(one)).collect())
     }
 
-    fn report_one(&mut self, report: &Reported) -> Result<Accepted, Refusal> {
+    fn report_one(&mut self, report: &Reported) -> Result<Accepted, CopiesRefusal> {
         let (slot, row) = self.row(&report.item)?;
         let is_write = self.check_report(report, row)?;
         let mut holders = Vec::with_capacity(report.holders.len());
         let mut usable = 0_usize;
         for (at, node) in report.holders.iter().enumerate() {
             let number = self.holder_number(&report.item, row, *node)?;
-            let now = self.holders.get(number).map(super::Holder::folder);
+            let now = self.holders.get(number).map(super::HolderState::folder);
             let is_replaced = report
                 .folders
                 .get(at)
@@ -223,10 +223,10 @@ impl Ledger {
     /// are fresh. The item need not be known, and the holders need not be assigned. `replaces` is ignored.
     ///
     /// # Errors
-    /// [`Refusal::OldVersion`] if the ledger has, or has removed, a later version. [`Refusal::ChecksumDiffers`] if it has
-    /// other data under this version. [`Refusal::ChecksumLength`], [`Refusal::NoSuchNode`], [`Refusal::TooMany`] copies,
-    /// [`Refusal::TooFewCopies`] without a holder.
-    pub fn accept(&mut self, found: &Reported) -> Result<(), Refusal> {
+    /// [`CopiesRefusal::OldVersion`] if the ledger has, or has removed, a later version. [`CopiesRefusal::ChecksumDiffers`] if it has
+    /// other data under this version. [`CopiesRefusal::ChecksumLength`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::TooMany`] copies,
+    /// [`CopiesRefusal::TooFewCopies`] without a holder.
+    pub fn accept(&mut self, found: &Reported) -> Result<(), CopiesRefusal> {
         let (item, given) = (found.item.clone(), found.version);
         let slot = self.names.find(&self.slab, item.as_str().as_bytes());
         let row = slot.and_then(|slot| self.slab.get(slot));
@@ -237,7 +237,7 @@ impl Ledger {
         };
         let is_known = written.is_some_and(|row| row.version == given);
         if given < actual || given == 0 {
-            return Err(Refusal::OldVersion {
+            return Err(CopiesRefusal::OldVersion {
                 item,
                 given,
                 actual,
@@ -245,10 +245,10 @@ impl Ledger {
         }
         if found.checksum.is_none() {
             let (given, expected) = (0, super::CHECKSUM_BYTES_MAX);
-            return Err(Refusal::ChecksumLength { given, expected });
+            return Err(CopiesRefusal::ChecksumLength { given, expected });
         }
         if is_known && written.is_some_and(|row| row.checksum() != found.checksum) {
-            return Err(Refusal::ChecksumDiffers {
+            return Err(CopiesRefusal::ChecksumDiffers {
                 item,
                 version: given,
             });
@@ -261,7 +261,7 @@ impl Ledger {
         let added = numbers.iter().filter(|it| cell(it).is_none()).count();
         check_copies(added.saturating_add(row.map_or(0, |row| row.cells().len())))?;
         if numbers.is_empty() {
-            return Err(Refusal::TooFewCopies {
+            return Err(CopiesRefusal::TooFewCopies {
                 item,
                 have: 0,
                 need: 1,
@@ -287,12 +287,12 @@ impl Ledger {
     }
 
     /// Checks a report. Returns true for a new write, and false for nodes that caught up.
-    fn check_report(&self, report: &Reported, row: &Row) -> Result<bool, Refusal> {
+    fn check_report(&self, report: &Reported, row: &Row) -> Result<bool, CopiesRefusal> {
         check_copies(report.holders.len().max(report.folders.len()))?;
         let (item, actual) = (report.item.clone(), row.version);
         if report.version < actual || report.version == 0 {
             let given = report.version;
-            return Err(Refusal::OldVersion {
+            return Err(CopiesRefusal::OldVersion {
                 item,
                 given,
                 actual,
@@ -301,7 +301,7 @@ impl Ledger {
         let is_write = report.version > actual;
         if !is_write && !row.is_written() {
             let given = report.version;
-            return Err(Refusal::OldVersion {
+            return Err(CopiesRefusal::OldVersion {
                 item,
                 given,
                 actual,
@@ -309,7 +309,7 @@ impl Ledger {
         }
         if is_write && report.replaces != actual {
             let expected = report.replaces;
-            return Err(Refusal::Changed {
+            return Err(CopiesRefusal::Changed {
                 item,
                 expected,
                 actual,
@@ -325,21 +325,21 @@ impl Ledger {
             length => length,
         };
         if given != expected {
-            return Err(Refusal::ChecksumLength { given, expected });
+            return Err(CopiesRefusal::ChecksumLength { given, expected });
         }
         if !is_write && report.checksum != row.checksum() {
             let version = actual;
-            return Err(Refusal::ChecksumDiffers { item, version });
+            return Err(CopiesRefusal::ChecksumDiffers { item, version });
         }
         Ok(is_write)
     }
 
-    fn check_minimum(&self, item: &ItemName, wanted: u8, have: usize) -> Result<(), Refusal> {
+    fn check_minimum(&self, item: &ItemName, wanted: u8, have: usize) -> Result<(), CopiesRefusal> {
         let minimum = usize::try_from(self.policy.write_min).unwrap_or(usize::MAX);
         let need = minimum.min(wanted.into()).max(1);
         if have < need {
             let item = item.clone();
-            return Err(Refusal::TooFewCopies { item, have, need });
+            return Err(CopiesRefusal::TooFewCopies { item, have, need });
         }
         Ok(())
     }
@@ -348,22 +348,25 @@ impl Ledger {
     /// differs becomes stale. The answer says whether the copy matches.
     ///
     /// # Errors
-    /// [`Refusal::TooMany`] if there are more than 4,096. Then none was compared. For each:
-    /// [`Refusal::NoSuchItem`], [`Refusal::NoSuchNode`], [`Refusal::NotACopy`],
-    /// [`Refusal::NothingToCompare`], [`Refusal::ChecksumLength`], [`Refusal::OldVersion`] if the node
+    /// [`CopiesRefusal::TooMany`] if there are more than 4,096. Then none was compared. For each:
+    /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`],
+    /// [`CopiesRefusal::NothingToCompare`], [`CopiesRefusal::ChecksumLength`], [`CopiesRefusal::OldVersion`] if the node
     /// did not read the current version: read the copy again.
-    pub fn verify(&mut self, batch: &[Checked]) -> Result<Vec<Result<bool, Refusal>>, Refusal> {
+    pub fn verify(
+        &mut self,
+        batch: &[Checked],
+    ) -> Result<Vec<Result<bool, CopiesRefusal>>, CopiesRefusal> {
         check_request(Counted::Checksums, batch.len())?;
         Ok(batch.iter().map(|one| self.verify_one(one)).collect())
     }
 
-    fn verify_one(&mut self, checked: &Checked) -> Result<bool, Refusal> {
+    fn verify_one(&mut self, checked: &Checked) -> Result<bool, CopiesRefusal> {
         let (slot, row) = self.row(&checked.item)?;
         let number = self.holder_number(&checked.item, row, checked.node)?;
         let item = checked.item.clone();
         let (given, actual) = (checked.version, row.version);
         if given != actual || !row.is_written() {
-            return Err(Refusal::OldVersion {
+            return Err(CopiesRefusal::OldVersion {
                 item,
                 given,
                 actual,
@@ -371,11 +374,11 @@ impl Ledger {
         }
         if let Some(found) = &checked.found {
             if row.checksum_length() == 0 {
-                return Err(Refusal::NothingToCompare(item));
+                return Err(CopiesRefusal::NothingToCompare(item));
             }
             let (given, expected) = (found.as_bytes().len(), row.checksum_length());
             if given != expected {
-                return Err(Refusal::ChecksumLength { given, expected });
+                return Err(CopiesRefusal::ChecksumLength { given, expected });
             }
         }
         let same = checked.found.is_some() && checked.found == row.checksum();
@@ -388,14 +391,14 @@ impl Ledger {
     /// Assigns a copy of an item to a node, which then has to fetch the data.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchItem`], [`Refusal::NoSuchNode`], [`Refusal::NodeTakesNone`],
-    /// [`Refusal::AlreadyACopy`], [`Refusal::TooMany`] copies.
-    pub fn assign(&mut self, item: &ItemName, node: NodeId) -> Result<(), Refusal> {
+    /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NodeTakesNone`],
+    /// [`CopiesRefusal::AlreadyACopy`], [`CopiesRefusal::TooMany`] copies.
+    pub fn assign(&mut self, item: &ItemName, node: NodeId) -> Result<(), CopiesRefusal> {
         let (slot, row) = self.row(item)?;
         let number = self.taker(node)?;
         if row.cell(number).is_some() {
             let item = item.clone();
-            return Err(Refusal::AlreadyACopy { item, node });
+            return Err(CopiesRefusal::AlreadyACopy { item, node });
         }
         check_copies(row.cells().len().saturating_add(1))?;
         self.change(slot, |row| row.set(number, CopyState::Syncing));
@@ -406,15 +409,15 @@ impl Ledger {
     /// [`Ledger::dropped`] then notes the deletion.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchItem`], [`Refusal::NoSuchNode`], [`Refusal::NotACopy`]. [`Refusal::CopyNeeded`]
-    /// for a fresh copy, if fewer fresh ones than wanted would count without it. [`Refusal::CopyNeeded`]
+    /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`]. [`CopiesRefusal::CopyNeeded`]
+    /// for a fresh copy, if fewer fresh ones than wanted would count without it. [`CopiesRefusal::CopyNeeded`]
     /// for any other copy, if the item has no fresh copy to read from.
-    pub fn drop_copy(&mut self, item: &ItemName, node: NodeId) -> Result<(), Refusal> {
+    pub fn drop_copy(&mut self, item: &ItemName, node: NodeId) -> Result<(), CopiesRefusal> {
         let (slot, row) = self.row(item)?;
         let number = self.holder_number(item, row, node)?;
         if self.is_needed(row, number) {
             let item = item.clone();
-            return Err(Refusal::CopyNeeded { item, node });
+            return Err(CopiesRefusal::CopyNeeded { item, node });
         }
         self.change(slot, |row| row.set(number, CopyState::Dropping));
         Ok(())
@@ -423,19 +426,19 @@ impl Ledger {
     /// Notes that a node has deleted a dropped copy. The item may have been removed meanwhile.
     ///
     /// # Errors
-    /// [`Refusal::NoSuchItem`], [`Refusal::NoSuchNode`], [`Refusal::NotACopy`]; [`Refusal::CopyNeeded`]
+    /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`]; [`CopiesRefusal::CopyNeeded`]
     /// if the copy was not dropped, or was assigned to the node again since.
-    pub fn dropped(&mut self, item: &ItemName, node: NodeId) -> Result<(), Refusal> {
+    pub fn dropped(&mut self, item: &ItemName, node: NodeId) -> Result<(), CopiesRefusal> {
         let slot = self.names.find(&self.slab, item.as_str().as_bytes());
         let number = self.holders.number(node)?;
         let Some(slot) = slot else {
-            return Err(Refusal::NoSuchItem(item.clone()));
+            return Err(CopiesRefusal::NoSuchItem(item.clone()));
         };
         let cell = self.slab.get(slot).and_then(|row| row.cell(number));
         let (item, node) = (item.clone(), node);
         match cell {
-            None => Err(Refusal::NotACopy { item, node }),
-            Some(cell) if !cell.is_dropping() => Err(Refusal::CopyNeeded { item, node }),
+            None => Err(CopiesRefusal::NotACopy { item, node }),
+            Some(cell) if !cell.is_dropping() => Err(CopiesRefusal::CopyNeeded { item, node }),
             Some(_) => {
                 self.change(slot, |row| row.remove(number));
                 self.forget_if_gone(slot);
@@ -461,22 +464,27 @@ impl Ledger {
         }
     }
 
-    fn taker(&self, node: NodeId) -> Result<u16, Refusal> {
+    fn taker(&self, node: NodeId) -> Result<u16, CopiesRefusal> {
         let number = self.holders.number(node)?;
         let holder = self.holders.get(number);
-        if holder.is_some_and(super::Holder::counts) {
+        if holder.is_some_and(super::HolderState::counts) {
             return Ok(number);
         }
-        Err(Refusal::NodeTakesNone(node))
+        Err(CopiesRefusal::NodeTakesNone(node))
     }
 
-    fn holder_number(&self, item: &ItemName, row: &Row, node: NodeId) -> Result<u16, Refusal> {
+    fn holder_number(
+        &self,
+        item: &ItemName,
+        row: &Row,
+        node: NodeId,
+    ) -> Result<u16, CopiesRefusal> {
         let number = self.holders.number(node)?;
         if row.cell(number).is_some_and(|cell| !cell.is_dropping()) {
             return Ok(number);
         }
         let item = item.clone();
-        Err(Refusal::NotACopy { item, node })
+        Err(CopiesRefusal::NotACopy { item, node })
     }
 
     /// A chooser with the nodes that may get copies now. Nodes of weight 0 keep their copies and get no
@@ -534,10 +542,10 @@ fn overwrite(row: &mut Row, report: &Reported) {
     }
 }
 
-pub(super) fn check_request(what: Counted, given: usize) -> Result<(), Refusal> {
+pub(super) fn check_request(what: Counted, given: usize) -> Result<(), CopiesRefusal> {
     if given > ITEMS_PER_REQUEST_MAX {
         let max = ITEMS_PER_REQUEST_MAX;
-        return Err(Refusal::TooMany { what, given, max });
+        return Err(CopiesRefusal::TooMany { what, given, max });
     }
     Ok(())
 }

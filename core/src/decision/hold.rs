@@ -72,7 +72,7 @@ pub enum Hold {
     NotStopped { service: ServiceName, node: NodeName, replicas: Vec<NodeName> },
     /// No candidate is proven to hold every acknowledged write. A `storm` demands that proof under every
     /// policy.
-    NotProven { service: ServiceName, gap: Gap, loss: LossPolicy, storm: bool },
+    NotProven { service: ServiceName, gap: ProofGap, loss: LossPolicy, storm: bool },
     /// Loss is allowed, but the `awaited` instances were in sync, and may be about to return with more data than `best`.
     MayHaveMore { service: ServiceName, best: NodeName, awaited: Vec<NodeName> },
     /// No instance may take over. The list is empty if there is no other instance.
@@ -202,7 +202,7 @@ pub struct Excluded {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 #[rustfmt::skip]
-pub enum Gap {
+pub enum ProofGap {
     /// `node` may have writes that the best candidate lacks, because their histories differ.
     NotComparable { node: NodeName, best: NodeName },
     /// The policy asks no replica to acknowledge writes.

@@ -10,7 +10,7 @@ mod trouble;
 
 pub use evidence::{Evidence, PassedOver};
 pub use explanation::{Activity, Fact, LeaseLimit, Pledge, SwitchoverStep};
-pub use hold::{Excluded, Gap, Hold, HoldCode, Missing, Unusable};
+pub use hold::{Excluded, Hold, HoldCode, Missing, ProofGap, Unusable};
 pub use plan::{Obstacle, PlanHold, PlanStep};
 pub use trouble::NodeTrouble;
 

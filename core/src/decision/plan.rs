@@ -1,6 +1,8 @@
 //! What a plan does to make the cluster match the topology, and what it cannot do.
 
-use crate::{Kind, Lifecycle, NodeId, NodeName, Note, ServiceName, Subject, wording::Unknown};
+use crate::{
+    Lifecycle, NodeId, NodeName, Note, ServiceKind, ServiceName, Subject, wording::Unknown,
+};
 use serde::{Deserialize, Serialize};
 
 /// What one step of a plan does.
@@ -17,7 +19,7 @@ pub enum PlanStep {
     /// Removes a node.
     RemoveNode { node: NodeName },
     /// Adds a service.
-    AddService { service: ServiceName, kind: Kind },
+    AddService { service: ServiceName, kind: ServiceKind },
     /// Changes the policy of a service.
     ChangePolicy { service: ServiceName },
     /// Removes a service.
@@ -67,9 +69,9 @@ pub enum Obstacle {
     /// The node takes no new instance or primary.
     NodeUnavailable { lifecycle: Lifecycle },
     /// The kind of a service cannot change.
-    KindFixed { from: Kind, to: Kind },
+    KindFixed { from: ServiceKind, to: ServiceKind },
     /// This kind of service has no primary.
-    KindWithoutPrimary { kind: Kind },
+    KindWithoutPrimary { kind: ServiceKind },
     /// The topology gives the node no instance of the service.
     NoInstance,
     /// The preference of the instance is 0.

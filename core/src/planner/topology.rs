@@ -6,8 +6,8 @@
 mod surplus;
 
 use crate::{
-    Attributes, Command, Endpoint, Epoch, Kind, Node, NodeName, NodeRef, Note, PinKind, Policy,
-    Service, ServiceName, State, Subject, Zone,
+    Attributes, Command, Endpoint, Epoch, NodeName, NodeRecord, NodeRef, Note, PinKind, Policy,
+    Service, ServiceKind, ServiceName, State, Subject, Zone,
     decision::{Obstacle, PlanHold, PlanStep},
 };
 use serde::{Deserialize, Serialize};
@@ -66,7 +66,7 @@ pub struct Topology {
 
 /// One command of a plan, and its purpose.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
+pub struct TopologyStep {
     /// What the command does.
     pub what: PlanStep,
     /// The command. It is rejected if the records that the plan read have changed since.
@@ -76,16 +76,16 @@ pub struct Step {
 /// The commands that lead from the state to the topology.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[must_use]
-pub struct Plan {
+pub struct TopologyPlan {
     /// The commands, in order.
-    pub steps: Vec<Step>,
+    pub steps: Vec<TopologyStep>,
     /// What stays different, and why.
     pub holds: Vec<PlanHold>,
 }
 
-impl Plan {
+impl TopologyPlan {
     fn step(&mut self, what: PlanStep, command: Command) {
-        self.steps.push(Step { what, command });
+        self.steps.push(TopologyStep { what, command });
     }
 
     fn hold(&mut self, subject: Subject, why: Obstacle) {
@@ -95,8 +95,8 @@ impl Plan {
 
 /// Plans the commands that lead to `topology`. With `remove`, the plan also removes what the topology does
 /// not name.
-pub fn plan(state: &State, topology: &Topology, remove: bool) -> Plan {
-    let mut plan = Plan::default();
+pub fn plan(state: &State, topology: &Topology, remove: bool) -> TopologyPlan {
+    let mut plan = TopologyPlan::default();
     for (name, wanted) in &topology.nodes {
         plan_node(&mut plan, state, name, wanted);
     }
@@ -107,7 +107,7 @@ pub fn plan(state: &State, topology: &Topology, remove: bool) -> Plan {
     plan
 }
 
-fn plan_node(plan: &mut Plan, state: &State, name: &NodeName, wanted: &TopologyNode) {
+fn plan_node(plan: &mut TopologyPlan, state: &State, name: &NodeName, wanted: &TopologyNode) {
     let TopologyNode {
         zone,
         labels,
@@ -138,7 +138,7 @@ fn plan_node(plan: &mut Plan, state: &State, name: &NodeName, wanted: &TopologyN
 }
 
 fn plan_service(
-    plan: &mut Plan,
+    plan: &mut TopologyPlan,
     state: &State,
     topology: &Topology,
     name: &ServiceName,
@@ -165,7 +165,7 @@ fn plan_service(
     plan_first_primary(plan, state, topology, name, wanted);
 }
 
-fn plan_policy(plan: &mut Plan, now: &Service, policy: Policy) {
+fn plan_policy(plan: &mut TopologyPlan, now: &Service, policy: Policy) {
     if policy.kind() != now.kind() {
         let (from, to) = (now.kind(), policy.kind());
         plan.hold(Subject::from(&now.name), Obstacle::KindFixed { from, to });
@@ -181,7 +181,7 @@ fn plan_policy(plan: &mut Plan, now: &Service, policy: Policy) {
 }
 
 fn plan_instance(
-    plan: &mut Plan,
+    plan: &mut TopologyPlan,
     state: &State,
     service: &ServiceName,
     node: &NodeName,
@@ -235,7 +235,7 @@ fn plan_instance(
 }
 
 fn plan_first_primary(
-    plan: &mut Plan,
+    plan: &mut TopologyPlan,
     state: &State,
     topology: &Topology,
     name: &ServiceName,
@@ -279,7 +279,11 @@ fn stands_against(
 ) -> Option<Obstacle> {
     let now = state.services().get(name).map(|service| service.kind());
     let kinds = [Some(wanted.policy.kind()), now];
-    if let Some(kind) = kinds.into_iter().flatten().find(|k| *k != Kind::Primary) {
+    if let Some(kind) = kinds
+        .into_iter()
+        .flatten()
+        .find(|k| *k != ServiceKind::Primary)
+    {
         return Some(Obstacle::KindWithoutPrimary { kind });
     }
     let Some(instance) = wanted.instances.get(first) else {
@@ -303,7 +307,7 @@ fn stands_against(
     })
 }
 
-fn present<'a>(state: &'a State, name: &NodeName) -> Option<&'a Node> {
+fn present<'a>(state: &'a State, name: &NodeName) -> Option<&'a NodeRecord> {
     state
         .find_node(&NodeRef::Name(name.clone()))
         .map(AsRef::as_ref)

@@ -1,8 +1,9 @@
 //! Details of rejects: the facts beyond code and subject.
 
 use crate::{
-    Endpoint, FenceProof, Kind, Lifecycle, LossPolicy, Millis, NodeId, Note, PinKind, PolicyError,
-    Revision, ServiceName, Subject, access::Denied, copies::ItemName, limits::NOTE_BYTES_MAX,
+    Endpoint, FenceProof, Lifecycle, LossPolicy, Millis, NodeId, Note, PinKind, PolicyError,
+    Revision, ServiceKind, ServiceName, Subject, access::Denied, copies::ItemName,
+    limits::NOTE_BYTES_MAX,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -28,9 +29,9 @@ pub enum Detail {
     /// The pause that exists.
     #[n(6)] Paused { #[n(0)] since: Revision, #[n(1)] reason: Note },
     /// The service is of this kind.
-    #[n(7)] Kind(#[n(0)] Kind),
+    #[n(7)] Kind(#[n(0)] ServiceKind),
     /// The change of kind that the command asked for.
-    #[n(8)] KindChange { #[n(0)] from: Kind, #[n(1)] to: Kind },
+    #[n(8)] KindChange { #[n(0)] from: ServiceKind, #[n(1)] to: ServiceKind },
     /// The first of the services whose primary is on the node.
     #[n(9)] PrimaryOf(#[n(0)] Vec<ServiceName>),
     /// The first of the services that have an instance on the node.

@@ -1,7 +1,7 @@
 //! Findings about identities, invites and authorities.
 
 use super::{Finding, Problem, Severity};
-use crate::access::{Concern, DAY, Identity, Role};
+use crate::access::{AccessProblem, AccessRole, DAY, Identity};
 use crate::{Millis, Subject, Timestamp};
 
 /// A key of this age has missed its renewal by a month.
@@ -9,7 +9,7 @@ const OLD_KEY_DAYS: u64 = 60;
 /// A login gets a warning in the last quarter of its lifetime, but at most this long before it expires.
 const ENDS_SOON: Millis = Millis(14 * DAY.0);
 
-impl Concern {
+impl AccessProblem {
     /// The concern as a finding about `subject`.
     #[must_use]
     pub fn about(self, subject: Subject) -> Finding {
@@ -26,16 +26,16 @@ impl Concern {
     }
 }
 
-pub(super) fn concern(identity: &Identity, now: Timestamp) -> Option<Concern> {
+pub(super) fn concern(identity: &Identity, now: Timestamp) -> Option<AccessProblem> {
     if let Some(until) = identity.until {
         let left = Millis(until.0.saturating_sub(now.0));
         let quarter = Millis(until.0.saturating_sub(identity.key.since.0) / 4);
         if left < quarter.min(ENDS_SOON) {
-            return Some(Concern::LoginEnds(left));
+            return Some(AccessProblem::LoginEnds(left));
         }
     }
     // Replacing a server's key would protect nothing, because the authority's key is on the same disk.
     let days = identity.next.unwrap_or(identity.key).days(now);
-    (days >= OLD_KEY_DAYS && identity.rights.role != Role::Server)
-        .then_some(Concern::OldKey { days })
+    (days >= OLD_KEY_DAYS && identity.rights.role != AccessRole::Server)
+        .then_some(AccessProblem::OldKey { days })
 }

@@ -1,6 +1,6 @@
 //! The messages about refused callers and access findings. Each continues a sentence that starts with its subject.
 
-use crate::access::{Concern, Denied};
+use crate::access::{AccessProblem, Denied};
 use std::fmt;
 
 impl fmt::Display for Denied {
@@ -55,7 +55,7 @@ impl fmt::Display for Denied {
     }
 }
 
-impl fmt::Display for Concern {
+impl fmt::Display for AccessProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Open => write!(f, "is open: anyone who can reach a port has all rights"),

@@ -1,10 +1,10 @@
 //! The error messages for refused requests about copies.
 
 use crate::NodeId;
-use crate::copies::{Counted, ITEM_NAME_BYTES_MAX, NameFault, Obstacles, Refusal};
+use crate::copies::{CopiesRefusal, Counted, ITEM_NAME_BYTES_MAX, NameFault, Obstacles};
 use std::fmt;
 
-impl fmt::Display for Refusal {
+impl fmt::Display for CopiesRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),

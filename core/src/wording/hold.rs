@@ -2,7 +2,7 @@
 
 use super::{aside, join};
 use crate::decision::{
-    Excluded, Gap, Hold, HoldCode, Missing, PassedOver, SwitchoverStep, Unusable,
+    Excluded, Hold, HoldCode, Missing, PassedOver, ProofGap, SwitchoverStep, Unusable,
 };
 use crate::{LossPolicy, NodeName, ServiceName};
 use std::fmt::{self, Display, Formatter};
@@ -260,8 +260,9 @@ fn unguarded(hold: &Hold, f: &mut fmt::Formatter<'_>) -> fmt::Result {
 }
 
 /// What an operator can do. Allowing loss is the advice only if no instance can complete the proof any more.
-fn advice(service: &ServiceName, gap: &Gap, loss: LossPolicy) -> String {
-    let first = if let Gap::TooFewHeard { missing, .. } | Gap::NoneInSyncHeard { missing } = gap
+fn advice(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String {
+    let first = if let ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing } =
+        gap
         && missing
             .iter()
             .any(|it| matches!(it.why, Unusable::NoPosition | Unusable::OtherHistory))
@@ -272,23 +273,23 @@ fn advice(service: &ServiceName, gap: &Gap, loss: LossPolicy) -> String {
         "check the data before you"
     };
     match gap {
-        Gap::TooFewHeard { missing, .. } | Gap::NoneInSyncHeard { missing }
+        ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing }
             if missing.iter().any(|it| it.why == Unusable::NoAnswer) =>
         {
             "bring the missing instances and their agents back; docs/operating.md says what to do if they are gone \
              for good"
                 .to_owned()
         }
-        Gap::AheadButUnfit { node, .. } => format!("let {node} take over"),
-        Gap::NotComparable { .. } => "compare them, and choose with a policy that allows loss".to_owned(),
-        Gap::NoWriteAcks
-        | Gap::TooFewHeard { .. }
-        | Gap::OnlyPrimaryInSync
-        | Gap::NoneInSyncHeard { .. }
+        ProofGap::AheadButUnfit { node, .. } => format!("let {node} take over"),
+        ProofGap::NotComparable { .. } => "compare them, and choose with a policy that allows loss".to_owned(),
+        ProofGap::NoWriteAcks
+        | ProofGap::TooFewHeard { .. }
+        | ProofGap::OnlyPrimaryInSync
+        | ProofGap::NoneInSyncHeard { .. }
 
-        | Gap::Restarted { .. } => match loss {
+        | ProofGap::Restarted { .. } => match loss {
             // `failover` cannot name the restarted primary itself.
-            LossPolicy::Bounded(_) | LossPolicy::Available if !matches!(gap, Gap::Restarted { .. }) => {
+            LossPolicy::Bounded(_) | LossPolicy::Available if !matches!(gap, ProofGap::Restarted { .. }) => {
                 format!("{first} use `tenure failover {service} --accept-loss`")
             }
             LossPolicy::Never | LossPolicy::Bounded(_) | LossPolicy::Available => {
@@ -308,7 +309,7 @@ fn missed(step: SwitchoverStep, from: &NodeName, to: &NodeName) -> String {
     }
 }
 
-impl Display for Gap {
+impl Display for ProofGap {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotComparable { node, best } => write!(

@@ -4,8 +4,8 @@ mod table;
 
 use crate::fixture::{World, add_instance, add_node, endpoint, envelope, join, node_name, service};
 use tenure_core::access::{
-    AUTHORITIES_MAX, AccessCommand as Access, Authority, Concern, DAY, Denied, Fingerprint, Invite,
-    KeyEntry, Principal, Rights, Role,
+    AUTHORITIES_MAX, AccessCommand as Access, AccessProblem, AccessRole, Authority, DAY, Denied,
+    Fingerprint, JoinTokenRecord, KeyEntry, Principal, Rights,
 };
 use tenure_core::{
     Command, Created, Detail, Done, Envelope, Millis, Problem, Reject, RejectCode, RequestId,
@@ -44,9 +44,9 @@ fn authority(number: u8) -> Access {
     }
 }
 
-fn invite(number: u8, role: Role, name: &str, services: &[&str]) -> Invite {
+fn invite(number: u8, role: AccessRole, name: &str, services: &[&str]) -> JoinTokenRecord {
     let services = services.iter().copied().map(service).collect();
-    Invite {
+    JoinTokenRecord {
         id: hash(number),
         name: name.parse().ok(),
         rights: Rights { role, services },
@@ -124,7 +124,7 @@ impl Secure {
     }
 
     /// Creates an invite and redeems it. The new key gets the same number as the invite.
-    fn enrol(&mut self, invite: Invite) -> Done {
+    fn enrol(&mut self, invite: JoinTokenRecord) -> Done {
         let number = invite.id.0[0];
         self.lead(Access::Invite(invite)).expect("invited");
         self.lead(redeem(number, number, None)).expect("joined")
@@ -138,8 +138,8 @@ impl Secure {
 #[test]
 fn a_registration_belongs_to_its_owner_and_a_retry_keeps_its_answer() {
     let mut world = Secure::new();
-    world.enrol(invite(1, Role::Operator, "ann", &[]));
-    world.enrol(invite(2, Role::Node, "b", &[]));
+    world.enrol(invite(1, AccessRole::Operator, "ann", &[]));
+    world.enrol(invite(2, AccessRole::Node, "b", &[]));
     let ann = Some("login/ann");
     let Some(Created::Client(client)) = world.send(ann, None, Command::OpenClient).unwrap().created
     else {
@@ -173,9 +173,9 @@ fn a_registration_belongs_to_its_owner_and_a_retry_keeps_its_answer() {
 fn a_node_that_names_itself_takes_over_nothing() {
     let mut world = Secure::new();
     world
-        .lead(Access::Invite(Invite {
+        .lead(Access::Invite(JoinTokenRecord {
             uses: 2,
-            ..invite(1, Role::Node, "", &["web"])
+            ..invite(1, AccessRole::Node, "", &["web"])
         }))
         .unwrap();
     assert_eq!(
@@ -194,7 +194,9 @@ fn a_node_that_names_itself_takes_over_nothing() {
         denied(world.lead(redeem(1, 3, Some("newest")))),
         Denied::InviteUsed
     );
-    let expected = world.enrol(invite(2, Role::Node, "new", &[])).revision;
+    let expected = world
+        .enrol(invite(2, AccessRole::Node, "new", &[]))
+        .revision;
     assert!(world.counts("node/6", 2) && !world.counts("node/6", 1));
 
     let set = |role| Access::SetRights {
@@ -202,8 +204,11 @@ fn a_node_that_names_itself_takes_over_nothing() {
         expected,
         rights: invite(0, role, "", &["sql"]).rights,
     };
-    assert_eq!(code(world.lead(set(Role::Admin))), RejectCode::KindIsFixed);
-    world.lead(set(Role::Node)).unwrap();
+    assert_eq!(
+        code(world.lead(set(AccessRole::Admin))),
+        RejectCode::KindIsFixed
+    );
+    world.lead(set(AccessRole::Node)).unwrap();
     world
         .send(Some("node/6"), None, add_instance("sql", 6, 1))
         .unwrap();
@@ -212,22 +217,22 @@ fn a_node_that_names_itself_takes_over_nothing() {
 #[test]
 fn invites_are_void_without_their_author_and_must_fit_their_role() {
     let mut world = Secure::new();
-    world.enrol(invite(1, Role::Admin, "ann", &[]));
+    world.enrol(invite(1, AccessRole::Admin, "ann", &[]));
     world
-        .lead(Access::Invite(Invite {
+        .lead(Access::Invite(JoinTokenRecord {
             by: who("login/ann"),
-            ..invite(2, Role::Admin, "friend", &[])
+            ..invite(2, AccessRole::Admin, "friend", &[])
         }))
         .unwrap();
     world
-        .lead(Access::Invite(invite(3, Role::Admin, "ann", &[])))
+        .lead(Access::Invite(invite(3, AccessRole::Admin, "ann", &[])))
         .unwrap();
     world.lead(revoke("login/ann")).unwrap();
-    world.enrol(invite(4, Role::Admin, "ann", &[]));
+    world.enrol(invite(4, AccessRole::Admin, "ann", &[]));
     world
-        .lead(Access::Invite(Invite {
+        .lead(Access::Invite(JoinTokenRecord {
             until: Timestamp(9 * DAY.0),
-            ..invite(8, Role::Admin, "future", &[])
+            ..invite(8, AccessRole::Admin, "future", &[])
         }))
         .unwrap();
     for void in [2, 3, 8] {
@@ -244,7 +249,7 @@ fn invites_are_void_without_their_author_and_must_fit_their_role() {
         addresses: Some((endpoint(port), endpoint(port + 1))),
     };
     world
-        .lead(Access::Invite(invite(5, Role::Node, "x", &[])))
+        .lead(Access::Invite(invite(5, AccessRole::Node, "x", &[])))
         .unwrap();
     assert_eq!(code(world.lead(as_server(5, 900))), RejectCode::Invalid);
     assert_eq!(
@@ -252,13 +257,13 @@ fn invites_are_void_without_their_author_and_must_fit_their_role() {
         Denied::NotInvited
     );
     world
-        .lead(Access::Invite(invite(6, Role::Server, "", &[])))
+        .lead(Access::Invite(invite(6, AccessRole::Server, "", &[])))
         .unwrap();
     world.lead(as_server(6, 900)).unwrap();
     assert!(world.counts("server/4", 9));
-    let dated = Invite {
+    let dated = JoinTokenRecord {
         lasts: Some(DAY),
-        ..invite(7, Role::Node, "y", &[])
+        ..invite(7, AccessRole::Node, "y", &[])
     };
     assert_eq!(code(world.lead(Access::Invite(dated))), RejectCode::Invalid);
     assert_eq!(code(world.lead(revoke(ROOT))), RejectCode::Invalid);
@@ -267,7 +272,7 @@ fn invites_are_void_without_their_author_and_must_fit_their_role() {
 #[test]
 fn a_late_renewal_does_not_replace_a_newer_one() {
     let mut world = Secure::new();
-    let expected = world.enrol(invite(1, Role::Node, "a", &[])).revision;
+    let expected = world.enrol(invite(1, AccessRole::Node, "a", &[])).revision;
     let renew = |with| Access::Renew {
         of: who("node/1"),
         expected,
@@ -298,7 +303,7 @@ fn a_late_renewal_does_not_replace_a_newer_one() {
 #[test]
 fn the_state_keeps_a_few_authorities() {
     let mut world = Secure::new();
-    world.enrol(invite(1, Role::Node, "a", &[]));
+    world.enrol(invite(1, AccessRole::Node, "a", &[]));
     (1..6).for_each(|number| _ = world.lead(authority(number)).unwrap());
     assert_eq!(code(world.lead(authority(6))), RejectCode::LimitReached);
     let retire = |force| Access::RetireAuthorities {
@@ -318,16 +323,16 @@ fn the_state_keeps_a_few_authorities() {
 #[test]
 fn the_status_warns_in_time() {
     let mut world = Secure::new();
-    world.enrol(Invite {
+    world.enrol(JoinTokenRecord {
         lasts: Some(Millis(8 * DAY.0)),
-        ..invite(1, Role::Reader, "guest", &[])
+        ..invite(1, AccessRole::Reader, "guest", &[])
     });
-    world.enrol(invite(2, Role::Node, "a", &[]));
+    world.enrol(invite(2, AccessRole::Node, "a", &[]));
     for (days, wanted) in [
         (5, None),
-        (7, Some(Concern::LoginEnds(DAY))),
+        (7, Some(AccessProblem::LoginEnds(DAY))),
         (59, None),
-        (60, Some(Concern::OldKey { days: 60 })),
+        (60, Some(AccessProblem::OldKey { days: 60 })),
     ] {
         let now = Timestamp(NOW.0 + days * DAY.0);
         let found = world

@@ -78,7 +78,7 @@ fn all() -> Vec<(String, Command)> {
         Copies::Lose { member }, Copies::Regain { member }, Copies::Renew { member, folder: 1 },
         Copies::Empty { node: NodeId(1), accept_loss: true }, Copies::Rebalance(RebalanceStep::Start),
     ];
-    let invite = invite(99, Role::Admin, "x", &[]);
+    let invite = invite(99, AccessRole::Admin, "x", &[]);
     let access = [
         authority(1), Access::RetireAuthorities { keep: hash(0), force: true },
         Access::BindServer { id: ServerId(3), key: key(9) }, redeem(1, 1, None),
@@ -112,22 +112,22 @@ const CALLERS: [(&str, &str); 13] = [
 fn world() -> Secure {
     let mut world = Secure::new();
     let joining = [
-        (Role::Reader, "reader", "git"),
-        (Role::Service, "shop", "git"),
-        (Role::Service, "wiki", "web"),
-        (Role::Operator, "operator", "web"),
-        (Role::Admin, "admin", "web"),
-        (Role::Admin, "revoked", "web"),
-        (Role::Node, "a", "git"),
-        (Role::Node, "b", "web"),
-        (Role::Node, "gone", "git"),
+        (AccessRole::Reader, "reader", "git"),
+        (AccessRole::Service, "shop", "git"),
+        (AccessRole::Service, "wiki", "web"),
+        (AccessRole::Operator, "operator", "web"),
+        (AccessRole::Admin, "admin", "web"),
+        (AccessRole::Admin, "revoked", "web"),
+        (AccessRole::Node, "a", "git"),
+        (AccessRole::Node, "b", "web"),
+        (AccessRole::Node, "gone", "git"),
     ];
     for (number, (role, name, service)) in (1..).zip(joining) {
         world.enrol(invite(number, role, name, &[service]));
     }
-    world.enrol(Invite {
+    world.enrol(JoinTokenRecord {
         lasts: Some(Millis(0)),
-        ..invite(20, Role::Admin, "ended", &[])
+        ..invite(20, AccessRole::Admin, "ended", &[])
     });
     world.lead(revoke("login/revoked")).expect("revoked");
     world

@@ -4,8 +4,8 @@ use super::walk::{Counts, NODES_MIN, World};
 use super::{REFUSE, sum, zone};
 use std::collections::BTreeSet;
 use tenure_core::NodeId;
-use tenure_core::copies::repair::{Assign, Plan, plan};
-use tenure_core::copies::{Checked, CopyState, ItemId, ItemName, Refusal, Reported};
+use tenure_core::copies::repair::{Assign, RepairPlan, plan};
+use tenure_core::copies::{Checked, CopiesRefusal, CopyState, ItemId, ItemName, Reported};
 
 impl World {
     pub(super) fn write(&mut self, counts: &mut Counts) {
@@ -51,7 +51,7 @@ impl World {
             }
             Err(refusal) => {
                 assert!(
-                    matches!(refusal, Refusal::TooFewCopies { .. }),
+                    matches!(refusal, CopiesRefusal::TooFewCopies { .. }),
                     "{refusal:?}"
                 );
                 counts.see("writes that reached too few");
@@ -153,7 +153,7 @@ impl World {
         assert!(given.is_ok(), "{given:?}");
     }
 
-    pub(super) fn repair(&mut self, counts: &mut Counts) -> Plan {
+    pub(super) fn repair(&mut self, counts: &mut Counts) -> RepairPlan {
         let plan = plan(
             &self.ledger,
             &self.views(),

@@ -5,7 +5,7 @@ use super::{ledger, name, number};
 use std::collections::BTreeMap;
 use std::time::Instant;
 use tenure_core::copies::placement::key_of;
-use tenure_core::copies::repair::{Limits, NodeView, plan};
+use tenure_core::copies::repair::{Limits, NodeCondition, plan};
 use tenure_core::copies::{Attempts, ItemName, Ledger, Reader, Reported, check, rebalance};
 use tenure_core::{Moment, NodeId};
 
@@ -158,9 +158,9 @@ fn losses(ledger: &mut Ledger, items: u64, nodes: u64) {
     let lost_at = Some(Moment(0));
     let views = BTreeMap::from([(
         lost,
-        NodeView {
+        NodeCondition {
             lost_at,
-            ..NodeView::default()
+            ..NodeCondition::default()
         },
     )]);
     let unlimited = Limits {

@@ -2,19 +2,19 @@
 
 use super::{REFUSE, ledger, name, nodes, put, sum, zone};
 use std::collections::BTreeMap;
-use tenure_core::copies::repair::{Limits, NodeView, Plan, plan};
+use tenure_core::copies::repair::{Limits, NodeCondition, RepairPlan, plan};
 use tenure_core::copies::{Attempts, CopyState, Ledger, Reported, TooFew, check, rebalance};
 use tenure_core::{Millis, Moment, NodeId};
 
-pub(super) type Views = BTreeMap<NodeId, NodeView>;
+pub(super) type Views = BTreeMap<NodeId, NodeCondition>;
 
 pub(super) fn lost_since(node: u64, at: u64) -> Views {
     let lost_at = Some(Moment(at));
     BTreeMap::from([(
         NodeId(node),
-        NodeView {
+        NodeCondition {
             lost_at,
-            ..NodeView::default()
+            ..NodeCondition::default()
         },
     )])
 }
@@ -48,7 +48,7 @@ pub(super) fn run(ledger: &mut Ledger, views: &Views, limits: &Limits, now: Mome
     made
 }
 
-pub(super) fn carry_out(ledger: &mut Ledger, plan: &Plan) {
+pub(super) fn carry_out(ledger: &mut Ledger, plan: &RepairPlan) {
     for assign in &plan.assign {
         let item = ledger.item(assign.item).unwrap().name;
         ledger.assign(&item, assign.to).unwrap();
@@ -262,9 +262,9 @@ fn full_nodes_get_no_copies_and_blocked_items_are_counted() {
     let mut views = lost_since(1, 0);
     views.insert(
         NodeId(4),
-        NodeView {
+        NodeCondition {
             free: Some(999),
-            ..NodeView::default()
+            ..NodeCondition::default()
         },
     );
     let (limits, none) = (Limits::default(), Attempts::default());

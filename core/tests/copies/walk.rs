@@ -4,7 +4,7 @@
 use super::dice::Dice;
 use super::{ledger, name, number, sum};
 use std::collections::BTreeMap;
-use tenure_core::copies::repair::{Limits, NodeView, Transfer};
+use tenure_core::copies::repair::{Limits, NodeCondition, Transfer};
 use tenure_core::copies::{
     Attempts, CopyState, ItemName, Ledger, Stage, check, check_step, rebalance,
 };
@@ -104,14 +104,14 @@ impl World {
         self.dice.pick(nodes).unwrap()
     }
 
-    pub(super) fn views(&self) -> BTreeMap<NodeId, NodeView> {
+    pub(super) fn views(&self) -> BTreeMap<NodeId, NodeCondition> {
         let view = |(node, at): (&NodeId, &Moment)| {
             let lost_at = Some(*at);
             (
                 *node,
-                NodeView {
+                NodeCondition {
                     lost_at,
-                    ..NodeView::default()
+                    ..NodeCondition::default()
                 },
             )
         };

@@ -1,14 +1,14 @@
 //! Each refusal names its subject, and the values that disagree.
 
 use tenure_core::NodeId;
-use tenure_core::copies::{CopyState, Counted, ItemName, NameFault, Obstacles, Refusal};
+use tenure_core::copies::{CopiesRefusal, CopyState, Counted, ItemName, NameFault, Obstacles};
 
 fn item() -> ItemName {
     ItemName::new("network/42").unwrap()
 }
 
 /// A refusal, and the texts that its message must contain.
-type Told = (Refusal, &'static [&'static str]);
+type Told = (CopiesRefusal, &'static [&'static str]);
 
 fn with_values() -> Vec<Told> {
     let (node, obstacles) = (
@@ -18,35 +18,35 @@ fn with_values() -> Vec<Told> {
             first: vec![item()],
         },
     );
-    let changed = Refusal::Changed {
+    let changed = CopiesRefusal::Changed {
         item: item(),
         expected: 3,
         actual: 4,
     };
-    let old = Refusal::OldVersion {
+    let old = CopiesRefusal::OldVersion {
         item: item(),
         given: 3,
         actual: 4,
     };
-    let few = Refusal::TooFewCopies {
+    let few = CopiesRefusal::TooFewCopies {
         item: item(),
         have: 1,
         need: 2,
     };
-    let many = Refusal::TooMany {
+    let many = CopiesRefusal::TooMany {
         what: Counted::Copies,
         given: 99,
         max: 16,
     };
-    let differs = Refusal::ChecksumDiffers {
+    let differs = CopiesRefusal::ChecksumDiffers {
         item: item(),
         version: 4,
     };
-    let length = Refusal::ChecksumLength {
+    let length = CopiesRefusal::ChecksumLength {
         given: 40,
         expected: 32,
     };
-    let would_leave = Refusal::WouldLeaveTooFew { node, obstacles };
+    let would_leave = CopiesRefusal::WouldLeaveTooFew { node, obstacles };
     vec![
         (changed, &["expected version 3, is 4", "read it again"]),
         (old, &["version 3 of network/42", "is 4"]),
@@ -60,25 +60,31 @@ fn with_values() -> Vec<Told> {
 
 fn without_values() -> Vec<Told> {
     let node = NodeId(7);
-    let never = Refusal::NotACopy { item: item(), node };
-    let already = Refusal::AlreadyACopy { item: item(), node };
-    let needed = Refusal::CopyNeeded { item: item(), node };
+    let never = CopiesRefusal::NotACopy { item: item(), node };
+    let already = CopiesRefusal::AlreadyACopy { item: item(), node };
+    let needed = CopiesRefusal::CopyNeeded { item: item(), node };
     vec![
-        (Refusal::BadName(NameFault::Empty), &["it is empty"]),
+        (CopiesRefusal::BadName(NameFault::Empty), &["it is empty"]),
         (
-            Refusal::NoSuchItem(item()),
+            CopiesRefusal::NoSuchItem(item()),
             &["network/42", "place it first"],
         ),
-        (Refusal::NoSuchNode(node), &["node 7", "holds no copies"]),
-        (Refusal::NodeKnown(node), &["node 7", "known already"]),
-        (Refusal::NodeTakesNone(node), &["node 7", "no new copies"]),
+        (
+            CopiesRefusal::NoSuchNode(node),
+            &["node 7", "holds no copies"],
+        ),
+        (CopiesRefusal::NodeKnown(node), &["node 7", "known already"]),
+        (
+            CopiesRefusal::NodeTakesNone(node),
+            &["node 7", "no new copies"],
+        ),
         (never, &["never given", "network/42"]),
         (already, &["node 7", "already"]),
         (
-            Refusal::NothingToCompare(item()),
+            CopiesRefusal::NothingToCompare(item()),
             &["no checksum of network/42"],
         ),
-        (Refusal::BadWanted(17), &["17 copies", "1 to 16"]),
+        (CopiesRefusal::BadWanted(17), &["17 copies", "1 to 16"]),
         (needed, &["node 7", "too few fresh copies"]),
     ]
 }

@@ -3,12 +3,12 @@
 use super::{REFUSE, ledger, name, nodes, put, sum, wrote, zone};
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::copies::{
-    Checked, Checksum, CopyState, Counted, ITEMS_PER_REQUEST_MAX, ItemName, Ledger, Reader,
-    Refusal, Reported, TooFew, check,
+    Checked, Checksum, CopiesRefusal, CopyState, Counted, ITEMS_PER_REQUEST_MAX, ItemName, Ledger,
+    Reader, Reported, TooFew, check,
 };
 use tenure_core::{CopiesPolicy, NodeId};
 
-fn report(ledger: &mut Ledger, one: Reported) -> Result<(u8, u8), Refusal> {
+fn report(ledger: &mut Ledger, one: Reported) -> Result<(u8, u8), CopiesRefusal> {
     let mut answers = ledger.report(&[one]).unwrap();
     answers
         .remove(0)
@@ -42,27 +42,27 @@ fn a_copy_that_missed_a_write_is_stale_until_it_caught_up() {
 }
 
 /// Reports that contradict item `a`, which is at version 2 on nodes 1 to 3.
-fn contradictions() -> Vec<(Reported, Refusal)> {
+fn contradictions() -> Vec<(Reported, CopiesRefusal)> {
     let a = || name("a");
     vec![
         (
             wrote("b", 0, &nodes([1, 2])),
-            Refusal::NoSuchItem(name("b")),
+            CopiesRefusal::NoSuchItem(name("b")),
         ),
         (
             wrote("a", 2, &nodes([1, 9])),
-            Refusal::NoSuchNode(NodeId(9)),
+            CopiesRefusal::NoSuchNode(NodeId(9)),
         ),
         (
             wrote("a", 2, &nodes([1, 4])),
-            Refusal::NotACopy {
+            CopiesRefusal::NotACopy {
                 item: a(),
                 node: NodeId(4),
             },
         ),
         (
             wrote("a", 2, &nodes([1])),
-            Refusal::TooFewCopies {
+            CopiesRefusal::TooFewCopies {
                 item: a(),
                 have: 1,
                 need: 2,
@@ -70,7 +70,7 @@ fn contradictions() -> Vec<(Reported, Refusal)> {
         ),
         (
             wrote("a", 2, &nodes([1, 1, 1])),
-            Refusal::TooFewCopies {
+            CopiesRefusal::TooFewCopies {
                 item: a(),
                 have: 1,
                 need: 2,
@@ -78,7 +78,7 @@ fn contradictions() -> Vec<(Reported, Refusal)> {
         ),
         (
             wrote("a", 0, &nodes([1, 2])),
-            Refusal::OldVersion {
+            CopiesRefusal::OldVersion {
                 item: a(),
                 given: 1,
                 actual: 2,
@@ -86,7 +86,7 @@ fn contradictions() -> Vec<(Reported, Refusal)> {
         ),
         (
             wrote("a", 5, &nodes([1, 2])),
-            Refusal::Changed {
+            CopiesRefusal::Changed {
                 item: a(),
                 expected: 5,
                 actual: 2,
@@ -96,7 +96,7 @@ fn contradictions() -> Vec<(Reported, Refusal)> {
 }
 
 /// More invalid reports, with their refusals.
-fn misfits() -> Vec<(Reported, Refusal)> {
+fn misfits() -> Vec<(Reported, CopiesRefusal)> {
     let a = || name("a");
     vec![
         (
@@ -104,7 +104,7 @@ fn misfits() -> Vec<(Reported, Refusal)> {
                 checksum: Some(sum(7)),
                 ..wrote("a", 1, &nodes([1]))
             },
-            Refusal::ChecksumDiffers {
+            CopiesRefusal::ChecksumDiffers {
                 item: a(),
                 version: 2,
             },
@@ -114,7 +114,7 @@ fn misfits() -> Vec<(Reported, Refusal)> {
                 checksum: Checksum::new(b"four").ok(),
                 ..wrote("a", 2, &nodes([1, 2]))
             },
-            Refusal::ChecksumLength {
+            CopiesRefusal::ChecksumLength {
                 given: 4,
                 expected: 8,
             },
@@ -124,7 +124,7 @@ fn misfits() -> Vec<(Reported, Refusal)> {
                 checksum: None,
                 ..wrote("a", 2, &nodes([1, 2]))
             },
-            Refusal::ChecksumLength {
+            CopiesRefusal::ChecksumLength {
                 given: 0,
                 expected: 8,
             },
@@ -134,7 +134,7 @@ fn misfits() -> Vec<(Reported, Refusal)> {
                 holders: vec![NodeId(1); 33],
                 ..wrote("a", 2, &[])
             },
-            Refusal::TooMany {
+            CopiesRefusal::TooMany {
                 what: Counted::Copies,
                 given: 33,
                 max: 32,
@@ -162,7 +162,7 @@ fn a_holder_that_is_lost_does_not_count_for_the_minimum() {
     put(&mut ledger, "a", &nodes([1, 2, 3]));
     ledger.lose(NodeId(3)).unwrap();
     let (item, have, need) = (name("a"), 1, 2);
-    let refused = Refusal::TooFewCopies { item, have, need };
+    let refused = CopiesRefusal::TooFewCopies { item, have, need };
     assert_eq!(
         report(&mut ledger, wrote("a", 1, &nodes([1, 3]))),
         Err(refused)
@@ -180,7 +180,7 @@ fn requests_names_and_checksums_are_bounded() {
     let mut ledger = ledger(3, 3);
     put(&mut ledger, "a", &nodes([1, 2, 3]));
     let many = ITEMS_PER_REQUEST_MAX + 1;
-    let too_many = |what| Refusal::TooMany {
+    let too_many = |what| CopiesRefusal::TooMany {
         what,
         given: many,
         max: ITEMS_PER_REQUEST_MAX,
@@ -199,12 +199,12 @@ fn requests_names_and_checksums_are_bounded() {
     assert_eq!(ledger.list(None, usize::MAX).len(), 1);
     for text in [String::new(), "x".repeat(256), "a\nb".to_owned()] {
         assert!(
-            matches!(ItemName::new(&text), Err(Refusal::BadName(_))),
+            matches!(ItemName::new(&text), Err(CopiesRefusal::BadName(_))),
             "{text:?}"
         );
     }
     for length in [0, 33, 300] {
-        let refused = Refusal::ChecksumLength {
+        let refused = CopiesRefusal::ChecksumLength {
             given: length,
             expected: 32,
         };
@@ -223,12 +223,12 @@ fn placing_is_checked_and_may_be_repeated() {
     let (a, given) = (name("a"), 4);
     let node = |node| NodeId(node);
     let table = [
-        (3, nodes([1, 2, 4]), Refusal::NodeTakesNone(node(4))),
-        (3, nodes([1, 2, 7]), Refusal::NoSuchNode(node(7))),
+        (3, nodes([1, 2, 4]), CopiesRefusal::NodeTakesNone(node(4))),
+        (3, nodes([1, 2, 7]), CopiesRefusal::NoSuchNode(node(7))),
         (
             3,
             nodes([1, 1]),
-            Refusal::AlreadyACopy {
+            CopiesRefusal::AlreadyACopy {
                 item: a.clone(),
                 node: node(1),
             },
@@ -236,19 +236,19 @@ fn placing_is_checked_and_may_be_repeated() {
         (
             3,
             nodes([1]),
-            Refusal::TooFewCopies {
+            CopiesRefusal::TooFewCopies {
                 item: a.clone(),
                 have: 1,
                 need: 2,
             },
         ),
-        (17, nodes([1, 2, 3]), Refusal::BadWanted(17)),
+        (17, nodes([1, 2, 3]), CopiesRefusal::BadWanted(17)),
     ];
     for (wanted, on, refusal) in table {
         assert_eq!(ledger.place(&a, wanted, &on), Err(refusal));
     }
     let what = Counted::Nodes;
-    let refusal = Refusal::TooMany {
+    let refusal = CopiesRefusal::TooMany {
         what,
         given,
         max: 3,
@@ -262,7 +262,7 @@ fn placing_is_checked_and_may_be_repeated() {
         (summary.items, summary.unwritten, summary.under_replicated),
         (1, 1, 0)
     );
-    let changed = Refusal::Changed {
+    let changed = CopiesRefusal::Changed {
         item: a.clone(),
         expected: 1,
         actual: 0,
@@ -293,16 +293,16 @@ fn verification_marks_what_differs() {
     let expected = vec![
         Ok(true),
         Ok(false),
-        Err(Refusal::OldVersion {
+        Err(CopiesRefusal::OldVersion {
             item: name("a"),
             given: 7,
             actual: 1,
         }),
-        Err(Refusal::ChecksumLength {
+        Err(CopiesRefusal::ChecksumLength {
             given: 4,
             expected: 8,
         }),
-        Err(Refusal::NoSuchNode(NodeId(9))),
+        Err(CopiesRefusal::NoSuchNode(NodeId(9))),
     ];
     assert_eq!(answers, expected);
     assert_eq!(state(&ledger, "a", 2), Some(CopyState::Stale));
@@ -319,13 +319,16 @@ fn the_last_copy_is_kept_even_if_stale() {
     ledger.dropped(&name("a"), NodeId(3)).unwrap();
     ledger.assign(&name("a"), NodeId(3)).unwrap();
     ledger.lose(NodeId(2)).unwrap();
-    let needed = Refusal::CopyNeeded {
+    let needed = CopiesRefusal::CopyNeeded {
         item: name("a"),
         node: NodeId(3),
     };
     assert_eq!(ledger.drop_copy(&name("a"), NodeId(3)), Err(needed));
     let refused = ledger.remove_node(NodeId(3), REFUSE);
-    assert!(matches!(refused, Err(Refusal::WouldLeaveTooFew { .. })));
+    assert!(matches!(
+        refused,
+        Err(CopiesRefusal::WouldLeaveTooFew { .. })
+    ));
 }
 
 #[test]
@@ -359,7 +362,9 @@ fn a_drain_or_removal_that_leaves_too_few_is_refused_with_the_items() {
     assert_eq!(state(&ledger, "a", 1), Some(CopyState::Leaving));
     let first = vec![name("a"), name("b"), name("c")];
     let in_the_way = |refused| match refused {
-        Err(Refusal::WouldLeaveTooFew { obstacles, .. }) => (obstacles.count, obstacles.first),
+        Err(CopiesRefusal::WouldLeaveTooFew { obstacles, .. }) => {
+            (obstacles.count, obstacles.first)
+        }
         other => panic!("{other:?}"),
     };
     assert_eq!(
@@ -371,7 +376,7 @@ fn a_drain_or_removal_that_leaves_too_few_is_refused_with_the_items() {
         (4, first)
     );
     ledger.assign(&name("a"), NodeId(4)).unwrap();
-    let needed = Refusal::CopyNeeded {
+    let needed = CopiesRefusal::CopyNeeded {
         item: name("a"),
         node: NodeId(1),
     };
@@ -409,7 +414,7 @@ fn a_write_needs_a_checksum_and_counts_no_disk_that_was_replaced() {
     let answers = ledger.report(&[bare, write]).unwrap();
     assert!(matches!(
         answers[0],
-        Err(Refusal::ChecksumLength { given: 0, .. })
+        Err(CopiesRefusal::ChecksumLength { given: 0, .. })
     ));
     assert_eq!(answers[1].as_ref().map(|it| it.usable), Ok(2));
 }
@@ -437,7 +442,7 @@ fn what_an_operator_finds_on_the_disks_sets_no_item_back() {
     assert_eq!(ledger.accept(&found(5, &nodes([1, 2]))), Ok(()));
     assert!(matches!(
         ledger.accept(&found(4, &nodes([3]))),
-        Err(Refusal::OldVersion { actual: 5, .. })
+        Err(CopiesRefusal::OldVersion { actual: 5, .. })
     ));
     let rival = Reported {
         checksum: found(6, &[]).checksum,
@@ -445,7 +450,7 @@ fn what_an_operator_finds_on_the_disks_sets_no_item_back() {
     };
     assert!(matches!(
         ledger.accept(&rival),
-        Err(Refusal::ChecksumDiffers { .. })
+        Err(CopiesRefusal::ChecksumDiffers { .. })
     ));
     assert_eq!(ledger.accept(&found(7, &nodes([2, 4]))), Ok(()));
     let (stale, fresh) = (Some(CopyState::Stale), Some(CopyState::InSync));
@@ -457,7 +462,7 @@ fn what_an_operator_finds_on_the_disks_sets_no_item_back() {
     ledger.remove_item(&name("a"), 7).unwrap();
     assert!(matches!(
         ledger.accept(&found(7, &nodes([4]))),
-        Err(Refusal::OldVersion { .. })
+        Err(CopiesRefusal::OldVersion { .. })
     ));
     assert!(check(&ledger).is_empty(), "{:?}", check(&ledger));
 }

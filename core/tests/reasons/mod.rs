@@ -5,11 +5,13 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Display};
-use tenure_core::access::{Concern, Denied};
+use tenure_core::access::{AccessProblem, Denied};
 use tenure_core::decision::{
-    Activity, Evidence, Fact, Gap, Hold, NodeTrouble, Obstacle, PassedOver, PlanHold, PlanStep,
+    Activity, Evidence, Fact, Hold, NodeTrouble, Obstacle, PassedOver, PlanHold, PlanStep, ProofGap,
 };
-use tenure_core::{Detail, HistoryEvent, PolicyError, Problem, Reject, Subject, copies::Refusal};
+use tenure_core::{
+    Detail, HistoryEvent, PolicyError, Problem, Reject, Subject, copies::CopiesRefusal,
+};
 
 /// The line with the bytes of a reason that is replicated state.
 fn stored<T>(reason: &T) -> String
@@ -57,7 +59,7 @@ fn every_reason_keeps_its_json_and_its_bytes() {
     check::<Subject>("subject", stored);
     check::<Reject>("reject", stored);
     check::<Denied>("denied", stored);
-    check::<Concern>("concern", |_| String::new());
+    check::<AccessProblem>("concern", |_| String::new());
     check::<Detail>("detail", stored);
     check::<PolicyError>("policy-error", stored);
     check::<HistoryEvent>("history-event", stored);
@@ -68,9 +70,9 @@ fn every_reason_keeps_its_json_and_its_bytes() {
     check::<PlanStep>("plan-step", |_| String::new());
     check::<PlanHold>("plan-hold", |_| String::new());
     check::<Obstacle>("obstacle", |_| String::new());
-    check::<Gap>("gap", |_| String::new());
+    check::<ProofGap>("gap", |_| String::new());
     check::<Activity>("activity", |_| String::new());
     check::<Fact>("fact", |_| String::new());
     check::<Problem>("problem", |_| String::new());
-    check::<Refusal>("copies-refusal", |_| String::new());
+    check::<CopiesRefusal>("copies-refusal", |_| String::new());
 }

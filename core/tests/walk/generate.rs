@@ -4,9 +4,9 @@ use super::dice::Dice;
 use crate::fixture::*;
 use std::collections::BTreeSet;
 use tenure_core::{
-    ClientId, Command, CopiesPolicy, Endpoint, Epoch, Health, Incarnation, Key, Kind, Lifecycle,
-    LossPolicy, NodeId, NodeRef, PeersPolicy, PinKind, Policy, PrimaryPolicy, Record, Report,
-    Revision, Role, ServerId, ServiceName, State, Timestamp, limits,
+    ClientId, Command, CopiesPolicy, Endpoint, Epoch, Health, Incarnation, InstanceRole, Key,
+    Lifecycle, LossPolicy, NodeId, NodeRef, PeersPolicy, PinKind, Policy, PrimaryPolicy, Record,
+    Report, Revision, ServerId, ServiceKind, ServiceName, State, Timestamp, limits,
 };
 
 const NODES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
@@ -96,7 +96,7 @@ impl Generator<'_> {
     /// Usually picks an instance of a service with a primary. Half the time, the instance is from the in-sync set.
     pub(super) fn placed_with_primary(&mut self) -> (ServiceName, NodeId) {
         let services = self.state.services().values();
-        let services = services.filter(|s| s.kind() == Kind::Primary);
+        let services = services.filter(|s| s.kind() == ServiceKind::Primary);
         let name = self.dice.pick(services.map(|s| s.name.clone()));
         let Some(name) = name.filter(|_| self.dice.percent(90)) else {
             return self.placed();
@@ -203,10 +203,10 @@ impl Generator<'_> {
         }
     }
 
-    fn policy(&mut self, kind: Kind) -> Policy {
+    fn policy(&mut self, kind: ServiceKind) -> Policy {
         let n = u32::try_from(self.dice.below(3)).expect("in range");
         match kind {
-            Kind::Primary => {
+            ServiceKind::Primary => {
                 let losses = [
                     LossPolicy::Never,
                     LossPolicy::Bounded(5),
@@ -219,8 +219,8 @@ impl Generator<'_> {
                     ..PrimaryPolicy::default()
                 })
             }
-            Kind::Peers => Policy::Peers(PeersPolicy { healthy_min: n }),
-            Kind::Copies => Policy::Copies(CopiesPolicy {
+            ServiceKind::Peers => Policy::Peers(PeersPolicy { healthy_min: n }),
+            ServiceKind::Copies => Policy::Copies(CopiesPolicy {
                 copies: n,
                 write_min: 1,
                 ..CopiesPolicy::default()
@@ -231,11 +231,11 @@ impl Generator<'_> {
     fn service(&mut self) -> Command {
         let name = self.service_name();
         let kinds = [
-            Kind::Primary,
-            Kind::Primary,
-            Kind::Primary,
-            Kind::Peers,
-            Kind::Copies,
+            ServiceKind::Primary,
+            ServiceKind::Primary,
+            ServiceKind::Primary,
+            ServiceKind::Peers,
+            ServiceKind::Copies,
         ];
         let any = self.dice.pick(kinds).expect("not empty");
         let now = self.state.services().get(&name).map(|s| s.kind());
@@ -295,7 +295,10 @@ impl Generator<'_> {
         let healths = [Health::Starting, Health::Healthy, Health::Failing];
         let report = Report {
             health: self.dice.pick(healths).expect("not empty"),
-            role: self.dice.percent(50).then_some((Role::Replica, Epoch(1))),
+            role: self
+                .dice
+                .percent(50)
+                .then_some((InstanceRole::Replica, Epoch(1))),
             ..Report::default()
         };
         Command::ReportInstance {

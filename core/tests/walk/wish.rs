@@ -3,8 +3,8 @@
 use super::dice::Dice;
 use crate::fixture::*;
 use tenure_core::{
-    Attributes, Kind, NodeName, Policy, ServiceName, Topology, TopologyInstance, TopologyNode,
-    TopologyService,
+    Attributes, NodeName, Policy, ServiceKind, ServiceName, Topology, TopologyInstance,
+    TopologyNode, TopologyService,
 };
 
 pub fn topology(dice: &mut Dice) -> Topology {
@@ -32,7 +32,12 @@ fn node(dice: &mut Dice) -> TopologyNode {
 }
 
 fn service_of(dice: &mut Dice, name: &str) -> (ServiceName, TopologyService) {
-    let kinds = [Kind::Primary, Kind::Primary, Kind::Peers, Kind::Copies];
+    let kinds = [
+        ServiceKind::Primary,
+        ServiceKind::Primary,
+        ServiceKind::Peers,
+        ServiceKind::Copies,
+    ];
     let kind = dice.pick(kinds).expect("not empty");
     let mut wanted = TopologyService {
         policy: Policy::default_for(kind),

@@ -12,8 +12,8 @@ use super::{
 use crate::{ParseError, v1};
 use std::collections::BTreeMap;
 use tenure_core::{
-    Directive, Epoch, Grant, Horizon, Incarnation, Member, Millis, NodeId, PledgeRequest, Pledger,
-    Revision, Timestamp, Wanted,
+    DesiredRole, Directive, Epoch, Grant, Horizon, Incarnation, Member, Millis, NodeId,
+    PledgeRequest, Pledger, Revision, Timestamp,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
 };
 
@@ -107,24 +107,24 @@ fn leaseholder(wire: Option<v1::Member>) -> Result<Option<Member>, ParseError> {
     parsed.map_err(|error| error.within("leaseholder"))
 }
 
-fn wanted(wire: Option<v1::directive::Wanted>) -> Result<Wanted, ParseError> {
+fn wanted(wire: Option<v1::directive::Wanted>) -> Result<DesiredRole, ParseError> {
     use v1::directive::{Peer, Standby, Wanted as Kind};
     match wire.ok_or_else(|| field::no_choice("wanted"))? {
         Kind::Primary(wire) => primary(wire).map_err(|error| error.within("primary")),
         Kind::Replica(wire) => replica(&wire).map_err(|error| error.within("replica")),
-        Kind::Standby(Standby {}) => Ok(Wanted::Standby),
-        Kind::Peer(Peer {}) => Ok(Wanted::Peer),
+        Kind::Standby(Standby {}) => Ok(DesiredRole::Standby),
+        Kind::Peer(Peer {}) => Ok(DesiredRole::Peer),
     }
 }
 
-fn primary(wire: v1::directive::Primary) -> Result<Wanted, ParseError> {
+fn primary(wire: v1::directive::Primary) -> Result<DesiredRole, ParseError> {
     let members = members(wire.members)?;
     let detached = nodes("detached", wire.detached)?;
     if let Some(stranger) = detached.iter().find(|node| !members.contains_key(node)) {
         let why = format!("names node {stranger}, which is not a member");
         return Err(ParseError::new("detached", why));
     }
-    Ok(Wanted::Primary {
+    Ok(DesiredRole::Primary {
         write_acks: wire.write_acks,
         strict: wire.strict,
         members,
@@ -150,17 +150,17 @@ fn pledger(wire: &v1::directive::Pledger) -> Result<(NodeId, Pledger), ParseErro
     Ok((node_id("node", wire.node)?, pledger))
 }
 
-fn replica(wire: &v1::directive::Replica) -> Result<Wanted, ParseError> {
-    Ok(Wanted::Replica {
+fn replica(wire: &v1::directive::Replica) -> Result<DesiredRole, ParseError> {
+    Ok(DesiredRole::Replica {
         primary: node_id("primary", wire.primary)?,
         endpoint: field::endpoint("endpoint", &wire.endpoint)?,
     })
 }
 
-fn wanted_to_wire(wanted: &Wanted) -> v1::directive::Wanted {
+fn wanted_to_wire(wanted: &DesiredRole) -> v1::directive::Wanted {
     use v1::directive::{Peer, Primary, Replica, Standby, Wanted as Kind};
     match wanted {
-        Wanted::Primary {
+        DesiredRole::Primary {
             write_acks,
             strict,
             members,
@@ -171,12 +171,12 @@ fn wanted_to_wire(wanted: &Wanted) -> v1::directive::Wanted {
             members: members.iter().map(pledger_to_wire).collect(),
             detached: nodes_to_wire(detached),
         }),
-        Wanted::Replica { primary, endpoint } => Kind::Replica(Replica {
+        DesiredRole::Replica { primary, endpoint } => Kind::Replica(Replica {
             primary: primary.0,
             endpoint: endpoint.as_str().to_owned(),
         }),
-        Wanted::Standby => Kind::Standby(Standby {}),
-        Wanted::Peer => Kind::Peer(Peer {}),
+        DesiredRole::Standby => Kind::Standby(Standby {}),
+        DesiredRole::Peer => Kind::Peer(Peer {}),
     }
 }
 

@@ -3,7 +3,7 @@
 use super::position::{position, position_to_wire};
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
-use tenure_core::{Epoch, Health, Incarnation, Instance, Report, Revision, Role};
+use tenure_core::{Epoch, Health, Incarnation, Instance, InstanceRole, Report, Revision};
 
 fn health(field: &str, number: i32) -> Result<Health, ParseError> {
     Ok(match field::known(field, number)? {
@@ -27,26 +27,26 @@ impl From<Health> for v1::Health {
     }
 }
 
-fn role(number: i32, epoch: u64) -> Result<Option<(Role, Epoch)>, ParseError> {
+fn role(number: i32, epoch: u64) -> Result<Option<(InstanceRole, Epoch)>, ParseError> {
     let role = match field::known("role", number)? {
         v1::Role::Unspecified if epoch == 0 => return Ok(None),
         v1::Role::Unspecified => {
             let why = format!("is {epoch}, but the report has no role");
             return Err(ParseError::new("epoch", why));
         }
-        v1::Role::Primary => Role::Primary,
-        v1::Role::Replica => Role::Replica,
-        v1::Role::Peer => Role::Peer,
+        v1::Role::Primary => InstanceRole::Primary,
+        v1::Role::Replica => InstanceRole::Replica,
+        v1::Role::Peer => InstanceRole::Peer,
     };
     Ok(Some((role, Epoch(epoch))))
 }
 
-impl From<Role> for v1::Role {
-    fn from(role: Role) -> Self {
+impl From<InstanceRole> for v1::Role {
+    fn from(role: InstanceRole) -> Self {
         match role {
-            Role::Primary => Self::Primary,
-            Role::Replica => Self::Replica,
-            Role::Peer => Self::Peer,
+            InstanceRole::Primary => Self::Primary,
+            InstanceRole::Replica => Self::Replica,
+            InstanceRole::Peer => Self::Peer,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::field;
 use crate::{ParseError, v1};
-use tenure_core::{Incarnation, Lifecycle, Member, Node, NodeId, NodeRef, Revision};
+use tenure_core::{Incarnation, Lifecycle, Member, NodeId, NodeRecord, NodeRef, Revision};
 
 impl TryFrom<v1::NodeRef> for NodeRef {
     type Error = ParseError;
@@ -85,7 +85,7 @@ impl From<Lifecycle> for v1::Lifecycle {
     }
 }
 
-impl TryFrom<v1::Node> for Node {
+impl TryFrom<v1::Node> for NodeRecord {
     type Error = ParseError;
 
     fn try_from(wire: v1::Node) -> Result<Self, ParseError> {
@@ -104,8 +104,8 @@ impl TryFrom<v1::Node> for Node {
     }
 }
 
-impl From<&Node> for v1::Node {
-    fn from(node: &Node) -> Self {
+impl From<&NodeRecord> for v1::Node {
+    fn from(node: &NodeRecord) -> Self {
         Self {
             id: node.id.0,
             name: node.name.as_str().to_owned(),

@@ -5,10 +5,10 @@ use prost::Message;
 use sample::{commands, endpoint, labels, name, note, policies, records};
 use std::{fmt::Debug, sync::Arc};
 use tenure_core::{
-    ClientId, Command, Created, Detail, Done, Epoch, Event, Finding, Key, Kind, NodeId, NodeName,
+    ClientId, Command, Created, Detail, Done, Epoch, Event, Finding, Key, NodeId, NodeName,
     NodeRef, Policy, PrimaryPolicy, Problem, Record, Reject, RejectCode, Rejoin, Report, RequestId,
-    Returned, Revision, ServerId, ServiceName, Severity, Step, Subject, Topology, TopologyInstance,
-    TopologyNode, TopologyService, Zone,
+    Returned, Revision, ServerId, ServiceKind, ServiceName, Severity, Subject, Topology,
+    TopologyInstance, TopologyNode, TopologyService, TopologyStep, Zone,
 };
 
 mod automation;
@@ -83,7 +83,7 @@ fn every_command_comes_back_as_it_was() {
             there_and_back::<v1::Command, _>(&command).as_ref(),
             Ok(&command)
         );
-        let step = Step {
+        let step = TopologyStep {
             what: tenure_core::decision::PlanStep::RemoveService {
                 service: tenure_core::ServiceName::new("web").unwrap(),
             },

@@ -4,7 +4,7 @@ use super::{field, service::wanted_policy};
 use crate::{NotOnWire, ParseError, v1};
 use std::collections::BTreeMap;
 use tenure_core::{
-    NodeName, ServiceName, Step, Topology, TopologyInstance, TopologyNode, TopologyService,
+    NodeName, ServiceName, Topology, TopologyInstance, TopologyNode, TopologyService, TopologyStep,
 };
 
 impl TryFrom<v1::Topology> for Topology {
@@ -100,7 +100,7 @@ fn service_to_wire((name, service): (&ServiceName, &TopologyService)) -> v1::top
     }
 }
 
-impl TryFrom<v1::plan_response::Step> for Step {
+impl TryFrom<v1::plan_response::Step> for TopologyStep {
     type Error = ParseError;
 
     fn try_from(wire: v1::plan_response::Step) -> Result<Self, ParseError> {
@@ -111,10 +111,10 @@ impl TryFrom<v1::plan_response::Step> for Step {
     }
 }
 
-impl TryFrom<&Step> for v1::plan_response::Step {
+impl TryFrom<&TopologyStep> for v1::plan_response::Step {
     type Error = NotOnWire;
 
-    fn try_from(step: &Step) -> Result<Self, NotOnWire> {
+    fn try_from(step: &TopologyStep) -> Result<Self, NotOnWire> {
         Ok(Self {
             what: Some(v1::Reason::of(&step.what)),
             command: Some((&step.command).try_into()?),

@@ -4,7 +4,7 @@ use std::io;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use tenure_core::Endpoint;
-use tenure_core::access::{Fingerprint, Role};
+use tenure_core::access::{AccessRole, Fingerprint};
 
 use super::{fingerprint, invalid};
 
@@ -16,7 +16,7 @@ const SUM: usize = 3;
 #[derive(Clone, PartialEq, Eq)]
 pub struct InviteLine {
     /// The role of the new identity. It tells `tenure join` which files to write; the cluster does not ask for it.
-    pub role: Role,
+    pub role: AccessRole,
     /// Whether the invite names its node or login.
     pub named: bool,
     /// The random bytes that the joining side presents to the cluster.
@@ -33,7 +33,7 @@ impl InviteLine {
     /// # Errors
     /// The system has no random numbers.
     pub fn new(
-        role: Role,
+        role: AccessRole,
         named: bool,
         authority: Fingerprint,
         servers: Vec<Endpoint>,
@@ -84,7 +84,7 @@ impl InviteLine {
         let (pin, servers) = rest.split_first_chunk()?;
         let servers = str::from_utf8(servers).ok()?.split(',').map(Endpoint::new);
         let line = Self {
-            role: Role::ALL.into_iter().find(|it| *it as u8 == *role)?,
+            role: AccessRole::ALL.into_iter().find(|it| *it as u8 == *role)?,
             named: *named != 0,
             secret: *secret,
             pin: *pin,

@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use tenure_core::access::{AUTHORITIES_MAX, Principal, Role};
+use tenure_core::access::{AUTHORITIES_MAX, AccessRole, Principal};
 use tenure_core::{Endpoint, NodeId, Revision};
 use tenure_garble::{frugally, garbled, garbled_text};
 
@@ -30,7 +30,7 @@ fn login(by: &Signer) -> LoginFile {
 
 fn line() -> InviteLine {
     InviteLine::new(
-        Role::Node,
+        AccessRole::Node,
         true,
         fingerprint(b""),
         vec![Endpoint::new("a:1").unwrap(); 2],

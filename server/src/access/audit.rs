@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use tenure_core::access::{Concern, Denied};
+use tenure_core::access::{AccessProblem, Denied};
 use tenure_core::{Finding, ServerId, Subject};
 use tokio::time::Instant;
 
@@ -89,14 +89,14 @@ impl Audit {
         let mut found = Vec::new();
         for ((from, who), _) in recent.iter().filter(|(_, it)| it.used_replaced_key) {
             let from = from.to_string();
-            found.push(Concern::ReplacedKeyUsed { from }.about(who.clone()));
+            found.push(AccessProblem::ReplacedKeyUsed { from }.about(who.clone()));
         }
         let count = recent.values().map(|it| it.count).sum();
         if let Some(((from, who), _)) = recent.iter().max_by_key(|(_, it)| it.count)
             && count > USUAL_MAX
         {
             let from = format!("{who} at {from}");
-            found.push(Concern::Refusals { count, from }.about(Subject::Server(own)));
+            found.push(AccessProblem::Refusals { count, from }.about(Subject::Server(own)));
         }
         found
     }

@@ -10,10 +10,10 @@ use crate::hub::HeartbeatHub;
 use std::sync::Arc;
 use tenure_core::access::{Fingerprint, Principal};
 use tenure_core::copies::{
-    Accepted, CopiesCommand, ITEMS_PER_REQUEST_MAX, ItemName, Placing, RebalanceStep, Refusal,
-    Removing, Reported,
+    Accepted, CopiesCommand, CopiesRefusal, ITEMS_PER_REQUEST_MAX, ItemName, Placing,
+    RebalanceStep, Removing, Reported,
 };
-use tenure_core::{Ask, Kind, Outcome, ServiceName, State};
+use tenure_core::{Ask, Outcome, ServiceKind, ServiceName, State};
 use tenure_proto::{copies as wire, v1};
 use tonic::{Request, Response, Status};
 
@@ -30,7 +30,7 @@ pub(super) struct Service {
     hub: Arc<HeartbeatHub>,
 }
 
-type Answer = Result<Accepted, Refusal>;
+type Answer = Result<Accepted, CopiesRefusal>;
 
 impl Service {
     pub(super) fn new(
@@ -55,7 +55,7 @@ impl Service {
         &self,
         author: &Author,
         service: &ServiceName,
-        items: Vec<Result<T, Refusal>>,
+        items: Vec<Result<T, CopiesRefusal>>,
         ask: impl Fn(Vec<T>) -> CopiesCommand,
     ) -> Result<Vec<Answer>, Status> {
         let mut answers: Vec<Option<Answer>> = Vec::with_capacity(items.len());
@@ -103,7 +103,7 @@ fn check_kind(state: &State, service: &ServiceName) -> Result<(), Status> {
         return Err(refusal::not_found(format!("service {service}")));
     };
     let kind = known.kind();
-    if kind == Kind::Copies {
+    if kind == ServiceKind::Copies {
         return Ok(());
     }
     Err(refusal::invalid(format!(
@@ -122,10 +122,10 @@ fn check_ledger(state: &State, service: &ServiceName) -> Result<(), Status> {
     }
 }
 
-fn copies_wanted(copies: u32) -> Result<u8, Refusal> {
+fn copies_wanted(copies: u32) -> Result<u8, CopiesRefusal> {
     let wanted = u8::try_from(copies).unwrap_or(u8::MAX);
     if wanted > tenure_core::copies::WANTED_MAX {
-        return Err(Refusal::BadWanted(wanted));
+        return Err(CopiesRefusal::BadWanted(wanted));
     }
     Ok(wanted)
 }
@@ -143,13 +143,13 @@ impl v1::copies_server::Copies for Service {
         let named = |item: v1::place_items_request::Item| {
             Ok((ItemName::new(&item.name)?, copies_wanted(item.copies)?))
         };
-        let items: Vec<Result<(ItemName, u8), Refusal>> =
+        let items: Vec<Result<(ItemName, u8), CopiesRefusal>> =
             request.items.into_iter().map(named).collect();
         let placings = self.propose(&service, &items)?;
         let answers = self
             .commit(&author, &service, placings, CopiesCommand::Place)
             .await?;
-        let names: Vec<Result<ItemName, Refusal>> = items
+        let names: Vec<Result<ItemName, CopiesRefusal>> = items
             .into_iter()
             .zip(answers)
             .map(|(item, answer)| answer.and(item).map(|(name, _)| name))
@@ -170,7 +170,7 @@ impl v1::copies_server::Copies for Service {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         bounded(request.items.len())?;
         let service = self.writable(&caller, &request.service)?;
-        let items: Vec<Result<Reported, Refusal>> =
+        let items: Vec<Result<Reported, CopiesRefusal>> =
             request.items.into_iter().map(wire::reported).collect();
         let answers = self
             .commit(&author, &service, items, CopiesCommand::Report)
@@ -316,8 +316,8 @@ impl Service {
     fn propose(
         &self,
         service: &ServiceName,
-        items: &[Result<(ItemName, u8), Refusal>],
-    ) -> Result<Vec<Result<Placing, Refusal>>, Status> {
+        items: &[Result<(ItemName, u8), CopiesRefusal>],
+    ) -> Result<Vec<Result<Placing, CopiesRefusal>>, Status> {
         let reports = self.hub.disks.of(service);
         let full = reports.iter().filter(|(_, report)| report.is_full());
         let full = full.map(|(node, _)| *node).collect();
@@ -328,7 +328,7 @@ impl Service {
             Ok::<_, Status>(ledger.map(|ledger| ledger.propose_many(&good, &full)))
         })?;
         let mut places = places.unwrap_or_default().into_iter();
-        let placing = |item: &Result<(ItemName, u8), Refusal>| {
+        let placing = |item: &Result<(ItemName, u8), CopiesRefusal>| {
             let (item, wanted) = item.clone()?;
             let nodes = places.next().unwrap_or_default();
             Ok(Placing {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use tenure_core::{Batch, Key, Revision, ServiceName, State};
+use tenure_core::{EventBatch, Key, Revision, ServiceName, State};
 use tenure_storage::{Progress, StateReader};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
@@ -152,7 +152,7 @@ impl Catalog {
 }
 
 /// The services whose listings these events can change.
-fn touched(state: &State, batches: &[Batch]) -> BTreeSet<ServiceName> {
+fn touched(state: &State, batches: &[EventBatch]) -> BTreeSet<ServiceName> {
     let mut names = BTreeSet::new();
     for event in batches.iter().flat_map(|batch| batch.events.iter()) {
         if let Key::Service(name) | Key::Assignment(name) | Key::Instance(name, _) = &event.key {

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use tenure_core::{Batch, Compacted, Filter, Key, RecordKind, Revision, ServiceName};
+use tenure_core::{Compacted, EventBatch, Filter, Key, RecordKind, Revision, ServiceName};
 use tenure_storage::StateReader;
 use tokio::sync::Notify;
 
@@ -70,7 +70,7 @@ struct Index {
 
 impl Index {
     /// Processes the ring's events after `self.read`.
-    fn take_in(&mut self, batches: Result<Vec<Batch>, Compacted>) {
+    fn take_in(&mut self, batches: Result<Vec<EventBatch>, Compacted>) {
         let batches = match batches {
             Ok(batches) => batches,
             Err(Compacted { oldest }) => {
@@ -234,7 +234,7 @@ mod tests {
 
     fn change(all: &Interests, revision: u64, key: Key) {
         let (revision, events) = (Revision(revision), [Event { key, after: None }].into());
-        lock(&all.index).take_in(Ok(vec![Batch { revision, events }]));
+        lock(&all.index).take_in(Ok(vec![EventBatch { revision, events }]));
     }
 
     fn is_woken(interest: &Interest) -> bool {

@@ -14,7 +14,7 @@ use super::{
 use crate::{consensus::Consensus, meters::Watching};
 use futures::{Stream, stream};
 use std::{collections::BTreeMap, sync::Arc, sync::atomic::Ordering::Relaxed, time::Duration};
-use tenure_core::{Batch, Compacted, Event, Filter, Key, Record, Revision};
+use tenure_core::{Compacted, Event, EventBatch, Filter, Key, Record, Revision};
 use tenure_proto::v1::{self, watch_response::Kind};
 use tenure_storage::StateReader;
 use tonic::Status;
@@ -220,7 +220,7 @@ impl Watcher {
     }
 
     /// The latest value of every changed record that the filter wants.
-    fn merge(&self, batches: &[Batch]) -> Vec<(Key, Option<Record>)> {
+    fn merge(&self, batches: &[EventBatch]) -> Vec<(Key, Option<Record>)> {
         let all = batches.iter().flat_map(|batch| batch.events.iter());
         let wanted = all.filter(|event| self.filter.wants(&event.key));
         let latest: BTreeMap<Key, Option<Record>> = wanted
@@ -239,7 +239,7 @@ impl Watcher {
 }
 
 /// The complete batches that fit into one portion, at least one. Also returns whether these are all.
-fn portion_of(batches: &[Batch]) -> (&[Batch], bool) {
+fn portion_of(batches: &[EventBatch]) -> (&[EventBatch], bool) {
     let mut events = 0;
     let mut taken = 0;
     for batch in batches {

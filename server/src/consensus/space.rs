@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use tenure_core::{Disk, Millis};
+use tenure_core::{DiskUsage, Millis};
 use tenure_storage::{LogReader, work};
 use tokio::time::{sleep, timeout};
 
@@ -33,7 +33,7 @@ impl Space {
     }
 
     /// The latest measurement. The error says why the data folder cannot be found.
-    pub(crate) fn disk(&self) -> Result<Disk, String> {
+    pub(crate) fn disk(&self) -> Result<DiskUsage, String> {
         let (free, total) = lock(&self.measured).clone()?;
         let sync = Millis(
             self.log
@@ -42,7 +42,7 @@ impl Space {
                 .try_into()
                 .unwrap_or(u64::MAX),
         );
-        Ok(Disk { free, total, sync })
+        Ok(DiskUsage { free, total, sync })
     }
 }
 
@@ -95,7 +95,7 @@ async fn make_way(consensus: &Consensus) {
         .await;
         let Ok(Ok(said)) = asked else { continue };
         let (free, total, sync) = (said.free_bytes, said.total_bytes, Millis(said.sync_ms));
-        if said.folder_lost.is_empty() && !(Disk { free, total, sync }).is_full() {
+        if said.folder_lost.is_empty() && !(DiskUsage { free, total, sync }).is_full() {
             let handed = consensus.transfer_leader(Some(other.peer.id)).await;
             return tracing::warn!(server = %consensus.id(), ?handed, "the disk is full: handing leadership over");
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tenure_core::controller::{Controller, Hold, Input, Moved, Output};
+use tenure_core::controller::{Controller, ControllerInput, ControllerOutput, Hold, Moved};
 use tenure_core::decision::Notice;
 use tenure_core::{Command, Epoch, Moment, Outcome, Phase, State, Timestamp};
 use tenure_proto::v1;
@@ -69,7 +69,7 @@ pub(super) struct Driver {
     next_ask: u64,
     ticked: Instant,
     applied: Applied,
-    out: Vec<Output>,
+    out: Vec<ControllerOutput>,
     /// The work that the driver waits for. Spawned tasks would deliver their results one by one.
     /// In a mass failover, each result would then cause its own round of grants.
     pending: FuturesUnordered<BoxFuture<'static, TaskResult>>,
@@ -192,7 +192,7 @@ impl Driver {
             voters: Default::default(),
             ..lead
         });
-        self.feed(Input::Lead { term: lead.term });
+        self.feed(ControllerInput::Lead { term: lead.term });
         self.feed_quorum(lead);
     }
 
@@ -205,19 +205,19 @@ impl Driver {
             // The caller may have gone away.
             let _gone = answer.send(Err(ControlError::LostLead));
         }
-        self.feed(Input::Follow);
+        self.feed(ControllerInput::Follow);
     }
 
     fn feed_quorum(&mut self, lead: LeaderStatus) {
         let Some(known) = &mut self.leads else { return };
         if known.voters != lead.voters {
             known.voters.clone_from(&lead.voters);
-            self.feed(Input::Voters(lead.voters));
+            self.feed(ControllerInput::Voters(lead.voters));
         }
         let quorum = lead.quorum.and_then(|at| self.clock.moment(at));
         if let Some(quorum) = quorum.filter(|quorum| *quorum > self.quorum) {
             self.quorum = quorum;
-            self.feed(Input::Quorum(quorum));
+            self.feed(ControllerInput::Quorum(quorum));
         }
     }
 
@@ -229,7 +229,7 @@ impl Driver {
         if self.applied.pending && self.applied.told.elapsed() >= APPLIED_MIN {
             self.applied.pending = false;
             self.applied.told = Instant::now();
-            self.feed(Input::Applied);
+            self.feed(ControllerInput::Applied);
         }
         for input in self.hub.heard.take().into_values() {
             self.feed(input);
@@ -238,12 +238,12 @@ impl Driver {
         let due = self.controller.next_tick(now) <= now && self.ticked.elapsed() >= TICK_MIN;
         if due || self.ticked.elapsed() >= TICK {
             self.ticked = Instant::now();
-            self.feed(Input::RelayAlive(self.consensus.id()));
-            self.feed(Input::Tick);
+            self.feed(ControllerInput::RelayAlive(self.consensus.id()));
+            self.feed(ControllerInput::Tick);
         }
     }
 
-    fn take_result(&mut self, returned: TaskResult) -> Option<Input> {
+    fn take_result(&mut self, returned: TaskResult) -> Option<ControllerInput> {
         match returned {
             TaskResult::Settled { term } => self.settled = self.settled.max(term),
             TaskResult::Deposed => {}
@@ -254,7 +254,7 @@ impl Driver {
             } => {
                 // The controller remembers nothing of earlier terms, so it does not need their outcomes.
                 if self.leads.as_ref().is_some_and(|lead| lead.term == term) {
-                    return Some(Input::Outcome { proposal, outcome });
+                    return Some(ControllerInput::Outcome { proposal, outcome });
                 }
             }
         }
@@ -271,7 +271,7 @@ impl Driver {
                 self.next_ask += 1;
                 let ask = self.next_ask;
                 self.asks.insert(ask, answer);
-                self.feed(Input::Ask { ask, request });
+                self.feed(ControllerInput::Ask { ask, request });
                 self.asks.retain(|_, answer| !answer.is_closed());
             }
             Request::Query(query) => query(self),
@@ -296,11 +296,11 @@ impl Driver {
         answer.ok_or(ControlError::NotLeading)
     }
 
-    fn feed(&mut self, input: Input) {
+    fn feed(&mut self, input: ControllerInput) {
         self.feed_all(vec![input]);
     }
 
-    fn feed_all(&mut self, inputs: Vec<Input>) {
+    fn feed_all(&mut self, inputs: Vec<ControllerInput>) {
         if inputs.is_empty() {
             return;
         }
@@ -320,19 +320,19 @@ impl Driver {
         self.out = out;
     }
 
-    fn carry_out(&mut self, output: Output) {
+    fn carry_out(&mut self, output: ControllerOutput) {
         match output {
-            Output::Grant { via, grant } => {
+            ControllerOutput::Grant { via, grant } => {
                 let member = grant.member;
                 self.hub.grant(via, member, v1::Grant::from(&grant));
             }
-            Output::Propose { proposal, command } => self.propose(proposal, command),
-            Output::Answer { ask, answer } => {
+            ControllerOutput::Propose { proposal, command } => self.propose(proposal, command),
+            ControllerOutput::Answer { ask, answer } => {
                 if let Some(asked) = self.asks.remove(&ask) {
                     let _gone = asked.send(Ok(answer));
                 }
             }
-            Output::Note(notice) => self.log(&notice),
+            ControllerOutput::Note(notice) => self.log(&notice),
         }
     }
 

@@ -34,11 +34,13 @@ fn grant(number: u64) -> v1::Grant {
 fn taken(hub: &HeartbeatHub) -> Vec<(ServerId, Option<u64>)> {
     let told = hub.heard.take().into_iter();
     told.map(|(source, input)| match (source, input) {
-        (Source::Session(_), Input::Heartbeat { via: OWN, beat, .. }) => (OWN, Some(beat.sequence)),
-        (Source::Relay(from, _), Input::Heartbeat { via, beat, .. }) if from == via => {
+        (Source::Session(_), ControllerInput::Heartbeat { via: OWN, beat, .. }) => {
+            (OWN, Some(beat.sequence))
+        }
+        (Source::Relay(from, _), ControllerInput::Heartbeat { via, beat, .. }) if from == via => {
             (via, Some(beat.sequence))
         }
-        (Source::RelayAlive(from), Input::RelayAlive(of)) if from == of => (of, None),
+        (Source::RelayAlive(from), ControllerInput::RelayAlive(of)) if from == of => (of, None),
         other => panic!("{other:?}"),
     })
     .collect()

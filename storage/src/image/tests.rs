@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use tenure_core::{
-    Attributes, Incarnation, Key, Lifecycle, Node, NodeId, NodeName, Note, Record, Revision,
+    Attributes, Incarnation, Key, Lifecycle, NodeId, NodeName, NodeRecord, Note, Record, Revision,
 };
 
 use super::checkpoint::Step;
@@ -77,7 +77,7 @@ fn copy_at_each_step(image: &Image, place: &Place) {
 }
 
 fn node(id: u64, weight: u32) -> Record {
-    Record::Node(Arc::new(Node {
+    Record::Node(Arc::new(NodeRecord {
         id: NodeId(id),
         name: NodeName::new(&format!("node-{id}")).expect("name"),
         zone: None,

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tenure_core::access::{
-    AccessCommand, AccessRecord, Authority, Fingerprint, Identity, Invite, KeyEntry, Principal,
-    Rights, Role,
+    AccessCommand, AccessRecord, AccessRole, Authority, Fingerprint, Identity, JoinTokenRecord,
+    KeyEntry, Principal, Rights,
 };
 use tenure_core::{
-    Client, ClientId, Command, Created, Detail, Done, Endpoint, Epoch, LogIndex, Millis, NodeId,
-    Outcome, Record, Reject, RejectCode, Revision, ServerId, Subject, Timestamp,
+    ClientId, ClientRecord, Command, Created, Detail, Done, Endpoint, Epoch, LogIndex, Millis,
+    NodeId, Outcome, Record, Reject, RejectCode, Revision, ServerId, Subject, Timestamp,
 };
 
 const HASH: Fingerprint = Fingerprint([1; 32]);
@@ -28,13 +28,13 @@ fn authority() -> Authority {
     }
 }
 
-fn invite() -> Invite {
+fn invite() -> JoinTokenRecord {
     let services = ["git".parse().expect("a name")].into();
-    Invite {
+    JoinTokenRecord {
         id: HASH,
         name: "shop".parse().ok(),
         rights: Rights {
-            role: Role::Service,
+            role: AccessRole::Service,
             services,
         },
         lasts: Some(Millis(6)),
@@ -85,7 +85,7 @@ pub fn records() -> Vec<Record> {
     all.map(Record::Access).into()
 }
 
-pub fn client() -> Client {
+pub fn client() -> ClientRecord {
     let done = |created| {
         Outcome::Done(Done {
             revision: Revision(8),
@@ -96,7 +96,7 @@ pub fn client() -> Client {
         .values(3, 4)
         .detail(Detail::NameOf(NodeId(8)))
         .step(2);
-    Client {
+    ClientRecord {
         owner: Some(invite().by),
         id: ClientId(42),
         last_active: LogIndex(99),

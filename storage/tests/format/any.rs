@@ -96,7 +96,11 @@ pub fn report() -> impl Strategy<Value = Report> {
         Health::Degraded,
         Health::Failing,
     ]);
-    let role = prop::sample::select(vec![Role::Primary, Role::Replica, Role::Peer]);
+    let role = prop::sample::select(vec![
+        InstanceRole::Primary,
+        InstanceRole::Replica,
+        InstanceRole::Peer,
+    ]);
     let held = option::of((role, any::<u64>().prop_map(Epoch)));
     let position = position();
     (health, held, position, note(), attributes()).prop_map(

@@ -38,7 +38,7 @@ fn zone() -> Option<Zone> {
 pub fn report() -> Report {
     Report {
         health: Health::Degraded,
-        role: Some((Role::Replica, Epoch(7))),
+        role: Some((InstanceRole::Replica, Epoch(7))),
         position: Position::descended(
             tenure_core::HistoryId::new("8d3c").expect("a short name"),
             1 << 40,
@@ -352,7 +352,7 @@ pub fn records() -> Vec<Record> {
             status: ServerStatus::Retired,
             modified,
         })),
-        Record::Node(Arc::new(Node {
+        Record::Node(Arc::new(NodeRecord {
             id: NodeId(300),
             name: NodeName::new("db-1").expect("name"),
             zone: zone(),

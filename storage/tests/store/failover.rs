@@ -3,8 +3,8 @@
 use tenure_core::decision::{Evidence, PassedOver};
 use tenure_core::{
     Account, Ancestor, Automation, Cause, Command, Completeness, Considered, Endpoint, Epoch,
-    FenceProof, HistoryId, Incarnation, Kind, Member, Millis, NodeId, NodeRef, Note, Phase, Policy,
-    Position, Rejoin, Returned, Revision, Scope, ServiceName, State, limits,
+    FenceProof, HistoryId, Incarnation, Member, Millis, NodeId, NodeRef, Note, Phase, Policy,
+    Position, Rejoin, Returned, Revision, Scope, ServiceKind, ServiceName, State, limits,
 };
 use tenure_storage::format::encode_key;
 
@@ -59,7 +59,7 @@ fn account() -> Account {
 fn a_world() -> Vec<Command> {
     let mut all = vec![Command::AddService {
         name: redis(),
-        policy: Policy::default_for(Kind::Primary),
+        policy: Policy::default_for(ServiceKind::Primary),
     }];
     for number in 1..=3 {
         let node = NodeRef::Id(NodeId(number));

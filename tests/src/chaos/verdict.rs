@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tenure_core::{
-    Assignment, Filter, Instance, Key, LogIndex, Node, NodeId, NodeName, Record, Revision, State,
-    invariants,
+    Assignment, Filter, Instance, Key, LogIndex, NodeId, NodeName, NodeRecord, Record, Revision,
+    State, invariants,
 };
 
 use super::work::Accounts;
@@ -46,7 +46,7 @@ pub fn broken(state: &State, accounts: &mut Accounts) -> Vec<String> {
 fn check_nodes(state: &State, accounts: &[nodes::Account], broken: &mut Vec<String>) {
     let mut there: BTreeMap<&NodeName, Vec<NodeId>> = BTreeMap::new();
     for node in state.nodes().values() {
-        let node: &Arc<Node> = node;
+        let node: &Arc<NodeRecord> = node;
         there.entry(&node.name).or_default().push(node.id);
     }
     for (name, ids) in &there {
@@ -239,7 +239,7 @@ mod tests {
         let Some(Record::Node(node)) = doubled.get(&Key::Node(NodeId(1))) else {
             panic!("node 1 is there");
         };
-        let twin = Node {
+        let twin = NodeRecord {
             id: NodeId(3),
             ..(*node).clone()
         };

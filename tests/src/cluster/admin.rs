@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tenure_client::access::{Invitation, Place, Terms};
 use tenure_client::{Client, Consistency, Login};
-use tenure_core::access::Role;
+use tenure_core::access::AccessRole;
 use tenure_core::{Automation, ServiceName};
 use tenure_proto::identity::LoginFile;
 use tenure_proto::net::{Credentials, Security};
@@ -61,7 +61,7 @@ impl Admin {
                 let server =
                     Self::with_login(apis, dir, options.timing, Some(server_login(dir).await?))?;
                 server.wait_for_keys(apis.len()).await?;
-                Some(server.enrol(Role::Admin, "admin", &[]).await?)
+                Some(server.enrol(AccessRole::Admin, "admin", &[]).await?)
             }
         };
         let admin = Self::with_login(apis, dir, options.timing, login)?;
@@ -112,7 +112,12 @@ impl Admin {
     ///
     /// # Errors
     /// The cluster is open, has no leader, or refuses the name.
-    pub async fn enrol(&self, role: Role, name: &str, services: &[&str]) -> Result<Login, Error> {
+    pub async fn enrol(
+        &self,
+        role: AccessRole,
+        name: &str,
+        services: &[&str],
+    ) -> Result<Login, Error> {
         self.enrol_into(&self.login_file(name), role, name, services)
             .await
     }
@@ -123,7 +128,7 @@ impl Admin {
     /// The cluster has no leader, or refuses the name.
     pub async fn login_for(
         &self,
-        role: Role,
+        role: AccessRole,
         name: &str,
         services: &[&str],
     ) -> Result<Option<Login>, Error> {
@@ -147,7 +152,7 @@ impl Admin {
             .filter_map(|service| service.get("name")?.as_str())
             .collect();
         let file = config.state_dir.join("login.pem");
-        self.enrol_once(&file, Role::Node, config.node.as_str(), &services)
+        self.enrol_once(&file, AccessRole::Node, config.node.as_str(), &services)
             .await?;
         Ok(())
     }
@@ -155,7 +160,7 @@ impl Admin {
     async fn enrol_once(
         &self,
         file: &Path,
-        role: Role,
+        role: AccessRole,
         name: &str,
         services: &[&str],
     ) -> Result<Option<Login>, Error> {
@@ -173,7 +178,7 @@ impl Admin {
     async fn enrol_into(
         &self,
         file: &Path,
-        role: Role,
+        role: AccessRole,
         name: &str,
         services: &[&str],
     ) -> Result<Login, Error> {

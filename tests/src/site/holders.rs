@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tenure_client::copies::CopiesStatus;
 use tenure_client::{Client, Consistency, Copies, Login};
-use tenure_core::access::{Principal, Role};
+use tenure_core::access::{AccessRole, Principal};
 use tenure_core::{CopiesPolicy, Health, Millis, Policy, ServiceName};
 use tenure_proto::identity::Presented;
 use tenure_proto::net::{Security, Wire};
@@ -164,7 +164,7 @@ impl Site {
             }
         });
         quick.await.expect("the settings are taken");
-        let login = admin.login_for(Role::Service, APPLICATION, wanted.services);
+        let login = admin.login_for(AccessRole::Service, APPLICATION, wanted.services);
         let mut site = Self {
             stores: Vec::new(),
             client: cluster.client().clone(),

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use tenure_client::{Client, Consistency};
-use tenure_core::{Epoch, Receipt, Role, ServiceName};
+use tenure_core::{Epoch, InstanceRole, Receipt, ServiceName};
 
 use super::{NODES, operator};
 use crate::Error;
@@ -117,7 +117,7 @@ impl<S: Store> Site<S> {
         let resolved = operator::resolve(&self.client, service).await?;
         let assignment = resolved.assignment.as_ref().ok_or("no assignment")?;
         let primary = resolved.primary().ok_or("no primary")?;
-        let confirmed = primary.report.role == Some((Role::Primary, assignment.epoch));
+        let confirmed = primary.report.role == Some((InstanceRole::Primary, assignment.epoch));
         if !confirmed || assignment.in_sync.len() != NODES {
             let reports: Vec<_> = resolved.instances.iter().map(|it| &it.report).collect();
             return Err(format!("{assignment:?}; {reports:?}"));

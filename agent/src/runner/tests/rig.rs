@@ -10,8 +10,8 @@ use tenure_core::agent::{
     Action, ActionResult, Agent, Observation, Observed, PersistentService, PersistentState, Start,
 };
 use tenure_core::{
-    ControlLoss, Directive, Endpoint, Epoch, Grant, Heartbeat, Incarnation, InstanceStatus, Member,
-    Millis, Moment, NodeId, Pledger, Presence, ServerId, ServiceName, Wanted,
+    ControlLoss, DesiredRole, Directive, Endpoint, Epoch, Grant, Heartbeat, Incarnation,
+    InstanceStatus, Member, Millis, Moment, NodeId, Pledger, Presence, ServerId, ServiceName,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -43,7 +43,7 @@ fn endpoint(node: NodeId) -> Endpoint {
     Endpoint::new(&format!("10.0.0.{node}:1000")).unwrap()
 }
 
-fn directive(epoch: Epoch, wanted: Wanted) -> Directive {
+fn directive(epoch: Epoch, wanted: DesiredRole) -> Directive {
     Directive {
         roster: None,
         service: service(),
@@ -58,7 +58,7 @@ fn directive(epoch: Epoch, wanted: Wanted) -> Directive {
 }
 
 pub(super) fn primary(epoch: Epoch) -> Directive {
-    let wanted = Wanted::Primary {
+    let wanted = DesiredRole::Primary {
         write_acks: 0,
         strict: false,
         members: BTreeMap::new(),
@@ -75,14 +75,16 @@ pub(super) fn with_pledger(directive: &mut Directive, node: NodeId, agent: &Endp
     };
     directive.leaseholder = Some(member(1));
     match &mut directive.wanted {
-        Wanted::Primary { members, .. } => drop(members.insert(node, pledger)),
-        Wanted::Replica { .. } | Wanted::Standby | Wanted::Peer => panic!("no primary"),
+        DesiredRole::Primary { members, .. } => drop(members.insert(node, pledger)),
+        DesiredRole::Replica { .. } | DesiredRole::Standby | DesiredRole::Peer => {
+            panic!("no primary")
+        }
     }
 }
 
 pub(super) fn replica(epoch: Epoch, primary: NodeId) -> Directive {
     let endpoint = endpoint(primary);
-    directive(epoch, Wanted::Replica { primary, endpoint })
+    directive(epoch, DesiredRole::Replica { primary, endpoint })
 }
 
 struct FakeLink {

@@ -14,7 +14,7 @@ use std::{
 use tenure_agent::driver::{millis, pid};
 use tenure_client::Login;
 use tenure_core::{
-    Disk, Millis, ServerId,
+    DiskUsage, Millis, ServerId,
     Severity::{self, Critical, Unknown},
 };
 
@@ -167,7 +167,7 @@ fn disk(folder: &Path) -> Vec<Checked> {
 }
 
 /// The file has no name, so a running server never sees it, and nothing is left after a kill.
-fn measure(folder: &Path) -> io::Result<Disk> {
+fn measure(folder: &Path) -> io::Result<DiskUsage> {
     let space = rustix::fs::statvfs(folder)?;
     let (mut file, mut sync) = (tempfile::tempfile_in(folder)?, Millis(u64::MAX));
     for _ in 0..3 {
@@ -178,5 +178,5 @@ fn measure(folder: &Path) -> io::Result<Disk> {
     }
     let [free, total] =
         [space.f_bavail, space.f_blocks].map(|it| it.saturating_mul(space.f_frsize));
-    Ok(Disk { free, total, sync })
+    Ok(DiskUsage { free, total, sync })
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// What the driver has seen.
 #[derive(Debug, Clone)]
-pub(in crate::agent) struct Sight {
+pub(in crate::agent) struct DriverObservation {
     pub seen: Observation,
     /// When the driver made that observation.
     pub at: Moment,
@@ -21,7 +21,7 @@ pub(in crate::agent) struct Sight {
     pub data_intact: bool,
 }
 
-impl Sight {
+impl DriverObservation {
     pub fn new(kept: &PersistentService) -> Self {
         Self {
             seen: Observation::nothing(),

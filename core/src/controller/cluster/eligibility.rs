@@ -4,7 +4,7 @@
 
 use super::{Cluster, hearing::has_spoken};
 use crate::controller::Context;
-use crate::{Command, Lifecycle, Millis, Node, Note, Pin, PinKind, Scope, ServiceName};
+use crate::{Command, Lifecycle, Millis, NodeRecord, Note, Pin, PinKind, Scope, ServiceName};
 
 impl Cluster {
     /// The command that pins down one node that was away too long. Only time in which this leader listened counts.
@@ -14,7 +14,7 @@ impl Cluster {
         {
             return None;
         }
-        let is_away = |node: &Node| {
+        let is_away = |node: &NodeRecord| {
             let known = self.members.member(node.member());
             self.lease.silence(ctx, known) >= most
                 && self.lease.is_overdue(ctx, node.id, known)
@@ -34,7 +34,7 @@ impl Cluster {
 
 /// An operator's decision about the node comes first. And a service may wait for this very node: a pin would then
 /// prolong its outage.
-fn may_be_kept_out(ctx: Context<'_>, node: &Node) -> bool {
+fn may_be_kept_out(ctx: Context<'_>, node: &NodeRecord) -> bool {
     let does_without = |name: &ServiceName| {
         let is_needed = ctx.state.assignment(name).is_some_and(|now| {
             now.primary.is_none_or(|it| it.node == node.id) || now.in_sync.contains(&node.id)

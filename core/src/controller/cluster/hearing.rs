@@ -3,7 +3,7 @@
 use super::Cluster;
 use crate::controller::Context;
 use crate::{
-    Command, Detail, Finding, Health, Incarnation, Lifecycle, Millis, Node, NodeId, Problem,
+    Command, Detail, Finding, Health, Incarnation, Lifecycle, Millis, NodeId, NodeRecord, Problem,
     Reject, RejectCode, Severity, State, Subject, decision::NodeTrouble,
 };
 
@@ -75,7 +75,7 @@ impl Cluster {
             .collect()
     }
 
-    fn hearing_of(&self, ctx: Context<'_>, node: &Node) -> Option<Hearing> {
+    fn hearing_of(&self, ctx: Context<'_>, node: &NodeRecord) -> Option<Hearing> {
         let known = self.members.member(node.member());
         if known.is_none() && !has_spoken(ctx, node) {
             return None;
@@ -113,7 +113,7 @@ impl Cluster {
         }
     }
 
-    fn check_free(&mut self, ctx: Context<'_>, node: &Node) -> Result<(), Reject> {
+    fn check_free(&mut self, ctx: Context<'_>, node: &NodeRecord) -> Result<(), Reject> {
         let known = self.members.member(node.member());
         // After the join, the leader treats every process of the old incarnation as stopped. So the old lease must
         // have expired.
@@ -134,7 +134,7 @@ impl Cluster {
 
 /// Whether a node ever had an agent. Agents report a role, and operators report none. The leader expects no
 /// heartbeats of a node without an agent.
-pub(super) fn has_spoken(ctx: Context<'_>, node: &Node) -> bool {
+pub(super) fn has_spoken(ctx: Context<'_>, node: &NodeRecord) -> bool {
     let instances = ctx.state.services_on(node.id);
     let mut instances = instances.filter_map(|service| ctx.state.instance(service, node.id));
     instances.any(|instance| {

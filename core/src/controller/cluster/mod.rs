@@ -11,7 +11,7 @@ mod witnesses;
 pub(super) use fit::TAKEOVER;
 pub use hearing::Hearing;
 pub(super) use members::{MemberState, Taken};
-pub(super) use witnesses::Testimony;
+pub(super) use witnesses::AgentEvidence;
 
 use super::Context;
 use crate::{Heartbeat, Member, Millis, Moment, NodeId, Revision, ServerId, Zone};

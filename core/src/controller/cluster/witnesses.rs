@@ -13,7 +13,7 @@ const WITNESSES_MAX: usize = 1_024;
 
 /// What an agent knows, and this leader's log does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::controller) enum Testimony {
+pub(in crate::controller) enum AgentEvidence {
     /// An operator has restored the cluster on other servers.
     Superseded,
     /// This log went further once, up to this era.
@@ -28,7 +28,7 @@ pub(in crate::controller) struct Witnesses {
     /// The revision at the election. It covers every revision that an earlier leader has named.
     elected_at: Revision,
     /// Each testimony, and when the leader first heard it.
-    all: BTreeMap<NodeId, (Testimony, Moment)>,
+    all: BTreeMap<NodeId, (AgentEvidence, Moment)>,
 }
 
 impl Witnesses {
@@ -42,7 +42,7 @@ impl Witnesses {
         self.elected_at.era()
     }
 
-    pub fn of(&self, node: NodeId) -> Option<Testimony> {
+    pub fn of(&self, node: NodeId) -> Option<AgentEvidence> {
         self.all.get(&node).map(|it| it.0)
     }
 
@@ -51,9 +51,9 @@ impl Witnesses {
         let (own, heard) = (ctx.horizon(latest.0), beat.horizon);
         let era = heard.revision.era();
         let testimony = if heard.restored > own.restored {
-            Some(Testimony::Superseded)
+            Some(AgentEvidence::Superseded)
         } else if heard.restored < own.restored {
-            (era >= ctx.state.era() && is_restoring(ctx)).then_some(Testimony::EraUsed(era))
+            (era >= ctx.state.era() && is_restoring(ctx)).then_some(AgentEvidence::EraUsed(era))
         } else {
             let reached = if heard.term < own.term {
                 self.elected_at
@@ -62,7 +62,7 @@ impl Witnesses {
             };
             let is_later_term =
                 era == ctx.state.era() && (heard.term > own.term || beat.heard > latest);
-            (heard.revision > reached || is_later_term).then_some(Testimony::SetBack(era))
+            (heard.revision > reached || is_later_term).then_some(AgentEvidence::SetBack(era))
         };
         match testimony {
             Some(it) if self.of(node) == Some(it) => {}
@@ -83,12 +83,12 @@ impl Witnesses {
         let succeeds = ctx.state.era();
         let (mut above, mut witnesses, mut is_used) = (succeeds, 0_usize, false);
         for (testimony, _) in self.all.values().filter(|it| it.1 < confirmed) {
-            let (Testimony::SetBack(era) | Testimony::EraUsed(era)) = *testimony else {
+            let (AgentEvidence::SetBack(era) | AgentEvidence::EraUsed(era)) = *testimony else {
                 return None;
             };
             if era.0 <= succeeds.0.saturating_add(ERAS_AHEAD_MAX) {
                 (above, witnesses) = (above.max(era), witnesses.saturating_add(1));
-                is_used |= *testimony == Testimony::EraUsed(era);
+                is_used |= *testimony == AgentEvidence::EraUsed(era);
             }
         }
         let nodes = ctx.state.nodes().values();

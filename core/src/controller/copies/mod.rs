@@ -21,10 +21,10 @@ use super::Context;
 use super::cluster::{Cluster, MemberState};
 use super::effects::{CopiesProposal, Effects, Proposal};
 use crate::copies::rebalance::rebalance;
-use crate::copies::repair::{Cursor, Limits, NodeView, Plan};
+use crate::copies::repair::{Cursor, Limits, NodeCondition, RepairPlan};
 use crate::copies::{
-    Attempts, CopiesCommand, Holder, ITEMS_PER_REQUEST_MAX, ItemId, Ledger, OneCopy, Rebalance,
-    RebalanceStep, repair,
+    Attempts, CopiesCommand, HolderState, ITEMS_PER_REQUEST_MAX, ItemId, Ledger, OneCopy,
+    Rebalance, RebalanceStep, repair,
 };
 use crate::{
     Command, CopiesPolicy, CopyOrder, Health, Lifecycle, Millis, Moment, NodeId, OrderKind,
@@ -79,7 +79,7 @@ pub(super) struct CopiesState {
     results: results::Results,
     /// Nodes whose orders have changed, and that need a new grant.
     news: BTreeSet<NodeId>,
-    plan: Plan,
+    plan: RepairPlan,
     tally: Tally,
     moves: Moves,
     verification: Option<Verification>,
@@ -251,7 +251,7 @@ impl CopiesState {
         ctx: Context<'_>,
         service: &ServiceName,
         ledger: &Ledger,
-        plan: &Plan,
+        plan: &RepairPlan,
     ) -> Vec<CopiesCommand> {
         for transfer in &plan.transfer {
             let source = ctx.state.instance(service, transfer.from);
@@ -303,7 +303,7 @@ impl CopiesState {
     fn move_on(
         &mut self,
         ledger: &Ledger,
-        views: &BTreeMap<NodeId, repair::NodeView>,
+        views: &BTreeMap<NodeId, repair::NodeCondition>,
         limits: &Limits,
     ) -> Vec<CopiesCommand> {
         let summary = ledger.summary();
@@ -378,7 +378,7 @@ impl CopiesState {
         cluster: &Cluster,
         service: &ServiceName,
         ledger: &Ledger,
-    ) -> BTreeMap<NodeId, NodeView> {
+    ) -> BTreeMap<NodeId, NodeCondition> {
         let mut views = BTreeMap::new();
         for holder in ledger.holders() {
             let node = holder.node();
@@ -400,7 +400,7 @@ impl CopiesState {
                     | None => since,
                 }
             });
-            let view = NodeView {
+            let view = NodeCondition {
                 free: told.and_then(|told| told.free),
                 load: told.map_or(0, |told| told.load),
                 lost_at,
@@ -491,7 +491,7 @@ const _: () = assert!(PER_ENTRY <= ITEMS_PER_REQUEST_MAX);
 
 /// Whether a holder's agent is heard, but does not name the data that the ledger knows. The holder's disk may have been
 /// replaced, so no other copy may be dropped in favour of its copies.
-fn may_have_other_data(cluster: &Cluster, service: &ServiceName, holder: &Holder) -> bool {
+fn may_have_other_data(cluster: &Cluster, service: &ServiceName, holder: &HolderState) -> bool {
     let known = cluster.members.get(holder.node());
     let status = known.and_then(|it| it.status(service));
     let folder = status.map(|it| it.holder.as_ref().map(|told| told.folder));
@@ -505,7 +505,7 @@ fn change_of(
     ctx: Context<'_>,
     cluster: &Cluster,
     service: &ServiceName,
-    holder: &Holder,
+    holder: &HolderState,
 ) -> Option<CopiesCommand> {
     let node = ctx.state.nodes().get(&holder.node())?;
     let known = cluster.members.get(node.id);

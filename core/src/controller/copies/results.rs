@@ -8,7 +8,7 @@ use crate::controller::{
     effects::{CopiesProposal, Effects, OrderKey},
 };
 use crate::copies::{
-    Accepted, Checked, CopiesCommand, CopyState, Ledger, OneCopy, Refusal, Reported,
+    Accepted, Checked, CopiesCommand, CopiesRefusal, CopyState, Ledger, OneCopy, Reported,
 };
 use crate::decision::Notice;
 use crate::{HolderStatus, Millis, NodeId, OrderKind, OrderProgress, OrderReport, StoredCopy};
@@ -272,7 +272,7 @@ impl CopiesState {
         &mut self,
         ctx: Context<'_>,
         keys: Vec<(NodeId, OrderKey)>,
-        answers: Option<Vec<Result<Accepted, Refusal>>>,
+        answers: Option<Vec<Result<Accepted, CopiesRefusal>>>,
     ) {
         let Some(answers) = answers else {
             for (node, key) in keys {
@@ -298,13 +298,13 @@ impl CopiesState {
         ctx: Context<'_>,
         node: NodeId,
         key: &OrderKey,
-        answer: Result<Accepted, Refusal>,
+        answer: Result<Accepted, CopiesRefusal>,
     ) {
         if self.orders.remove(node, key).is_none() {
             return;
         }
         self.news.insert(node);
-        if matches!(answer, Err(Refusal::ChecksumDiffers { .. })) {
+        if matches!(answer, Err(CopiesRefusal::ChecksumDiffers { .. })) {
             self.scrub.doubt_holder(node);
         }
         match self.verification.as_mut().filter(|it| it.running) {
@@ -379,7 +379,7 @@ impl CopiesState {
             .filter_map(|it| it.wake(ctx.now).then_some(()));
         if woken.count() > 0 {
             self.news
-                .extend(ledger.holders().map(crate::copies::Holder::node));
+                .extend(ledger.holders().map(crate::copies::HolderState::node));
         }
     }
 

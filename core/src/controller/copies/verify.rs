@@ -3,7 +3,9 @@
 use super::CopiesState;
 use super::orders::Orders;
 use crate::controller::{Context, effects::OrderKey};
-use crate::copies::{Accepted, CopyState, ITEMS_PER_REQUEST_MAX, Item, ItemName, Ledger, Refusal};
+use crate::copies::{
+    Accepted, CopiesRefusal, CopyState, ITEMS_PER_REQUEST_MAX, Item, ItemName, Ledger,
+};
 use crate::{NodeId, OrderKind};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -40,11 +42,11 @@ impl Verification {
         &mut self,
         node: NodeId,
         item: &ItemName,
-        answer: Result<Accepted, Refusal>,
+        answer: Result<Accepted, CopiesRefusal>,
     ) {
         match answer {
             Ok(_) => self.compared = self.compared.saturating_add(1),
-            Err(why @ Refusal::ChecksumDiffers { .. }) => {
+            Err(why @ CopiesRefusal::ChecksumDiffers { .. }) => {
                 self.compared = self.compared.saturating_add(1);
                 self.differ = self.differ.saturating_add(1);
                 if self.differing.len() < NAMED_MAX {

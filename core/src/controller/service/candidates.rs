@@ -4,8 +4,8 @@ use super::{View, observed::Observed};
 use crate::decision::{Excluded, Hold, PassedOver};
 use crate::planner::failover::{Candidate, FailoverInput, another_has_more};
 use crate::{
-    Health, Instance, InstanceStatus, Member, Millis, Moment, Node, NodeId, PinKind, Position,
-    Presence, Role, Scope, limits::CONSIDERED_MAX,
+    Health, Instance, InstanceRole, InstanceStatus, Member, Millis, Moment, NodeId, NodeRecord,
+    PinKind, Position, Presence, Scope, limits::CONSIDERED_MAX,
 };
 
 /// How long an instance that was dropped waits for an in-sync one whose agent is back, but whose port is still closed.
@@ -130,7 +130,7 @@ pub(super) fn primary_position<'a>(
     let primary = view.assignment.primary?;
     let instance = view.instance(primary.node)?;
     let as_primary = instance.reported_in == primary.incarnation
-        && instance.report.role == Some((Role::Primary, view.assignment.epoch));
+        && instance.report.role == Some((InstanceRole::Primary, view.assignment.epoch));
     as_primary.then_some(&instance.report.position)
 }
 
@@ -200,7 +200,7 @@ fn candidate(
 /// Why the replicated state forbids an instance to become primary, whatever its agent says.
 fn forbidden(
     view: &View<'_>,
-    node: &Node,
+    node: &NodeRecord,
     instance: &Instance,
     automatic: bool,
 ) -> Option<PassedOver> {

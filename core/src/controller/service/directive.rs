@@ -2,8 +2,8 @@
 
 use super::{ServiceState, Stage, View, restraint, verdict};
 use crate::{
-    Cause, Directive, Epoch, LossPolicy, Member, Millis, NodeId, Pledger, Presence, Role, Roster,
-    ServiceName, Wanted, decision::SwitchoverStep,
+    Cause, DesiredRole, Directive, Epoch, InstanceRole, LossPolicy, Member, Millis, NodeId,
+    Pledger, Presence, Roster, ServiceName, decision::SwitchoverStep,
 };
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ impl ServiceState {
                 .primary
                 .filter(|_| !view.policy.needs_quorum),
             roster: Some(Roster::of(view.assignment, view.policy.write_acks)),
-            ..Directive::plain(view.name, view.assignment.epoch, Wanted::Standby)
+            ..Directive::plain(view.name, view.assignment.epoch, DesiredRole::Standby)
         };
         if view.assignment.primary == Some(member) {
             self.for_primary(view, member, standby)
@@ -84,7 +84,7 @@ impl ServiceState {
     }
 }
 
-fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> Wanted {
+fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> DesiredRole {
     let pledger = |node: NodeId| {
         let member = view.ctx.member(node)?;
         let known = view.cluster.members.member(member);
@@ -101,7 +101,7 @@ fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> Wanted {
         .filter_map(pledger)
         .collect();
     let detached = detached.filter(|node| members.contains_key(node));
-    Wanted::Primary {
+    DesiredRole::Primary {
         write_acks: view.policy.write_acks,
         strict: view.policy.loss == LossPolicy::Never,
         members,
@@ -111,17 +111,18 @@ fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> Wanted {
 
 /// A replica may follow once the primary has confirmed its role and permits this replica to acknowledge
 /// writes. A replica that already follows keeps following while the primary is silent.
-fn as_replica(view: &View<'_>, node: NodeId) -> Option<Wanted> {
+fn as_replica(view: &View<'_>, node: NodeId) -> Option<DesiredRole> {
     let epoch = view.assignment.epoch;
     let primary = view.instance(view.primary_node()?)?;
     let counts = view.assignment.acknowledgers().any(|it| it == node);
     let status = view.primary_status();
     let permits = status.is_some_and(|status| {
-        status.report.role == Some((Role::Primary, epoch)) && status.permits.contains(&node)
+        status.report.role == Some((InstanceRole::Primary, epoch)) && status.permits.contains(&node)
     });
     let own = view.cluster.members.get(node);
     let own = own.and_then(|known| known.status(view.name));
-    let follows = own.is_some_and(|status| status.report.role == Some((Role::Replica, epoch)));
+    let follows =
+        own.is_some_and(|status| status.report.role == Some((InstanceRole::Replica, epoch)));
     let linked = own.is_some_and(|status| status.linked);
     let exited = status.is_some_and(|status| status.presence == Presence::Exited);
     // A restarted primary may have lost data, and its replicas would discard theirs to follow it. But an
@@ -130,7 +131,7 @@ fn as_replica(view: &View<'_>, node: NodeId) -> Option<Wanted> {
         return None;
     }
     let may_follow = counts && (permits || follows);
-    may_follow.then(|| Wanted::Replica {
+    may_follow.then(|| DesiredRole::Replica {
         primary: primary.node,
         endpoint: primary.endpoint.clone(),
     })
@@ -148,7 +149,7 @@ impl Directive {
     pub(in crate::controller) fn plain(
         service: &ServiceName,
         epoch: Epoch,
-        wanted: Wanted,
+        wanted: DesiredRole,
     ) -> Self {
         Self {
             service: service.clone(),

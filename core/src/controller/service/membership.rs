@@ -7,8 +7,8 @@
 use super::{View, observed::Observed};
 use crate::controller::effects::{Effects, Proposal};
 use crate::{
-    Assignment, Command, Epoch, Health, InstanceStatus, Millis, Moment, NodeId, Position, Presence,
-    Revision, Role,
+    Assignment, Command, Epoch, Health, InstanceRole, InstanceStatus, Millis, Moment, NodeId,
+    Position, Presence, Revision,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -151,7 +151,7 @@ impl Membership {
             let follows = status.is_some_and(|status| {
                 status.linked
                     && status.data_intact
-                    && status.report.role == Some((Role::Replica, *epoch))
+                    && status.report.role == Some((InstanceRole::Replica, *epoch))
             });
             let at = follows.then(|| self.next_goal(view, observed, node, latest));
             let Some(at) = at.flatten() else {

@@ -33,8 +33,8 @@ pub(super) use view::View;
 use super::{Context, Moved, OperatorRequest, effects::Effects};
 use crate::decision::{Hold, HoldCode, Notice, SwitchoverStep};
 use crate::{
-    Created, Directive, Done, Member, Millis, Moment, NodeId, Outcome, Position, RejectCode,
-    ServiceName, Wanted,
+    Created, DesiredRole, Directive, Done, Member, Millis, Moment, NodeId, Outcome, Position,
+    RejectCode, ServiceName,
 };
 use change::{Change, Unconfirmed};
 use failover::Failover;
@@ -345,7 +345,7 @@ impl ServiceState {
     pub fn issue(&mut self, view: &View<'_>, member: Member) -> Option<Directive> {
         let is_silent = matches!(self.stage, Stage::RollCall(_)) || roll_call::is_due(view);
         let directive = self.directives.get(&member.node).filter(|_| !is_silent)?;
-        if matches!(directive.wanted, Wanted::Primary { .. }) && view.may_grant() {
+        if matches!(directive.wanted, DesiredRole::Primary { .. }) && view.may_grant() {
             let until = view.now.after(view.primary_lease());
             self.observed.leases.granted(member, until);
         }

@@ -2,8 +2,8 @@
 
 use super::{View, leases::OutstandingLeases};
 use crate::{
-    Cause, Epoch, InstanceStatus, Member, Moment, NodeId, Phase, Position, Presence, PrimaryState,
-    Role,
+    Cause, Epoch, InstanceRole, InstanceStatus, Member, Moment, NodeId, Phase, Position, Presence,
+    PrimaryState,
 };
 use std::collections::{BTreeMap, VecDeque};
 
@@ -84,7 +84,7 @@ impl Observed {
         let epoch = view.assignment.epoch;
         let is_primary = |it: &&InstanceStatus| {
             it.primary_state.writes_in() == Some(epoch)
-                && it.report.role == Some((Role::Primary, epoch))
+                && it.report.role == Some((InstanceRole::Primary, epoch))
         };
         let Some(status) = view.primary_status().filter(is_primary) else {
             return;

@@ -1,7 +1,7 @@
 //! The conditions that block an automatic failover although the evidence is complete.
 
 use super::{View, candidates, failover::choose_automatically, observed::Observed};
-use crate::controller::cluster::Testimony;
+use crate::controller::cluster::AgentEvidence;
 use crate::{Cause, LossPolicy, Millis, NodeId, Phase, PinKind, Scope, decision::Hold};
 
 /// Whether an automatic failover may begin now.
@@ -84,8 +84,10 @@ pub(super) fn no_witness(view: &View<'_>) -> Result<(), Hold> {
     let testimony = |node| Some((view.cluster.witnesses.of(node)?, view.ctx.name_of(node)));
     match view.nodes().find_map(testimony) {
         None => Ok(()),
-        Some((Testimony::Superseded, node)) => Err(Hold::Superseded { node }),
-        Some((Testimony::SetBack(_) | Testimony::EraUsed(_), node)) => Err(Hold::SetBack { node }),
+        Some((AgentEvidence::Superseded, node)) => Err(Hold::Superseded { node }),
+        Some((AgentEvidence::SetBack(_) | AgentEvidence::EraUsed(_), node)) => {
+            Err(Hold::SetBack { node })
+        }
     }
 }
 

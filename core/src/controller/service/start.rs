@@ -10,7 +10,7 @@ use super::{
     verdict::{self, Failed},
 };
 use crate::controller::{OperatorRequest, effects::Effects};
-use crate::decision::{Evidence, Gap, Hold, Notice};
+use crate::decision::{Evidence, Hold, Notice, ProofGap};
 use crate::{
     Cause, Completeness, Considered, FenceProof, InstanceStatus, Lifecycle, Member, Millis, Moment,
     NodeId, NodeRef, Phase, Position, Unmanaged, planner::failover::choose, status::count,
@@ -116,7 +116,7 @@ fn go_on(
     if !view.policy.stateless && !view.policy.loss.allows(lacks) {
         return Err(Hold::NotProven {
             service: view.name.clone(),
-            gap: Gap::Restarted {
+            gap: ProofGap::Restarted {
                 best: view.ctx.name_of(primary.node),
             },
             loss: view.policy.loss,

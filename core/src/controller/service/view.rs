@@ -5,8 +5,8 @@ use crate::controller::{
     cluster::{Cluster, MemberState},
 };
 use crate::{
-    Assignment, Epoch, Instance, InstanceFacts, InstanceStatus, Member, Millis, Moment, NodeId,
-    NodeName, Policy, Position, Presence, PrimaryPolicy, Role, ServiceName, Surveyed,
+    Assignment, Epoch, Instance, InstanceFacts, InstanceRole, InstanceStatus, Member, Millis,
+    Moment, NodeId, NodeName, Policy, Position, Presence, PrimaryPolicy, ServiceName, Surveyed,
     limits::CONSIDERED_MAX,
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -97,7 +97,7 @@ impl<'a> View<'a> {
     /// Whether the primary is heard, and says that it serves in the assignment's epoch.
     pub fn is_confirmed(&self) -> bool {
         let role = self.primary_status().and_then(|status| status.report.role);
-        role == Some((Role::Primary, self.assignment.epoch))
+        role == Some((InstanceRole::Primary, self.assignment.epoch))
             && self.primary().is_some_and(|known| known.is_heard(self.ctx))
     }
 

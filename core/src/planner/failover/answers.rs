@@ -21,24 +21,24 @@ pub(super) struct Answer<'a> {
 /// inherits the evidence of every other one that it covers. So where positions do compare, they decide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Data {
-    evidence: Evidence,
+    evidence: SurveyEvidence,
     /// How many answers the instance covers.
     covered: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Evidence {
+struct SurveyEvidence {
     test_write: Option<TestWrite>,
     has_data: bool,
     /// A member that cannot tell its position has still received writes for longer than an instance that was dropped.
     is_member: bool,
     knows_position: bool,
-    standing: Standing,
+    standing: SyncStatus,
 }
 
 /// What the assignment says about an instance's data, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
+enum SyncStatus {
     /// The instance was dropped, or never was a member. It may be behind by any amount.
     NotAMember,
     Syncing,
@@ -57,13 +57,13 @@ pub(super) fn ranked<'a>(input: &'a FailoverInput<'_>) -> Vec<Answer<'a>> {
     let answered = answered.map(|it| (it, it.position.seen_from(&input.primary)));
     let answered: Vec<(&Candidate, Position)> = answered.collect();
     // Otherwise a member that cannot read its test write would rank below one with much older data.
-    let is_member = |it: &Candidate| standing(input, it, &it.position) != Standing::NotAMember;
+    let is_member = |it: &Candidate| standing(input, it, &it.position) != SyncStatus::NotAMember;
     let mut fit_members = answered
         .iter()
         .filter(|(it, _)| it.unfit.is_none() && is_member(it));
     let have_test_writes =
         fit_members.all(|(it, position)| it.test_write.is_some() || *position == Position::Empty);
-    let evidence = |(candidate, position): &(&Candidate, Position)| Evidence {
+    let evidence = |(candidate, position): &(&Candidate, Position)| SurveyEvidence {
         test_write: candidate.test_write.filter(|_| have_test_writes),
         has_data: *position != Position::Empty,
         is_member: is_member(candidate),
@@ -121,25 +121,25 @@ fn is_foreign(input: &FailoverInput<'_>, position: &Position) -> bool {
         && position.shared_with(&input.chosen_at).is_none()
 }
 
-fn standing(input: &FailoverInput<'_>, candidate: &Candidate, position: &Position) -> Standing {
+fn standing(input: &FailoverInput<'_>, candidate: &Candidate, position: &Position) -> SyncStatus {
     let (assignment, node) = (input.assignment, candidate.node);
     let is_in_sync = assignment.in_sync.contains(&node);
     if !is_in_sync && !assignment.syncing.contains(&node) {
-        return Standing::NotAMember;
+        return SyncStatus::NotAMember;
     }
     let follows_primary =
         position.history().is_some() && position.history() == input.primary.history();
     let has_older_writes = unusable(input, candidate, position).is_none()
         || position.shared_with(&input.primary).is_some();
     if is_in_sync && has_older_writes {
-        Standing::Measured
+        SyncStatus::Measured
     } else if assignment.primary.is_some_and(|it| it.node == node) {
-        Standing::Primary
+        SyncStatus::Primary
     } else if follows_primary {
-        Standing::Following
+        SyncStatus::Following
     } else if is_in_sync {
-        Standing::InSync
+        SyncStatus::InSync
     } else {
-        Standing::Syncing
+        SyncStatus::Syncing
     }
 }

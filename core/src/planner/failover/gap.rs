@@ -3,23 +3,23 @@
 use super::{FailoverInput, answers::Answer};
 use crate::{
     Comparison, NodeId,
-    decision::{Gap, Missing, PassedOver, Unusable},
+    decision::{Missing, PassedOver, ProofGap, Unusable},
     limits::PROOF_ANSWERS_MAX,
 };
 use std::collections::BTreeSet;
 
 /// Why `best`, the candidate with the most data, is not proven to have every acknowledged write.
-pub(super) fn of(input: &FailoverInput<'_>, answers: &[Answer<'_>], best: &Answer<'_>) -> Gap {
+pub(super) fn of(input: &FailoverInput<'_>, answers: &[Answer<'_>], best: &Answer<'_>) -> ProofGap {
     let acks = usize::try_from(input.policy.write_acks).unwrap_or(usize::MAX);
     if acks == 0 {
-        return Gap::NoWriteAcks;
+        return ProofGap::NoWriteAcks;
     }
     let members: BTreeSet<NodeId> = input.assignment.acknowledgers().collect();
     let usable = answers.iter().take(PROOF_ANSWERS_MAX);
     let usable = usable.filter(|it| it.unusable.is_none() && members.contains(&it.candidate.node));
     let heard: BTreeSet<NodeId> = usable.clone().map(|it| it.candidate.node).collect();
     if heard.len().saturating_add(acks) <= members.len() {
-        return Gap::TooFewHeard {
+        return ProofGap::TooFewHeard {
             heard: heard.len(),
             members: members.len(),
             more_than: members.len().saturating_sub(acks),
@@ -32,27 +32,27 @@ pub(super) fn of(input: &FailoverInput<'_>, answers: &[Answer<'_>], best: &Answe
     }
     let in_sync = &input.assignment.in_sync & &members;
     if in_sync.is_empty() {
-        return Gap::OnlyPrimaryInSync;
+        return ProofGap::OnlyPrimaryInSync;
     }
     if in_sync.is_disjoint(&heard) {
         let missing = missing(input, answers, &in_sync);
-        return Gap::NoneInSyncHeard { missing };
+        return ProofGap::NoneInSyncHeard { missing };
     }
     let name = best.candidate.name.clone();
     let mut uncovered = usable.filter(|it| !best.position.covers(&it.position));
     match uncovered.next() {
         Some(other) if other.position.compare(&best.position) == Comparison::Ahead => {
-            Gap::AheadButUnfit {
+            ProofGap::AheadButUnfit {
                 node: other.candidate.name.clone(),
                 best: name,
                 why: (other.candidate.unfit.clone()).unwrap_or(PassedOver::NotNamed),
             }
         }
-        Some(other) => Gap::NotComparable {
+        Some(other) => ProofGap::NotComparable {
             node: other.candidate.name.clone(),
             best: name,
         },
-        None => Gap::Restarted { best: name },
+        None => ProofGap::Restarted { best: name },
     }
 }
 

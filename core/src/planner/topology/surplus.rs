@@ -1,14 +1,14 @@
 //! Plans for what a topology does not name: removes it, or says why it stays.
 
-use super::Plan;
+use super::TopologyPlan;
 use crate::{
-    Command, Instance, Lifecycle, Node, NodeId, NodeName, NodeRef, Note, Role, Service,
-    ServiceName, State, Subject, Topology,
+    Command, Instance, InstanceRole, Lifecycle, NodeId, NodeName, NodeRecord, NodeRef, Note,
+    Service, ServiceName, State, Subject, Topology,
     decision::{Obstacle, PlanStep},
 };
 use std::collections::BTreeSet;
 
-pub(super) fn plan(plan: &mut Plan, state: &State, topology: &Topology, remove: bool) {
+pub(super) fn plan(plan: &mut TopologyPlan, state: &State, topology: &Topology, remove: bool) {
     for service in state.services().values() {
         let wanted = topology.services.get(&service.name);
         for instance in state.instances(&service.name) {
@@ -63,14 +63,14 @@ fn is_primary(state: &State, service: &ServiceName, node: NodeId) -> bool {
 }
 
 fn is_run_by_agents(state: &State, service: &ServiceName) -> bool {
-    let is_replica = |it: &Instance| matches!(it.report.role, Some((Role::Replica, _)));
+    let is_replica = |it: &Instance| matches!(it.report.role, Some((InstanceRole::Replica, _)));
     state.has_confirmed_primary(service) || state.instances(service).any(|it| is_replica(it))
 }
 
 /// Copies of a service that a node has, in any state.
 fn copies_on(state: &State, service: &ServiceName, node: NodeId) -> u64 {
     let holder = state.ledger(service).and_then(|ledger| ledger.holder(node));
-    holder.map_or(0, crate::copies::Holder::items)
+    holder.map_or(0, crate::copies::HolderState::items)
 }
 
 /// Why an instance is not removed although the topology does not name it.
@@ -82,7 +82,8 @@ fn stays(state: &State, instance: &Instance, is_primary: bool) -> Option<Obstacl
         Some(Obstacle::HasCopies { copies })
     } else {
         // A wrong file must not take the replicas from a primary that serves.
-        matches!(instance.report.role, Some((Role::Replica, _))).then_some(Obstacle::AgentRuns)
+        matches!(instance.report.role, Some((InstanceRole::Replica, _)))
+            .then_some(Obstacle::AgentRuns)
     }
 }
 
@@ -96,7 +97,12 @@ fn holds_items(state: &State, service: &Service) -> Option<Obstacle> {
     (items > 0 || held).then_some(Obstacle::HasItems { items })
 }
 
-fn surplus_instance(plan: &mut Plan, instance: &Instance, stays: Option<Obstacle>, remove: bool) {
+fn surplus_instance(
+    plan: &mut TopologyPlan,
+    instance: &Instance,
+    stays: Option<Obstacle>,
+    remove: bool,
+) {
     let Instance {
         service,
         node,
@@ -123,7 +129,12 @@ fn surplus_instance(plan: &mut Plan, instance: &Instance, stays: Option<Obstacle
     }
 }
 
-fn surplus_service(plan: &mut Plan, service: &Service, stays: Option<Obstacle>, remove: bool) {
+fn surplus_service(
+    plan: &mut TopologyPlan,
+    service: &Service,
+    stays: Option<Obstacle>,
+    remove: bool,
+) {
     let Service { name, modified, .. } = service;
     if let Some(why) = stays.filter(|_| remove) {
         plan.hold(Subject::from(name), why);
@@ -139,8 +150,8 @@ fn surplus_service(plan: &mut Plan, service: &Service, stays: Option<Obstacle>, 
     }
 }
 
-fn surplus_node(plan: &mut Plan, node: &Node, stays: Option<Obstacle>, remove: bool) {
-    let Node {
+fn surplus_node(plan: &mut TopologyPlan, node: &NodeRecord, stays: Option<Obstacle>, remove: bool) {
+    let NodeRecord {
         name,
         id,
         modified,

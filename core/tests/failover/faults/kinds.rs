@@ -6,7 +6,8 @@ use crate::failover::{
     world::{Place, Weather, World},
 };
 use tenure_core::{
-    Command, Lifecycle, Millis, NodeId, NodeRef, Note, PinKind, agent::Input, copies::RebalanceStep,
+    Command, Lifecycle, Millis, NodeId, NodeRef, Note, PinKind, agent::AgentInput,
+    copies::RebalanceStep,
 };
 
 type Fault = fn(&mut World, u64, u64);
@@ -72,7 +73,7 @@ pub const FAULTS: &[FaultKind] = &[
         world.failover(to, false, false);
     }),
     (2, "node leaves", |world, node, _| {
-        world.tell_agent(node, Input::Leave);
+        world.tell_agent(node, AgentInput::Leave);
     }),
     (3, "drain", |world, node, _| {
         lifecycle(world, node, Lifecycle::Draining);

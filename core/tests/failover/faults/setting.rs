@@ -105,7 +105,7 @@ pub fn setting(seed: u64) -> Setup {
         };
     }
     if dice.percent(20) {
-        let equals = Policy::default_for(tenure_core::Kind::Peers);
+        let equals = Policy::default_for(tenure_core::ServiceKind::Peers);
         setup = setup.with("web-server", equals, &(1..=nodes).collect::<Vec<_>>());
     }
     (setup.flavor, setup.copy_time) = stores(seed);

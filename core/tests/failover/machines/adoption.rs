@@ -6,9 +6,9 @@ use super::scene::{Scene, strict};
 use crate::failover::world::{Setup, service};
 use crate::fixture::{add_instance, add_node, join, set_primary};
 use tenure_core::{
-    Command, Epoch, InstanceStatus, LossPolicy, Millis, NodeId, NodeRef, Note, PrimaryState,
-    Wanted,
-    controller::{Input, OperatorRequest},
+    Command, DesiredRole, Epoch, InstanceStatus, LossPolicy, Millis, NodeId, NodeRef, Note,
+    PrimaryState,
+    controller::{ControllerInput, OperatorRequest},
 };
 
 fn request(to: u64) -> OperatorRequest {
@@ -37,13 +37,13 @@ fn adopting() -> Bench {
     for node in 1..=3 {
         bench.beat(node, beat(7, 1, (5, 1), untold()));
     }
-    bench.tell(Input::Ask {
+    bench.tell(ControllerInput::Ask {
         ask: 1,
         request: request(1),
     });
     let (proposal, command) = bench.proposed.pop().expect("the promotion is proposed");
     let outcome = Some(bench.state.commit(command));
-    bench.tell(Input::Outcome { proposal, outcome });
+    bench.tell(ControllerInput::Outcome { proposal, outcome });
     let grant = bench.answer(1, beat(7, 2, (5, 1), untold()));
     assert!(is_primary(&grant), "{grant:?}");
     bench
@@ -53,7 +53,7 @@ fn adopting() -> Bench {
 fn replaced_after(mut bench: Bench, status: &InstanceStatus) -> Millis {
     let granted = bench.now;
     let before = bench.promotions().len();
-    bench.tell(Input::Ask {
+    bench.tell(ControllerInput::Ask {
         ask: 2,
         request: request(2),
     });
@@ -93,10 +93,10 @@ fn an_idle_report_after_serving_proves_a_fence() {
     assert!(proposed.iter().any(|(_, command)| completes(command)));
     for (proposal, command) in proposed {
         let outcome = Some(bench.state.commit(command));
-        bench.tell(Input::Outcome { proposal, outcome });
+        bench.tell(ControllerInput::Outcome { proposal, outcome });
     }
     let grant = bench.answer(1, beat(7, 4, (5, 3), serving(1)));
-    assert!(matches!(told(&grant).0.wanted, Wanted::Primary { .. }));
+    assert!(matches!(told(&grant).0.wanted, DesiredRole::Primary { .. }));
     let mut status = idle();
     status.primary_state = PrimaryState::Idle(Epoch(1));
     let after = replaced_after(bench, &status);
@@ -111,7 +111,7 @@ fn a_first_primary_that_is_named_before_its_agent_starts_gets_the_role() {
     scene.bench.commit(add_instance(service().as_str(), 4, 100));
     for step in [set_primary(service().as_str(), 4, 0), join(4, 0)] {
         scene.bench.commit(step);
-        let unjoined = Input::Heartbeat {
+        let unjoined = ControllerInput::Heartbeat {
             via: tenure_core::ServerId(1),
             member: crate::fixture::member(4, 0),
             beat: beat(7, 1, (5, 1), untold()),
@@ -123,7 +123,7 @@ fn a_first_primary_that_is_named_before_its_agent_starts_gets_the_role() {
         }
     }
     let directive = scene.says(4, untold());
-    assert!(matches!(directive.wanted, Wanted::Primary { .. }));
+    assert!(matches!(directive.wanted, DesiredRole::Primary { .. }));
     assert_eq!(directive.epoch, Epoch(1));
 }
 

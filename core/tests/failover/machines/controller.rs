@@ -3,10 +3,10 @@
 use crate::failover::world::{Setup, World, service};
 use std::collections::BTreeSet;
 use tenure_core::{
-    Command, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceStatus,
-    LossPolicy, Member, Millis, Moment, NodeId, Outcome, Position, Presence, PrimaryState, Report,
-    Role, ServerId, Surveyed, Timestamp, Wanted,
-    controller::{Controller, Input, Output, Site},
+    Command, DesiredRole, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation,
+    InstanceRole, InstanceStatus, LossPolicy, Member, Millis, Moment, NodeId, Outcome, Position,
+    Presence, PrimaryState, Report, ServerId, Surveyed, Timestamp,
+    controller::{Controller, ControllerInput, ControllerOutput, ServerContext},
 };
 
 pub struct Bench {
@@ -49,7 +49,7 @@ impl Bench {
 
     /// A controller that does not lead yet.
     pub fn of(setup: &Setup, raft_lease: Millis) -> Self {
-        let site = Site {
+        let site = ServerContext {
             server: ServerId(1),
             raft_lease,
         };
@@ -72,14 +72,14 @@ impl Bench {
     pub fn lead(&mut self) {
         let term = self.term;
         self.granted = 0;
-        self.tell(Input::Lead { term });
+        self.tell(ControllerInput::Lead { term });
         let voters: BTreeSet<ServerId> = [1, 2, 3].map(ServerId).into();
-        self.tell(Input::Voters(voters));
+        self.tell(ControllerInput::Voters(voters));
     }
 
     /// A heartbeat that claims a grant of the future confirms all grants so far. The claim would prove a lost log.
-    pub fn tell(&mut self, mut input: Input) -> Vec<Output> {
-        if let Input::Heartbeat { beat, .. } = &mut input {
+    pub fn tell(&mut self, mut input: ControllerInput) -> Vec<ControllerOutput> {
+        if let ControllerInput::Heartbeat { beat, .. } = &mut input {
             beat.heard = beat.heard.min((self.term, self.granted));
         }
         let mut out = Vec::new();
@@ -87,9 +87,9 @@ impl Bench {
         self.controller
             .handle(self.now, self.wall, state, input, &mut out);
         for output in &out {
-            if let Output::Propose { proposal, command } = output {
+            if let ControllerOutput::Propose { proposal, command } = output {
                 self.proposed.push((*proposal, command.clone()));
-            } else if let Output::Grant { grant, .. } = output {
+            } else if let ControllerOutput::Grant { grant, .. } = output {
                 self.granted = grant.number;
             }
         }
@@ -98,9 +98,9 @@ impl Bench {
 
     /// Reports a fresh quorum, and that every server listens for heartbeats.
     pub fn quorum(&mut self) {
-        self.tell(Input::Quorum(self.now));
+        self.tell(ControllerInput::Quorum(self.now));
         for server in 1..=3 {
-            self.tell(Input::RelayAlive(ServerId(server)));
+            self.tell(ControllerInput::RelayAlive(ServerId(server)));
         }
     }
 
@@ -110,13 +110,13 @@ impl Bench {
         while self.now < end {
             self.now = self.now.after(Millis(20));
             self.quorum();
-            self.tell(Input::Tick);
+            self.tell(ControllerInput::Tick);
         }
     }
 
     /// Sends a node's heartbeat. Returns the leader's grant, if any.
     pub fn beat(&mut self, node: u64, beat: Heartbeat) -> Option<Grant> {
-        let input = Input::Heartbeat {
+        let input = ControllerInput::Heartbeat {
             via: ServerId(1),
             member: member(node),
             beat,
@@ -142,9 +142,9 @@ impl Bench {
     }
 }
 
-pub fn granted(out: &[Output], node: u64) -> Option<Grant> {
+pub fn granted(out: &[ControllerOutput], node: u64) -> Option<Grant> {
     let grants = out.iter().rev().filter_map(|output| {
-        if let Output::Grant { grant, .. } = output {
+        if let ControllerOutput::Grant { grant, .. } = output {
             Some(grant.clone())
         } else {
             None
@@ -161,7 +161,7 @@ pub fn told(grant: &Grant) -> (&Directive, Millis) {
 }
 
 pub fn is_primary(grant: &Grant) -> bool {
-    matches!(grant.directives[0].wanted, Wanted::Primary { .. })
+    matches!(grant.directives[0].wanted, DesiredRole::Primary { .. })
 }
 
 /// A heartbeat with one status. `heard` is the term and number of the latest grant received.
@@ -220,7 +220,7 @@ pub fn idle() -> InstanceStatus {
 pub fn serving(epoch: u64) -> InstanceStatus {
     let mut status = idle();
     status.primary_state = PrimaryState::Primary(Epoch(epoch));
-    status.report.role = Some((Role::Primary, Epoch(epoch)));
+    status.report.role = Some((InstanceRole::Primary, Epoch(epoch)));
     status.permits = [2, 3].map(NodeId).into();
     status
 }

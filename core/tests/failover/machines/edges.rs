@@ -2,8 +2,8 @@
 
 use super::member::{Bench, acts, one, other, primary, replica, running, standby, surveyed};
 use tenure_core::{
-    Directive, Epoch, Grant, Millis, Presence, Role, Wanted,
-    agent::{Action, ActionResult, Input, Observation, Observed, Output},
+    DesiredRole, Directive, Epoch, Grant, InstanceRole, Millis, Presence,
+    agent::{Action, ActionResult, AgentInput, AgentOutput, Observation, Observed},
 };
 
 fn serving() -> Bench {
@@ -13,7 +13,7 @@ fn serving() -> Bench {
 }
 
 /// Answers the next heartbeat with a directive.
-fn direct(bench: &mut Bench, directive: Directive) -> Vec<Output> {
+fn direct(bench: &mut Bench, directive: Directive) -> Vec<AgentOutput> {
     let answers = bench.beats();
     bench.granted(answers, directive)
 }
@@ -22,9 +22,9 @@ fn direct(bench: &mut Bench, directive: Directive) -> Vec<Output> {
 fn pledges_after(bench: &mut Bench, span: u64) -> usize {
     let mut asked = 0;
     for output in bench.pass(span) {
-        if let Output::AskPledge { request, node, .. } = output {
+        if let AgentOutput::AskPledge { request, node, .. } = output {
             asked += 1;
-            bench.tell(Input::PledgeAnswered {
+            bench.tell(AgentInput::PledgeAnswered {
                 request,
                 from: node,
                 pledged: true,
@@ -58,7 +58,7 @@ fn the_longest_pledge_is_the_latest_lease_above_zero() {
     let mut bench = Bench::new();
     for lease in [Millis(400), Millis(0)] {
         let grant = bench.grant(1, standby(1));
-        bench.tell(Input::Granted(Grant { lease, ..grant }));
+        bench.tell(AgentInput::Granted(Grant { lease, ..grant }));
         assert!(bench.pledges_for(1, other(), Millis(400)));
         assert!(!bench.pledges_for(1, other(), Millis(401)));
     }
@@ -91,7 +91,7 @@ fn new_terms_wait_during_a_switchover() {
     let mut bench = serving();
     let (mut held, lasting) = (primary(1), Millis(500));
     held.quiesce = Some(lasting);
-    if let Wanted::Primary { write_acks, .. } = &mut held.wanted {
+    if let DesiredRole::Primary { write_acks, .. } = &mut held.wanted {
         *write_acks = 2;
     }
     let (action, what) = one(&direct(&mut bench, held));
@@ -113,7 +113,10 @@ fn a_primary_reports_its_role_until_the_driver_confirms_the_fence() {
     let mut bench = serving();
     let (fence, _) = one(&direct(&mut bench, standby(1)));
     bench.see(running(1, Observed::Fenced));
-    assert_eq!(bench.status().report.role, Some((Role::Primary, Epoch(1))));
+    assert_eq!(
+        bench.status().report.role,
+        Some((InstanceRole::Primary, Epoch(1)))
+    );
     bench.acted(fence, Ok(ActionResult::At(tenure_core::Position::Unknown)));
     assert_eq!(bench.status().report.role, None);
 }
@@ -134,10 +137,10 @@ fn the_start_and_the_end_of_a_stall_are_reported_at_once() {
 fn a_primary_leaves_once_it_has_a_successor_or_has_exited() {
     for exits in [false, true] {
         let mut bench = serving();
-        bench.tell(Input::Leave);
+        bench.tell(AgentInput::Leave);
         let (fence, _) = one(&direct(&mut bench, standby(1)));
         bench.acted(fence, Ok(ActionResult::At(tenure_core::Position::Unknown)));
-        assert!(!bench.out.contains(&Output::Left));
+        assert!(!bench.out.contains(&AgentOutput::Left));
         let out = if exits {
             bench.see(Observation {
                 presence: Presence::Exited,
@@ -146,7 +149,7 @@ fn a_primary_leaves_once_it_has_a_successor_or_has_exited() {
         } else {
             direct(&mut bench, standby(2))
         };
-        assert!(out.contains(&Output::Left));
-        assert!(!bench.pass(1).contains(&Output::Left));
+        assert!(out.contains(&AgentOutput::Left));
+        assert!(!bench.pass(1).contains(&AgentOutput::Left));
     }
 }

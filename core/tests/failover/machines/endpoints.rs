@@ -2,7 +2,7 @@
 
 use super::member::{Bench, acts, one, primary, replica, running, unknown};
 use tenure_core::{
-    Directive, Endpoint, NodeId, Wanted,
+    DesiredRole, Directive, Endpoint, NodeId,
     agent::{Action, ActionResult, Observed},
 };
 
@@ -10,7 +10,7 @@ const TIMED_OUT: &str = "not answered; it may have been done";
 
 fn without_n3() -> Directive {
     let mut directive = primary(1);
-    if let Wanted::Primary { detached, .. } = &mut directive.wanted {
+    if let DesiredRole::Primary { detached, .. } = &mut directive.wanted {
         detached.insert(NodeId(3));
     }
     directive
@@ -29,7 +29,7 @@ fn a_primary_permits_a_replica_again_at_its_new_endpoint() {
     let mut directive = primary(1);
     let answers = bench.beats();
     assert_eq!(acts(&bench.granted(answers, directive.clone())), []);
-    if let Wanted::Primary { members, .. } = &mut directive.wanted {
+    if let DesiredRole::Primary { members, .. } = &mut directive.wanted {
         let pledger = members.get_mut(&NodeId(2)).expect("n2 is a member");
         pledger.instance = moved();
     }
@@ -52,7 +52,7 @@ fn a_replica_follows_its_primary_to_a_new_endpoint() {
     let answers = bench.beats();
     assert_eq!(acts(&bench.granted(answers, replica(1))), []);
     let answers = bench.beats();
-    let wanted = Wanted::Replica {
+    let wanted = DesiredRole::Replica {
         primary: NodeId(2),
         endpoint: moved(),
     };

@@ -2,8 +2,8 @@
 
 use super::member::{Bench, acts, directive, one, primary, replica, running, standby};
 use tenure_core::{
-    CopyOrder, Directive, Epoch, Millis, OrderKind, PrimaryState, Wanted,
-    agent::{Action, ActionResult, Input, Observed, Output},
+    CopyOrder, DesiredRole, Directive, Epoch, Millis, OrderKind, PrimaryState,
+    agent::{Action, ActionResult, AgentInput, AgentOutput, Observed},
     copies::ItemName,
 };
 
@@ -57,7 +57,7 @@ fn a_grant_to_another_incarnation_or_session_is_void() {
     let mut of_life = bench.grant(answers, primary(1));
     of_life.member.incarnation.0 += 1;
     for grant in [of_session, of_life] {
-        let out = bench.tell(tenure_core::agent::Input::Granted(grant));
+        let out = bench.tell(tenure_core::agent::AgentInput::Granted(grant));
         assert_eq!(acts(&out), []);
     }
 }
@@ -69,7 +69,7 @@ fn a_grant_of_an_earlier_term_or_number_is_void() {
     let answers = bench.beats();
     let earlier = bench.grant(answers, primary(1));
     bench.granted(answers, standby(1));
-    let out = bench.tell(tenure_core::agent::Input::Granted(earlier));
+    let out = bench.tell(tenure_core::agent::AgentInput::Granted(earlier));
     assert_eq!(acts(&out), [], "an earlier number");
     bench.term = 2;
     bench.granted(answers, standby(1));
@@ -122,7 +122,7 @@ fn a_grant_from_before_an_idle_report_is_void() {
         bench.status().primary_state,
         PrimaryState::Idle(_)
     ));
-    let out = bench.tell(tenure_core::agent::Input::Granted(late));
+    let out = bench.tell(tenure_core::agent::AgentInput::Granted(late));
     assert_eq!(acts(&out), []);
     assert_eq!(bench.believes(), None);
     let idle = bench.beats();
@@ -162,7 +162,7 @@ fn a_grant_without_a_lease_neither_shortens_nor_extends_the_lease() {
     let answers = bench.beat().sequence;
     let mut grant = bench.grant(answers, primary(1));
     grant.lease = Millis(0);
-    bench.tell(tenure_core::agent::Input::Granted(grant));
+    bench.tell(tenure_core::agent::AgentInput::Granted(grant));
     bench.now = sent.after(Millis(999));
     assert_eq!(bench.believes(), Some(1));
     bench.now = sent.after(Millis(1_001));
@@ -175,9 +175,9 @@ fn the_primary_role_is_saved_before_the_promotion() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     let out = bench.granted(answers, primary(4));
-    let place = |which: fn(&Output) -> bool| out.iter().position(which);
-    let kept = place(|it| matches!(it, Output::Persist(_)));
-    let acted = place(|it| matches!(it, Output::Act { .. }));
+    let place = |which: fn(&AgentOutput) -> bool| out.iter().position(which);
+    let kept = place(|it| matches!(it, AgentOutput::Persist(_)));
+    let acted = place(|it| matches!(it, AgentOutput::Act { .. }));
     assert!(kept < acted && kept.is_some(), "{out:?}");
     let kept = bench.kept().services.into_values().next().unwrap();
     assert_eq!(
@@ -202,12 +202,12 @@ fn a_new_leader_is_answered_at_once() {
 }
 
 /// Tells the agent of a grant that names no instance.
-fn leave_out(bench: &mut Bench, lease: Millis) -> Vec<Output> {
+fn leave_out(bench: &mut Bench, lease: Millis) -> Vec<AgentOutput> {
     let answers = bench.beats();
     let mut grant = bench.grant(answers, standby(1));
     grant.directives.clear();
     grant.lease = lease;
-    bench.tell(Input::Granted(grant))
+    bench.tell(AgentInput::Granted(grant))
 }
 
 #[test]
@@ -266,11 +266,11 @@ fn a_holder_that_a_grant_leaves_out_has_no_orders_any_more() {
     };
     let ordering = Directive {
         orders: vec![order.clone()],
-        ..directive(0, Wanted::Peer)
+        ..directive(0, DesiredRole::Peer)
     };
-    let orders = |out: &[Output]| -> Vec<Vec<CopyOrder>> {
-        let of = |it: &Output| {
-            if let Output::Orders { orders, .. } = it {
+    let orders = |out: &[AgentOutput]| -> Vec<Vec<CopyOrder>> {
+        let of = |it: &AgentOutput| {
+            if let AgentOutput::Orders { orders, .. } = it {
                 Some(orders.clone())
             } else {
                 None

@@ -6,11 +6,11 @@ use tenure_core::copies::{CopiesCommand, ItemName, Placing, Reported};
 use tenure_core::decision::{Activity, Notice};
 use tenure_core::{
     Attributes, Command, CopiesPolicy, CopyOrder, Endpoint, Envelope, Epoch, Health, Heartbeat,
-    HolderStatus, Incarnation, InstanceStatus, LogIndex, LossPolicy, Member, Millis, Moment,
-    NodeId, NodeName, NodeRef, OrderProgress, OrderReport, Outcome, Policy, Presence,
-    PrimaryPolicy, PrimaryState, Report, Role, Scope, ServerId, ServiceName, State, StoredCopy,
+    HolderStatus, Incarnation, InstanceRole, InstanceStatus, LogIndex, LossPolicy, Member, Millis,
+    Moment, NodeId, NodeName, NodeRef, OrderProgress, OrderReport, Outcome, Policy, Presence,
+    PrimaryPolicy, PrimaryState, Report, Scope, ServerId, ServiceName, State, StoredCopy,
     Timestamp,
-    controller::{Controller, Input, Output, Site},
+    controller::{Controller, ControllerInput, ControllerOutput, ServerContext},
     invariants,
 };
 
@@ -212,11 +212,11 @@ impl Bench {
 
     pub fn lead(&mut self, term: u64) {
         self.controller = Controller::new(site());
-        self.tell(Input::Lead { term });
-        self.tell(Input::Voters([1, 2, 3].map(ServerId).into()));
+        self.tell(ControllerInput::Lead { term });
+        self.tell(ControllerInput::Voters([1, 2, 3].map(ServerId).into()));
     }
 
-    pub fn tell(&mut self, input: Input) -> Vec<Output> {
+    pub fn tell(&mut self, input: ControllerInput) -> Vec<ControllerOutput> {
         let mut out = Vec::new();
         self.controller.handle(
             self.now,
@@ -228,13 +228,15 @@ impl Bench {
         let mut all = Vec::new();
         for output in out {
             match output {
-                Output::Propose { proposal, command } => {
+                ControllerOutput::Propose { proposal, command } => {
                     self.proposed.push(command.clone());
                     let outcome = Some(self.apply(command));
-                    all.extend(self.tell(Input::Outcome { proposal, outcome }));
+                    all.extend(self.tell(ControllerInput::Outcome { proposal, outcome }));
                 }
-                Output::Note(note) => self.notes.push(note),
-                other @ (Output::Grant { .. } | Output::Answer { .. }) => all.push(other),
+                ControllerOutput::Note(note) => self.notes.push(note),
+                other @ (ControllerOutput::Grant { .. } | ControllerOutput::Answer { .. }) => {
+                    all.push(other)
+                }
             }
         }
         all
@@ -272,7 +274,7 @@ impl Bench {
                 } else {
                     Health::Healthy
                 },
-                role: Some((Role::Peer, Epoch(0))),
+                role: Some((InstanceRole::Peer, Epoch(0))),
                 ..Report::default()
             },
             presence,
@@ -292,7 +294,7 @@ impl Bench {
             }),
         };
         let statuses = [status].into_iter().chain(self.of_redis(node)).collect();
-        let out = self.tell(Input::Heartbeat {
+        let out = self.tell(ControllerInput::Heartbeat {
             via: ServerId(1),
             member: member(node),
             beat: Heartbeat {
@@ -306,13 +308,13 @@ impl Bench {
             },
         });
         let orders = out.into_iter().filter_map(|output| match output {
-            Output::Grant { grant, .. } if grant.member == member(node) => {
+            ControllerOutput::Grant { grant, .. } if grant.member == member(node) => {
                 Some(grant.directives[0].orders.clone())
             }
-            Output::Grant { .. }
-            | Output::Answer { .. }
-            | Output::Propose { .. }
-            | Output::Note(_) => None,
+            ControllerOutput::Grant { .. }
+            | ControllerOutput::Answer { .. }
+            | ControllerOutput::Propose { .. }
+            | ControllerOutput::Note(_) => None,
         });
         orders.last().unwrap_or_default()
     }
@@ -321,17 +323,17 @@ impl Bench {
     pub fn pass(&mut self, span: u64, alive: &[u64]) {
         for tick in 0..span / 20 {
             self.now = self.now.after(Millis(20));
-            self.tell(Input::Quorum(self.now));
+            self.tell(ControllerInput::Quorum(self.now));
             let servers = if self.hears { 1..=3 } else { 1..=1 };
             for server in servers {
-                self.tell(Input::RelayAlive(ServerId(server)));
+                self.tell(ControllerInput::RelayAlive(ServerId(server)));
             }
             if tick % 50 == 0 {
                 for node in alive {
                     self.beat(*node, Presence::Running, Vec::new());
                 }
             }
-            self.tell(Input::Tick);
+            self.tell(ControllerInput::Tick);
         }
     }
 
@@ -354,9 +356,9 @@ impl Bench {
 /// The status of a primary or of its replica.
 fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
     let (role, primary_state) = if primary {
-        (Role::Primary, PrimaryState::Primary(Epoch(1)))
+        (InstanceRole::Primary, PrimaryState::Primary(Epoch(1)))
     } else {
-        (Role::Replica, PrimaryState::Idle(Epoch(1)))
+        (InstanceRole::Replica, PrimaryState::Idle(Epoch(1)))
     };
     InstanceStatus {
         roster: None,
@@ -380,8 +382,8 @@ fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
     }
 }
 
-fn site() -> Site {
-    Site {
+fn site() -> ServerContext {
+    ServerContext {
         server: ServerId(1),
         raft_lease: Millis(140),
     }

@@ -6,7 +6,7 @@ use crate::failover::world::service;
 use crate::fixture::{self, add_node, join, report};
 use tenure_core::{
     Command, Millis, Report, ServerId,
-    controller::{Hearing, Input},
+    controller::{ControllerInput, Hearing},
 };
 
 fn admits(bench: &mut Bench, command: &Command) -> bool {
@@ -45,7 +45,7 @@ fn a_new_leader_protects_a_node_that_had_an_agent() {
 fn a_forged_heartbeat_does_not_block_the_first_join() {
     let mut bench = Bench::new();
     bench.commit(add_node("n4"));
-    bench.tell(Input::Heartbeat {
+    bench.tell(ControllerInput::Heartbeat {
         via: ServerId(1),
         member: fixture::member(4, 0),
         beat: beat(7, 1, (0, 0), idle()),
@@ -57,7 +57,7 @@ fn a_forged_heartbeat_does_not_block_the_first_join() {
 fn a_second_agent_is_reported_for_one_minute() {
     let mut bench = Bench::new();
     bench.beat(1, beat(7, 1, (5, 1), serving(1)));
-    bench.tell(Input::Doubled(member(1)));
+    bench.tell(ControllerInput::Doubled(member(1)));
     assert!(hearing_after(&bench, 59_999)[0].doubled.is_some());
     assert_eq!(hearing_after(&bench, 60_000)[0].doubled, None);
 }

@@ -4,10 +4,10 @@ use super::controller::{Bench, beat, granted, member, position, serving};
 use super::scene::{Scene, exited, following, strict};
 use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{add_node, add_service};
-use tenure_core::controller::Input;
+use tenure_core::controller::ControllerInput;
 use tenure_core::{
-    Command, Completeness, Heartbeat, InstanceStatus, Kind, LossPolicy, Millis, Policy, ServerId,
-    ServiceName, Surveyed,
+    Command, Completeness, Heartbeat, InstanceStatus, LossPolicy, Millis, Policy, ServerId,
+    ServiceKind, ServiceName, Surveyed,
 };
 
 /// Commits the commands in large batches, because the bench checks the whole state after each entry.
@@ -39,7 +39,7 @@ fn heartbeats_of_primaries_slow_down_with_the_services_and_leases_stay() {
 #[test]
 fn heartbeats_of_peers_slow_down_with_the_nodes_and_leases_stay() {
     let mut setup = strict().unassigned();
-    setup.services[0].1 = Policy::default_for(Kind::Peers);
+    setup.services[0].1 = Policy::default_for(ServiceKind::Peers);
     let Scene { mut bench, .. } = Scene::elected(&setup);
     let mut nodes = (4..).map(|at| add_node(&format!("n{at}")));
     for (sequence, (more, interval)) in (1..).zip([(2_997, 1_000), (3_000, 2_000), (4_500, 3_333)])
@@ -70,7 +70,7 @@ fn a_change_among_many_instances_needs_no_tick_and_loss_counts_from_the_last_pos
     let mut advanced = serving(1);
     advanced.report.position = position(170);
     scene.bench.beat(1, crowded(100, advanced));
-    let out = scene.bench.tell(Input::Heartbeat {
+    let out = scene.bench.tell(ControllerInput::Heartbeat {
         via: ServerId(1),
         member: member(1),
         beat: crowded(101, exited()),

@@ -2,7 +2,7 @@
 
 use super::controller::{answering, beat, idle};
 use super::leader::{heard, request, survey_id};
-use tenure_core::controller::{Input, Moved, Output};
+use tenure_core::controller::{ControllerInput, ControllerOutput, Moved};
 use tenure_core::{Command, Epoch, Millis, NodeId};
 
 /// The replica is slow because its driver still waits for the dead primary.
@@ -49,7 +49,7 @@ fn the_operator_hears_of_a_promotion_whose_outcome_was_lost() {
     });
     assert!(
         bench
-            .tell(Input::Tick)
-            .contains(&Output::Answer { ask: 1, answer })
+            .tell(ControllerInput::Tick)
+            .contains(&ControllerOutput::Answer { ask: 1, answer })
     );
 }

@@ -3,9 +3,9 @@
 use super::controller::{Bench, answering, beat, idle, is_primary, serving, told};
 use crate::failover::world::service;
 use tenure_core::{
-    Command, Epoch, InstanceStatus, Millis, Moment, NodeId, NodeRef, Note, Position, Presence,
-    PrimaryState, Wanted,
-    controller::{Input, OperatorRequest, Output},
+    Command, DesiredRole, Epoch, InstanceStatus, Millis, Moment, NodeId, NodeRef, Note, Position,
+    Presence, PrimaryState,
+    controller::{ControllerInput, ControllerOutput, OperatorRequest},
 };
 
 #[test]
@@ -36,7 +36,7 @@ fn an_old_quorum_acknowledgement_allows_no_lease() {
     let mut bench = Bench::new();
     let asked = bench.now;
     bench.now = bench.now.after(Millis(140));
-    bench.tell(Input::Quorum(asked));
+    bench.tell(ControllerInput::Quorum(asked));
     let grant = bench.answer(1, beat(7, 1, (0, 0), serving(1)));
     assert_eq!(told(&grant).1, Millis(0));
 }
@@ -55,7 +55,7 @@ fn set_primary(bench: &mut Bench, to: u64) {
 #[test]
 fn a_new_leader_waits_for_every_lease_that_it_does_not_know_of() {
     let mut bench = Bench::new();
-    bench.tell(Input::Follow);
+    bench.tell(ControllerInput::Follow);
     set_primary(&mut bench, 2);
     bench.term = 6;
     bench.lead();
@@ -68,7 +68,11 @@ fn a_new_leader_waits_for_every_lease_that_it_does_not_know_of() {
         let waited = bench.now.since(elected);
         // The new leader waits for the Raft lease plus the primary's lease, with drift.
         if waited <= Millis(1_140) {
-            assert_eq!(told(&grant).0.wanted, Wanted::Standby, "after {waited}");
+            assert_eq!(
+                told(&grant).0.wanted,
+                DesiredRole::Standby,
+                "after {waited}"
+            );
         }
         if is_primary(&grant) {
             break;
@@ -80,7 +84,7 @@ fn a_new_leader_waits_for_every_lease_that_it_does_not_know_of() {
 #[test]
 fn a_primary_that_serves_in_the_current_epoch_ends_the_wait() {
     let mut bench = Bench::new();
-    bench.tell(Input::Follow);
+    bench.tell(ControllerInput::Follow);
     set_primary(&mut bench, 2);
     bench.term = 6;
     bench.lead();
@@ -100,7 +104,7 @@ fn renamed() -> (Bench, Moment) {
     set_primary(&mut bench, 2);
     bench.pass(100);
     let grant = bench.answer(2, beat(7, 1, (5, 1), idle()));
-    assert_eq!(told(&grant).0.wanted, Wanted::Standby, "n1 holds");
+    assert_eq!(told(&grant).0.wanted, DesiredRole::Standby, "n1 holds");
     (bench, granted)
 }
 
@@ -109,7 +113,7 @@ fn an_idle_report_of_the_old_primary_ends_the_wait() {
     let (mut bench, _) = renamed();
     bench.beat(1, beat(7, 2, (5, 1), serving(1)));
     let grant = bench.answer(2, beat(7, 2, (5, 1), idle()));
-    assert_eq!(told(&grant).0.wanted, Wanted::Standby);
+    assert_eq!(told(&grant).0.wanted, DesiredRole::Standby);
     bench.beat(1, beat(7, 3, (5, 1), idle()));
     let grant = bench.answer(2, beat(7, 3, (5, 1), idle()));
     assert!(is_primary(&grant));
@@ -126,7 +130,7 @@ fn the_leader_waits_out_the_lease_of_a_silent_old_primary() {
     }
 }
 
-pub fn request(bench: &mut Bench) -> Vec<Output> {
+pub fn request(bench: &mut Bench) -> Vec<ControllerOutput> {
     let request = OperatorRequest::Failover {
         service: service(),
         to: None,
@@ -134,7 +138,7 @@ pub fn request(bench: &mut Bench) -> Vec<Output> {
         fenced: false,
         reason: Note::default(),
     };
-    bench.tell(Input::Ask { ask: 1, request })
+    bench.tell(ControllerInput::Ask { ask: 1, request })
 }
 
 /// The survey that a node is asked to answer.
@@ -162,7 +166,7 @@ fn no_survey_starts_before_the_old_primary_is_fenced() {
     let mut bench = heard();
     request(&mut bench);
     let grant = bench.answer(1, beat(7, 2, (5, 1), serving(1)));
-    assert_eq!(told(&grant).0.wanted, Wanted::Standby);
+    assert_eq!(told(&grant).0.wanted, DesiredRole::Standby);
     assert_eq!(survey_id(&mut bench, 2, 2), None);
     bench.pass(500);
     bench.beat(1, beat(7, 3, (5, 1), serving(1)));
@@ -236,7 +240,7 @@ fn a_promotion_waits_for_a_pledge_to_expire() {
 #[test]
 fn a_position_from_before_the_primary_confirmed_is_ignored() {
     let mut bench = heard();
-    bench.tell(Input::Follow);
+    bench.tell(ControllerInput::Follow);
     bench.lead();
     bench.pass(20);
     let at =
@@ -268,7 +272,7 @@ fn a_replica_follows_only_after_the_primary_has_confirmed_and_permits_it() {
         sequence += 1;
         bench.beat(1, beat(7, sequence, (5, 1), status));
         let grant = bench.answer(3, beat(7, sequence, (5, 1), idle()));
-        matches!(told(&grant).0.wanted, Wanted::Replica { .. })
+        matches!(told(&grant).0.wanted, DesiredRole::Replica { .. })
     };
     assert!(follows(&mut bench, serving(1)));
     let mut unconfirmed = serving(1);
@@ -299,7 +303,7 @@ fn two_leaders_never_use_the_same_survey_id() {
     let mut survey_ids = Vec::new();
     for term in [5, 6] {
         let mut bench = Bench::new();
-        bench.tell(Input::Follow);
+        bench.tell(ControllerInput::Follow);
         bench.term = term;
         bench.lead();
         bench.pass(20);
@@ -339,7 +343,7 @@ fn a_stalled_leader_declares_no_member_dead() {
         let mut bench = heard_by(bench);
         bench.now = bench.now.after(Millis(1_500));
         bench.quorum();
-        bench.tell(Input::Tick);
+        bench.tell(ControllerInput::Tick);
         for sequence in 2..=11 {
             assert_eq!(
                 survey_id(&mut bench, 2, sequence),
@@ -359,8 +363,8 @@ fn no_member_is_declared_lost_while_the_relays_are_down() {
     for _ in 0..100 {
         bench.now = bench.now.after(Millis(20));
         // A quorum answers, but no other server's relay is up.
-        bench.tell(Input::Quorum(bench.now));
-        bench.tell(Input::Tick);
+        bench.tell(ControllerInput::Quorum(bench.now));
+        bench.tell(ControllerInput::Tick);
     }
     assert_eq!(survey_id(&mut bench, 2, 2), None);
     assert!(matches!(serving(1).primary_state, PrimaryState::Primary(_)));

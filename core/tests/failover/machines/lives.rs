@@ -4,7 +4,7 @@ use super::controller::{Bench, answering, beat, idle, serving, told};
 use crate::failover::world::service;
 use tenure_core::{
     Command, Incarnation, NodeId, NodeRef, Note,
-    controller::{Input, OperatorRequest},
+    controller::{ControllerInput, OperatorRequest},
 };
 
 /// A leader that hears all three nodes and has surveyed n2 and n3. Also returns the survey id.
@@ -22,7 +22,7 @@ fn surveyed() -> (Bench, u64) {
         fenced: false,
         reason: Note::default(),
     };
-    bench.tell(Input::Ask { ask: 1, request });
+    bench.tell(ControllerInput::Ask { ask: 1, request });
     bench.beat(1, beat(7, 2, (5, 2), idle()));
     let grant = bench.answer(2, beat(7, 2, (5, 2), idle()));
     let survey_id = told(&grant).0.survey.expect("the node is surveyed");
@@ -34,7 +34,7 @@ fn restarts(bench: &mut Bench, node: u64) {
         node: NodeRef::Id(NodeId(node)),
         last: Incarnation(1),
     });
-    bench.tell(Input::Applied);
+    bench.tell(ControllerInput::Applied);
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use super::member::{SESSION, member, running};
 use std::collections::BTreeMap;
 use tenure_core::{
-    ControlLoss, Directive, Endpoint, Epoch, Grant, Health, Incarnation, Millis, Moment, NodeId,
-    Pledger, ServerId, ServiceName, Wanted,
-    agent::{Action, ActionResult, Agent, Input, Observed, Output, Start},
+    ControlLoss, DesiredRole, Directive, Endpoint, Epoch, Grant, Health, Incarnation, Millis,
+    Moment, NodeId, Pledger, ServerId, ServiceName,
+    agent::{Action, ActionResult, Agent, AgentInput, AgentOutput, Observed, Start},
 };
 
 fn service(at: usize) -> ServiceName {
@@ -36,14 +36,14 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
                 instance: endpoint.clone(),
                 agent: Some(endpoint.clone()),
             };
-            Wanted::Primary {
+            DesiredRole::Primary {
                 write_acks: 1,
                 strict: true,
                 members: BTreeMap::from([(NodeId(2), pledger)]),
                 detached: [].into(),
             }
         } else {
-            Wanted::Replica {
+            DesiredRole::Replica {
                 primary: NodeId(2),
                 endpoint: endpoint.clone(),
             }
@@ -98,10 +98,10 @@ fn checking_one_instance_gives_the_same_result_as_checking_all() {
         now = now.after(Millis(1));
         let done_now = matches!(step % 7, 1 | 4).then(|| acts.pop()).flatten();
         let input = match (step % 7, done_now) {
-            (0, _) => Input::Granted(grant(SERVICES, step as u64 + 1, beaten)),
+            (0, _) => AgentInput::Granted(grant(SERVICES, step as u64 + 1, beaten)),
             (_, Some((service, action))) => {
                 done += 1;
-                Input::Acted {
+                AgentInput::Acted {
                     service,
                     action,
                     result: Ok(ActionResult::Done),
@@ -112,7 +112,7 @@ fn checking_one_instance_gives_the_same_result_as_checking_all() {
                 if step % 11 == 0 {
                     seen.health = Health::Failing;
                 }
-                Input::Observed {
+                AgentInput::Observed {
                     service: service(step / 3 % SERVICES),
                     seen,
                 }
@@ -121,17 +121,17 @@ fn checking_one_instance_gives_the_same_result_as_checking_all() {
         let mut out = Vec::new();
         agent.handle(now, input, &mut out);
         for output in out {
-            if let Output::Act {
+            if let AgentOutput::Act {
                 service, action, ..
             } = output
             {
                 acts.push((service, action));
-            } else if let Output::Heartbeat(beat) = output {
+            } else if let AgentOutput::Heartbeat(beat) = output {
                 beaten = beat.sequence;
             }
         }
         let mut missed = Vec::new();
-        agent.clone().handle(now, Input::Tick, &mut missed);
+        agent.clone().handle(now, AgentInput::Tick, &mut missed);
         assert_eq!(missed, [], "step {step}");
     }
     assert!(
@@ -146,15 +146,15 @@ fn simultaneous_changes_of_many_instances_share_one_heartbeat() {
     let now = Moment(1_000_000);
     let mut agent = agent(SERVICES, now);
     let mut out = Vec::new();
-    agent.handle(now, Input::Tick, &mut out);
+    agent.handle(now, AgentInput::Tick, &mut out);
     out.clear();
-    let seen = (0..SERVICES).map(|at| Input::Observed {
+    let seen = (0..SERVICES).map(|at| AgentInput::Observed {
         service: service(at),
         seen: running(1, Observed::Following { linked: false }),
     });
     agent.handle_all(now, seen, &mut out);
     let beats = out.iter().filter_map(|output| {
-        if let Output::Heartbeat(beat) = output {
+        if let AgentOutput::Heartbeat(beat) = output {
             Some(beat.statuses.len())
         } else {
             None
@@ -169,13 +169,13 @@ fn an_input_for_one_instance_fences_another_whose_lease_has_expired() {
     for late in [1_000, 1_001] {
         let now = Moment(1_000_000);
         let (mut agent, mut out) = (agent(2, now), Vec::new());
-        let seen = |at| Input::Observed {
+        let seen = |at| AgentInput::Observed {
             service: service(at),
             seen: running(1, Observed::Fenced),
         };
         agent.handle(now, seen(0), &mut out);
-        agent.handle(now, Input::Granted(grant(2, 1, 1)), &mut out);
-        agent.handle(now.after(Millis(999)), Input::Tick, &mut out);
+        agent.handle(now, AgentInput::Granted(grant(2, 1, 1)), &mut out);
+        agent.handle(now.after(Millis(999)), AgentInput::Tick, &mut out);
         out.clear();
         agent.handle(now.after(Millis(late)), seen(1), &mut out);
         let first = super::member::acts(&out).remove(0).1;

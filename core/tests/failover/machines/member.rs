@@ -2,10 +2,10 @@
 
 use crate::failover::world::service;
 use tenure_core::{
-    ControlLoss, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceStatus,
-    Member, Millis, Moment, NodeId, PledgeRequest, Pledger, Presence, ServerId, Wanted,
+    ControlLoss, DesiredRole, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation,
+    InstanceStatus, Member, Millis, Moment, NodeId, PledgeRequest, Pledger, Presence, ServerId,
     agent::{
-        Action, ActionResult, Agent, Failure, Input, Observation, Observed, Output,
+        Action, ActionError, ActionResult, Agent, AgentInput, AgentOutput, Observation, Observed,
         PersistentState, Start,
     },
 };
@@ -34,7 +34,7 @@ fn endpoint(name: &str) -> Endpoint {
 pub struct Bench {
     pub agent: Agent,
     pub now: Moment,
-    pub out: Vec<Output>,
+    pub out: Vec<AgentOutput>,
     /// The time of the latest heartbeat.
     pub beaten_at: Moment,
     pub term: u64,
@@ -78,13 +78,13 @@ impl Bench {
     }
 
     /// Gives the agent an input, and returns its outputs.
-    pub fn tell(&mut self, input: Input) -> Vec<Output> {
+    pub fn tell(&mut self, input: AgentInput) -> Vec<AgentOutput> {
         let mut out = Vec::new();
         self.agent.handle(self.now, input, &mut out);
         self.out.extend(out.iter().cloned());
         if out
             .iter()
-            .any(|output| matches!(output, Output::Heartbeat(_)))
+            .any(|output| matches!(output, AgentOutput::Heartbeat(_)))
         {
             self.beaten_at = self.now;
         }
@@ -92,24 +92,24 @@ impl Bench {
     }
 
     /// Lets time pass, with a tick every millisecond. Returns the agent's outputs.
-    pub fn pass(&mut self, span: u64) -> Vec<Output> {
+    pub fn pass(&mut self, span: u64) -> Vec<AgentOutput> {
         let before = self.out.len();
         for _ in 0..span {
             self.now = self.now.after(Millis(1));
-            let _ = self.tell(Input::Tick);
+            let _ = self.tell(AgentInput::Tick);
         }
         self.out.split_off(before)
     }
 
-    pub fn see(&mut self, seen: Observation) -> Vec<Output> {
+    pub fn see(&mut self, seen: Observation) -> Vec<AgentOutput> {
         let service = service();
-        self.tell(Input::Observed { service, seen })
+        self.tell(AgentInput::Observed { service, seen })
     }
 
     /// The latest heartbeat.
     pub fn beat(&self) -> &Heartbeat {
         let beats = self.out.iter().rev().filter_map(|output| {
-            if let Output::Heartbeat(beat) = output {
+            if let AgentOutput::Heartbeat(beat) = output {
                 Some(beat)
             } else {
                 None
@@ -130,7 +130,7 @@ impl Bench {
         let before = self.beat().sequence;
         while self.beat().sequence == before {
             self.now = self.now.after(Millis(1));
-            let _ = self.tell(Input::Tick);
+            let _ = self.tell(AgentInput::Tick);
         }
         self.beat().sequence
     }
@@ -158,14 +158,18 @@ impl Bench {
         }
     }
 
-    pub fn granted(&mut self, answers: u64, directive: Directive) -> Vec<Output> {
+    pub fn granted(&mut self, answers: u64, directive: Directive) -> Vec<AgentOutput> {
         let grant = self.grant(answers, directive);
-        self.tell(Input::Granted(grant))
+        self.tell(AgentInput::Granted(grant))
     }
 
-    pub fn acted(&mut self, action: u64, result: Result<ActionResult, Failure>) -> Vec<Output> {
+    pub fn acted(
+        &mut self,
+        action: u64,
+        result: Result<ActionResult, ActionError>,
+    ) -> Vec<AgentOutput> {
         let service = service();
-        self.tell(Input::Acted {
+        self.tell(AgentInput::Acted {
             service,
             action,
             result,
@@ -197,7 +201,7 @@ impl Bench {
     /// The saved state that a restarted agent would find.
     pub fn kept(&self) -> PersistentState {
         let kept = self.out.iter().rev().find_map(|output| {
-            if let Output::Persist(kept) = output {
+            if let AgentOutput::Persist(kept) = output {
                 Some(kept.clone())
             } else {
                 None
@@ -219,9 +223,9 @@ impl Bench {
             epoch: Epoch(epoch),
             lasting,
         };
-        let out = self.tell(Input::PledgeAsked { ask: 1, request });
+        let out = self.tell(AgentInput::PledgeAsked { ask: 1, request });
         let answer = out.iter().find_map(|output| {
-            if let Output::AnswerPledge { pledged, .. } = output {
+            if let AgentOutput::AnswerPledge { pledged, .. } = output {
                 Some(*pledged)
             } else {
                 None
@@ -241,14 +245,14 @@ pub fn running(run: u64, role: Observed) -> Observation {
     }
 }
 
-pub fn unknown(why: &str) -> Failure {
-    Failure::Unknown(tenure_core::Note::truncated(why))
+pub fn unknown(why: &str) -> ActionError {
+    ActionError::Unknown(tenure_core::Note::truncated(why))
 }
 
 /// The actions among the outputs.
-pub fn acts(out: &[Output]) -> Vec<(u64, Action)> {
+pub fn acts(out: &[AgentOutput]) -> Vec<(u64, Action)> {
     let actions = out.iter().filter_map(|output| {
-        if let Output::Act { action, what, .. } = output {
+        if let AgentOutput::Act { action, what, .. } = output {
             Some((*action, what.clone()))
         } else {
             None
@@ -258,13 +262,13 @@ pub fn acts(out: &[Output]) -> Vec<(u64, Action)> {
 }
 
 /// The only action.
-pub fn one(out: &[Output]) -> (u64, Action) {
+pub fn one(out: &[AgentOutput]) -> (u64, Action) {
     let all = acts(out);
     assert_eq!(all.len(), 1, "{out:?}");
     all.into_iter().next().expect("there is one action")
 }
 
-pub fn directive(epoch: u64, wanted: Wanted) -> Directive {
+pub fn directive(epoch: u64, wanted: DesiredRole) -> Directive {
     Directive {
         roster: None,
         service: service(),
@@ -279,7 +283,7 @@ pub fn directive(epoch: u64, wanted: Wanted) -> Directive {
 }
 
 pub fn standby(epoch: u64) -> Directive {
-    directive(epoch, Wanted::Standby)
+    directive(epoch, DesiredRole::Standby)
 }
 
 pub fn surveyed(epoch: u64, survey_id: u64) -> Directive {
@@ -290,7 +294,7 @@ pub fn surveyed(epoch: u64, survey_id: u64) -> Directive {
 }
 
 pub fn replica(epoch: u64) -> Directive {
-    let wanted = Wanted::Replica {
+    let wanted = DesiredRole::Replica {
         primary: NodeId(2),
         endpoint: endpoint("n2"),
     };
@@ -307,7 +311,7 @@ pub fn primary(epoch: u64) -> Directive {
         };
         (NodeId(node), pledger)
     };
-    let wanted = Wanted::Primary {
+    let wanted = DesiredRole::Primary {
         write_acks: 1,
         strict: true,
         members: [2, 3].map(pledger).into(),

@@ -4,7 +4,9 @@
 use super::controller::{Bench, beat, idle, position, serving};
 use crate::failover::world::service;
 use std::collections::BTreeSet;
-use tenure_core::{Command, Epoch, InstanceStatus, NodeId, Outcome, Role, controller::Input};
+use tenure_core::{
+    Command, Epoch, InstanceRole, InstanceStatus, NodeId, Outcome, controller::ControllerInput,
+};
 
 fn nodes(of: &[u64]) -> BTreeSet<NodeId> {
     of.iter().copied().map(NodeId).collect()
@@ -66,7 +68,8 @@ impl Reckoning {
             }
             let outcome = Some(self.bench.state.commit(command));
             assert!(matches!(outcome, Some(Outcome::Done(_))), "{outcome:?}");
-            self.bench.tell(Input::Outcome { proposal, outcome });
+            self.bench
+                .tell(ControllerInput::Outcome { proposal, outcome });
         }
         stated
     }
@@ -75,7 +78,7 @@ impl Reckoning {
 fn following(offset: u64) -> InstanceStatus {
     let mut status = idle();
     status.linked = true;
-    status.report.role = Some((Role::Replica, Epoch(1)));
+    status.report.role = Some((InstanceRole::Replica, Epoch(1)));
     status.report.position = position(offset);
     status
 }

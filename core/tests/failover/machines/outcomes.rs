@@ -3,14 +3,14 @@
 use super::member::{Bench, acts, one, primary, replica, running, standby, surveyed, unknown};
 use tenure_core::{
     Directive, Lifecycle, Millis, Note,
-    agent::{Action, ActionResult, Failure, Input, Observed},
+    agent::{Action, ActionError, ActionResult, AgentInput, Observed},
 };
 
 const DOWN: Observed = Observed::Following { linked: false };
 
 impl Bench {
     /// Ends the only action that a directive causes.
-    fn ends(&mut self, directive: Directive, result: Result<ActionResult, Failure>) -> Action {
+    fn ends(&mut self, directive: Directive, result: Result<ActionResult, ActionError>) -> Action {
         let answers = self.beats();
         let (action, what) = one(&self.granted(answers, directive));
         self.acted(action, result);
@@ -26,10 +26,10 @@ impl Bench {
     }
 }
 
-fn failures() -> [(Failure, bool); 2] {
+fn failures() -> [(ActionError, bool); 2] {
     [
         (unknown("no answer"), true),
-        (Failure::Refused(Note::default()), false),
+        (ActionError::Refused(Note::default()), false),
     ]
 }
 
@@ -83,7 +83,7 @@ fn a_pause_that_a_refused_fence_has_replaced_is_ended() {
     let (fence, what) = one(&bench.pass(1_100));
     assert!(matches!(what, Action::Fence { .. }), "{what:?}");
     let answers = bench.beats();
-    bench.acted(fence, Err(Failure::Refused(Note::default())));
+    bench.acted(fence, Err(ActionError::Refused(Note::default())));
     let mut out = bench.granted(answers, primary(1));
     out.extend(bench.pass(300));
     assert_eq!(one(&out).1, Action::Resume);
@@ -107,9 +107,9 @@ fn in_maintenance_a_stopped_replica_stays_stopped() {
     let answers = bench.beats();
     let mut grant = bench.grant(answers, replica(1));
     grant.lifecycle = Lifecycle::Maintenance;
-    bench.tell(Input::Granted(grant));
+    bench.tell(AgentInput::Granted(grant));
     bench.now = bench.now.after(Millis(2_000));
-    assert_eq!(acts(&bench.tell(Input::Tick)), []);
+    assert_eq!(acts(&bench.tell(AgentInput::Tick)), []);
     assert!(matches!(
         bench.then(replica(1)),
         Some(Action::Follow { .. })

@@ -4,14 +4,16 @@ use super::member::{
     Bench, acts, one, other, primary, replica, running, standby, surveyed, unknown,
 };
 use tenure_core::{
-    ControlLoss, Incarnation, Member, Millis, NodeId, Wanted,
-    agent::{Action, ActionResult, Input, Observed, Output, PersistentRules, PersistentState},
+    ControlLoss, DesiredRole, Incarnation, Member, Millis, NodeId,
+    agent::{
+        Action, ActionResult, AgentInput, AgentOutput, Observed, PersistentRules, PersistentState,
+    },
 };
 
 /// The pledge requests among the outputs: request id and node.
-fn asked(out: &[Output]) -> Vec<(u64, NodeId)> {
+fn asked(out: &[AgentOutput]) -> Vec<(u64, NodeId)> {
     let asked = out.iter().filter_map(|output| {
-        if let Output::AskPledge { request, node, .. } = output {
+        if let AgentOutput::AskPledge { request, node, .. } = output {
             Some((*request, *node))
         } else {
             None
@@ -22,7 +24,7 @@ fn asked(out: &[Output]) -> Vec<(u64, NodeId)> {
 
 fn answers(bench: &mut Bench, request: u64, from: u64, pledged: bool) {
     let from = NodeId(from);
-    bench.tell(Input::PledgeAnswered {
+    bench.tell(AgentInput::PledgeAnswered {
         request,
         from,
         pledged,
@@ -115,7 +117,7 @@ fn a_member_without_a_known_agent_prevents_pledges() {
     bench.promoted(1);
     let answers = bench.beats();
     let mut alone = primary(1);
-    if let Wanted::Primary { members, .. } = &mut alone.wanted {
+    if let DesiredRole::Primary { members, .. } = &mut alone.wanted {
         let pledger = members.get_mut(&NodeId(3)).unwrap();
         pledger.agent = None;
         pledger.incarnation = Incarnation(2);
@@ -202,7 +204,7 @@ fn a_pledge_is_kept_for_longer_than_it_was_asked_for() {
     bench.granted(answers, primary(2));
     while !promotes(&bench) {
         bench.now = bench.now.after(Millis(1));
-        bench.tell(Input::Tick);
+        bench.tell(AgentInput::Tick);
         if bench.now == bench.beaten_at {
             let answers = bench.beat().sequence;
             bench.granted(answers, primary(2));
@@ -307,7 +309,7 @@ fn a_restarted_agent_keeps_serving_on_pledges() {
 fn a_new_leader_that_has_not_heard_an_agent_yet_does_not_stop_the_primary() {
     let unheard = |incarnation| {
         let mut directive = primary(1);
-        if let Wanted::Primary { members, .. } = &mut directive.wanted {
+        if let DesiredRole::Primary { members, .. } = &mut directive.wanted {
             let pledger = members.get_mut(&NodeId(3)).unwrap();
             pledger.agent = None;
             pledger.incarnation = Incarnation(incarnation);
@@ -333,7 +335,7 @@ fn only_the_agent_of_a_primary_saves_whom_to_ask_for_pledges() {
     assert_eq!(bench.kept().pledgers.len(), 1);
     let answers = bench.beats();
     let mut alone = primary(1);
-    if let Wanted::Primary { members, .. } = &mut alone.wanted {
+    if let DesiredRole::Primary { members, .. } = &mut alone.wanted {
         let pledger = members.get_mut(&NodeId(3)).unwrap();
         pledger.agent = None;
         pledger.incarnation = Incarnation(2);

@@ -2,7 +2,7 @@
 
 use super::member::{Bench, acts, one, primary, replica, running, standby, unknown};
 use tenure_core::{
-    Directive, Health, Millis, Position, Presence, PrimaryState, Role, Wanted,
+    DesiredRole, Directive, Health, InstanceRole, Millis, Position, Presence, PrimaryState,
     agent::{Action, ActionResult, Observation, Observed},
 };
 
@@ -70,7 +70,7 @@ fn a_grant_from_before_a_restart_is_void() {
     let answers = bench.beats();
     let late = bench.grant(answers, primary(2));
     bench.see(running(2, Observed::Following { linked: false }));
-    let out = bench.tell(tenure_core::agent::Input::Granted(late));
+    let out = bench.tell(tenure_core::agent::AgentInput::Granted(late));
     assert_eq!(acts(&out), []);
 }
 
@@ -137,7 +137,7 @@ fn a_restarted_agent_repeats_an_unfinished_promotion() {
     for role in [Observed::Following { linked: false }, Observed::Fenced] {
         let mut next = Bench::blind(Some(bench.kept()));
         next.now = bench.now;
-        next.tell(tenure_core::agent::Input::Tick);
+        next.tell(tenure_core::agent::AgentInput::Tick);
         let answers = next.beats();
         next.granted(answers, primary(1));
         next.see(running(1, role));
@@ -158,7 +158,7 @@ fn taken_over(before: &Bench) -> Bench {
 /// Like [`primary`] in epoch 1, but with other terms.
 fn by_other_terms() -> Directive {
     let mut other = primary(1);
-    if let Wanted::Primary { write_acks, .. } = &mut other.wanted {
+    if let DesiredRole::Primary { write_acks, .. } = &mut other.wanted {
         *write_acks = 2;
     }
     other
@@ -214,7 +214,7 @@ fn reverted_terms_are_applied_again_after_an_unconfirmed_change() {
     let out = bench.granted(answers, primary(1));
     assert_eq!(acts(&out), [], "not at once");
     bench.now = bench.now.after(Millis(100));
-    let (_, what) = one(&bench.tell(tenure_core::agent::Input::Tick));
+    let (_, what) = one(&bench.tell(tenure_core::agent::AgentInput::Tick));
     assert!(
         matches!(what, Action::Promote { write_acks: 1, .. }),
         "{what:?}"
@@ -236,7 +236,10 @@ fn a_new_primary_does_not_report_its_old_position() {
     assert!(bench.status().report.position.offset().is_some());
     bench.acted(promotes, Ok(ActionResult::Done));
     let report = &bench.status().report;
-    assert_eq!(report.role.map(|(role, _)| role), Some(Role::Primary));
+    assert_eq!(
+        report.role.map(|(role, _)| role),
+        Some(InstanceRole::Primary)
+    );
     assert_eq!(report.position, Position::Unknown);
 }
 
@@ -303,7 +306,7 @@ fn a_serving_primary_gets_changed_terms() {
     let answers = bench.beats();
     assert_eq!(acts(&bench.granted(answers, primary(1))), [], "the same");
     let mut other = primary(1);
-    if let Wanted::Primary { write_acks, .. } = &mut other.wanted {
+    if let DesiredRole::Primary { write_acks, .. } = &mut other.wanted {
         *write_acks = 2;
     }
     let answers = bench.beats();

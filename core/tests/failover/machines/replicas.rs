@@ -3,10 +3,10 @@
 use super::controller::{idle, serving};
 use super::scene::{Scene, exited, following, strict, with};
 use crate::promotions::nodes;
-use tenure_core::{Directive, Health, InstanceStatus, NodeId, Presence, Wanted};
+use tenure_core::{DesiredRole, Directive, Health, InstanceStatus, NodeId, Presence};
 
 fn detached(directive: Directive) -> Vec<u64> {
-    let Wanted::Primary { detached, .. } = directive.wanted else {
+    let DesiredRole::Primary { detached, .. } = directive.wanted else {
         panic!("not a primary: {directive:?}");
     };
     detached.iter().map(|node| node.0).collect()

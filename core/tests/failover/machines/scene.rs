@@ -5,9 +5,9 @@ use crate::failover::world::{Setup, service};
 use crate::promotions::nodes;
 use std::collections::BTreeMap;
 use tenure_core::{
-    Account, Command, Directive, Epoch, Health, InstanceStatus, LossPolicy, Millis, Note, Presence,
-    Role, Scope, Surveyed, Timestamp,
-    controller::{Hold, Input, OperatorRequest, Output},
+    Account, Command, Directive, Epoch, Health, InstanceRole, InstanceStatus, LossPolicy, Millis,
+    Note, Presence, Scope, Surveyed, Timestamp,
+    controller::{ControllerInput, ControllerOutput, Hold, OperatorRequest},
     decision::Activity,
 };
 
@@ -23,7 +23,7 @@ pub struct Scene {
 pub fn following() -> InstanceStatus {
     let mut status = idle();
     status.linked = true;
-    status.report.role = Some((Role::Replica, Epoch(1)));
+    status.report.role = Some((InstanceRole::Replica, Epoch(1)));
     status
 }
 
@@ -95,7 +95,7 @@ impl Scene {
         while self.bench.now < end {
             self.bench.now = self.bench.now.after(Millis(20)).min(end);
             self.bench.quorum();
-            self.bench.tell(Input::Tick);
+            self.bench.tell(ControllerInput::Tick);
             for (node, status) in self.statuses.clone() {
                 self.says(node, status);
             }
@@ -121,7 +121,8 @@ impl Scene {
     pub fn settle(&mut self) {
         for (proposal, command) in std::mem::take(&mut self.bench.proposed) {
             let outcome = Some(self.bench.state.commit(command));
-            self.bench.tell(Input::Outcome { proposal, outcome });
+            self.bench
+                .tell(ControllerInput::Outcome { proposal, outcome });
         }
     }
 
@@ -141,8 +142,8 @@ impl Scene {
 
     /// Sends an operator's request. Returns the hold, if the leader refuses at once.
     pub fn ask(&mut self, request: OperatorRequest) -> Option<Hold> {
-        for output in self.bench.tell(Input::Ask { ask: 1, request }) {
-            if let Output::Answer { answer, .. } = output {
+        for output in self.bench.tell(ControllerInput::Ask { ask: 1, request }) {
+            if let ControllerOutput::Answer { answer, .. } = output {
                 return answer.err();
             }
         }

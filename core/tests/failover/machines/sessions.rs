@@ -5,7 +5,7 @@ use super::controller::{Bench, beat, idle, is_primary, member, serving, told};
 use tenure_core::{
     Command, Health, Heartbeat, Incarnation, InstanceStatus, Millis, NodeId, NodeRef, Presence,
     RejectCode,
-    controller::{Hearing, Input},
+    controller::{ControllerInput, Hearing},
     decision::NodeTrouble,
     wording,
 };
@@ -74,7 +74,7 @@ fn a_restarted_agent_is_accepted_at_once_if_the_old_session_has_ended() {
     let again = beat(8, 1, (0, 0), serving(1));
     assert_eq!(bench.beat(1, again.clone()), None);
     let session = 7;
-    bench.tell(Input::SessionEnded {
+    bench.tell(ControllerInput::SessionEnded {
         member: member(1),
         session,
     });
@@ -92,7 +92,7 @@ fn a_second_process_does_not_take_over_when_the_first_loses_its_connection() {
     bench.answer(1, beat(7, 2, (5, 1), serving(1)));
     assert_eq!(bench.beat(1, beat(FORGED, 2, (0, 0), gone())), None);
     let session = 7;
-    bench.tell(Input::SessionEnded {
+    bench.tell(ControllerInput::SessionEnded {
         member: member(1),
         session,
     });
@@ -152,7 +152,7 @@ fn a_new_session_cannot_end_the_lease_of_the_old_session() {
     };
     let granted = bench.now;
     let session = 7;
-    bench.tell(Input::SessionEnded {
+    bench.tell(ControllerInput::SessionEnded {
         member: member(1),
         session,
     });
@@ -194,7 +194,7 @@ fn a_join_is_rejected_while_the_agent_of_that_node_is_heard() {
     assert!(reject.to_string().contains("give each its own"), "{reject}");
     assert!(hearing(&bench, 1).doubled.is_some());
     let session = 7;
-    bench.tell(Input::SessionEnded {
+    bench.tell(ControllerInput::SessionEnded {
         member: member(1),
         session,
     });
@@ -234,7 +234,7 @@ fn short_stalls_of_the_leader_are_subtracted_from_a_silence() {
         listened += 600;
         bench.now = bench.now.after(Millis(300));
         bench.quorum();
-        bench.tell(Input::Tick);
+        bench.tell(ControllerInput::Tick);
         assert!(listened <= 1_800, "the leader never notices");
     }
     assert!(listened >= 1_000, "after {listened} ms");

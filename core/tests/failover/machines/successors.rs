@@ -4,10 +4,10 @@ use super::controller::{idle, member, serving};
 use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::{Setup, policy, service};
 use crate::fixture::{id, join, note, report, set_primary};
-use tenure_core::decision::Gap;
+use tenure_core::decision::ProofGap;
 use tenure_core::{
-    Command, Health, LossPolicy, Millis, Phase, Presence, Wanted,
-    controller::{Hold, Input, OperatorRequest},
+    Command, DesiredRole, Health, LossPolicy, Millis, Phase, Presence,
+    controller::{ControllerInput, Hold, OperatorRequest},
 };
 
 #[test]
@@ -88,7 +88,7 @@ fn a_new_leader_takes_the_history_only_from_a_report_as_primary() {
         let Err(Hold::NotProven { gap, .. }) = scene.after(0) else {
             panic!("promoted: {:?}", scene.bench.promotions());
         };
-        let is_undecided = matches!(gap, Gap::NotComparable { .. });
+        let is_undecided = matches!(gap, ProofGap::NotComparable { .. });
         assert_eq!(is_undecided, !history_is_known, "{gap}");
     }
 }
@@ -113,7 +113,9 @@ fn the_receipt_is_completed_though_the_outcome_overtook_the_state() {
     let mut applied = scene.bench.state.clone();
     for (proposal, command) in std::mem::take(&mut scene.bench.proposed) {
         let outcome = Some(applied.commit(command));
-        scene.bench.tell(Input::Outcome { proposal, outcome });
+        scene
+            .bench
+            .tell(ControllerInput::Outcome { proposal, outcome });
     }
     scene.bench.state = applied;
     scene.says(2, serving(2));
@@ -155,7 +157,9 @@ fn a_promotion_without_an_outcome_is_proposed_again_and_takes_effect_once() {
         scene.answer(0);
         let (proposal, first) = scene.bench.proposed.pop().unwrap();
         let outcome = None;
-        scene.bench.tell(Input::Outcome { proposal, outcome });
+        scene
+            .bench
+            .tell(ControllerInput::Outcome { proposal, outcome });
         assert!(scene.bench.promotions().is_empty());
         scene.run(100);
         assert_eq!(scene.bench.promotions(), [2]);
@@ -188,7 +192,7 @@ fn the_first_primary_may_serve_before_the_leader_has_the_outcome() {
     scene.bench.commit(promotion);
     assert!(matches!(
         scene.says(1, idle()).wanted,
-        Wanted::Primary { .. }
+        DesiredRole::Primary { .. }
     ));
 }
 
@@ -198,9 +202,9 @@ fn the_primary_stands_by_while_another_member_claims_the_role() {
     let mut scene = Scene::elected(&strict());
     for _ in 0..2 {
         scene.says(2, serving(1));
-        assert_eq!(scene.says(1, idle()).wanted, Wanted::Standby);
+        assert_eq!(scene.says(1, idle()).wanted, DesiredRole::Standby);
         scene.says(2, idle());
-        assert_ne!(scene.says(1, idle()).wanted, Wanted::Standby);
+        assert_ne!(scene.says(1, idle()).wanted, DesiredRole::Standby);
     }
 }
 
@@ -210,9 +214,9 @@ fn a_role_of_an_earlier_epoch_does_not_end_the_wait_for_unknown_leases() {
     scene.bench.commit(set_primary(service().as_str(), 2, 1));
     scene.statuses = [(2, serving(1))].into();
     scene.run(1_153);
-    assert_eq!(scene.says(2, serving(1)).wanted, Wanted::Standby);
+    assert_eq!(scene.says(2, serving(1)).wanted, DesiredRole::Standby);
     scene.run(1);
-    assert_ne!(scene.says(2, serving(1)).wanted, Wanted::Standby);
+    assert_ne!(scene.says(2, serving(1)).wanted, DesiredRole::Standby);
 }
 
 #[test]

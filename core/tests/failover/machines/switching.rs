@@ -3,9 +3,9 @@
 use super::controller::{Bench, answering, beat, idle, position, serving, told};
 use crate::failover::world::service;
 use tenure_core::{
-    Command, Completeness, Epoch, InstanceStatus, Millis, NodeId, NodeRef, Note, PrimaryState,
-    Role, Surveyed, Wanted,
-    controller::{Hold, HoldCode, Input, OperatorRequest, Output},
+    Command, Completeness, DesiredRole, Epoch, InstanceRole, InstanceStatus, Millis, NodeId,
+    NodeRef, Note, PrimaryState, Surveyed,
+    controller::{ControllerInput, ControllerOutput, Hold, HoldCode, OperatorRequest},
     decision::SwitchoverStep,
 };
 
@@ -33,7 +33,7 @@ impl Move {
         of.bench.pass(20);
         of.from(PrimaryState::Primary(Epoch(1)), 90);
         of.to(90, None);
-        of.bench.tell(Input::Ask {
+        of.bench.tell(ControllerInput::Ask {
             ask: 1,
             request: OperatorRequest::Switchover {
                 service: service(),
@@ -45,12 +45,12 @@ impl Move {
     }
 
     /// Lets time pass, 20 ms at each tick.
-    fn ticks(&mut self, count: u64) -> Vec<Output> {
+    fn ticks(&mut self, count: u64) -> Vec<ControllerOutput> {
         let mut out = Vec::new();
         for _ in 0..count {
             self.bench.now = self.bench.now.after(Millis(20));
             self.bench.quorum();
-            out.extend(self.bench.tell(Input::Tick));
+            out.extend(self.bench.tell(ControllerInput::Tick));
         }
         out
     }
@@ -64,7 +64,7 @@ impl Move {
         status.report.position = position(offset);
         let grant = self.bench.answer(1, beat(7, self.sequence, (5, 1), status));
         let directive = told(&grant).0;
-        let serves = matches!(directive.wanted, Wanted::Primary { .. });
+        let serves = matches!(directive.wanted, DesiredRole::Primary { .. });
         (serves, directive.quiesce.is_some())
     }
 
@@ -82,9 +82,9 @@ impl Move {
 }
 
 /// Why the leader did not move the primary, if it has answered.
-fn refusal(out: &[Output]) -> Option<Hold> {
+fn refusal(out: &[ControllerOutput]) -> Option<Hold> {
     out.iter().find_map(|output| {
-        if let Output::Answer { answer, .. } = output {
+        if let ControllerOutput::Answer { answer, .. } = output {
             Some(answer.clone().expect_err("a hold"))
         } else {
             None
@@ -95,7 +95,7 @@ fn refusal(out: &[Output]) -> Option<Hold> {
 fn following(offset: u64) -> InstanceStatus {
     let mut status = idle();
     status.linked = true;
-    status.report.role = Some((Role::Replica, Epoch(1)));
+    status.report.role = Some((InstanceRole::Replica, Epoch(1)));
     status.report.position = position(offset);
     status
 }

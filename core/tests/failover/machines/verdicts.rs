@@ -4,8 +4,8 @@ use super::controller::{idle, member, position, serving};
 use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::Setup;
 use tenure_core::{
-    Cause, FenceProof, Health, InstanceStatus, LossPolicy, Millis, Presence, ServerId, Wanted,
-    controller::{Hold, Input},
+    Cause, DesiredRole, FenceProof, Health, InstanceStatus, LossPolicy, Millis, Presence, ServerId,
+    controller::{ControllerInput, Hold},
     decision::Activity,
 };
 
@@ -60,7 +60,7 @@ fn silence_counts_only_while_more_than_half_of_the_voters_relay() {
     assert!(matches!(scene.after(250), Err(Hold::ServersSilent { .. })));
     scene
         .bench
-        .tell(Input::Voters((1..=6).map(ServerId).collect()));
+        .tell(ControllerInput::Voters((1..=6).map(ServerId).collect()));
     assert!(matches!(scene.after(0), Err(Hold::ServersSilent { .. })));
 }
 
@@ -147,7 +147,9 @@ fn a_pause_does_not_use_up_the_switchover_of_a_stuck_primary() {
 fn succeeded(status: InstanceStatus) -> Scene {
     let mut scene = Scene::steady(&strict());
     let (member, session) = (member(1), scene.session);
-    scene.bench.tell(Input::SessionEnded { member, session });
+    scene
+        .bench
+        .tell(ControllerInput::SessionEnded { member, session });
     scene.session += 1;
     scene.says(1, status);
     scene
@@ -160,8 +162,8 @@ fn linked_replicas_outweigh_a_new_agents_report_of_an_exit_for_the_grace() {
         linked: false,
         ..following()
     };
-    assert_eq!(scene.says(3, unlinked).wanted, Wanted::Standby);
-    assert_ne!(scene.says(2, following()).wanted, Wanted::Standby);
+    assert_eq!(scene.says(3, unlinked).wanted, DesiredRole::Standby);
+    assert_ne!(scene.says(2, following()).wanted, DesiredRole::Standby);
     scene.run(9_999);
     assert!(matches!(scene.after(0), Err(Hold::StillLinked { .. })));
     scene.run(1);

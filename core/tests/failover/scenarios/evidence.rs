@@ -6,7 +6,7 @@ use crate::fixture::node_name;
 use tenure_core::controller::HoldCode;
 use tenure_core::decision::Hold;
 use tenure_core::{
-    Cause, Completeness, Epoch, FenceProof, LossPolicy, Millis, NodeId, Phase, Role,
+    Cause, Completeness, Epoch, FenceProof, InstanceRole, LossPolicy, Millis, NodeId, Phase,
 };
 
 #[test]
@@ -98,7 +98,7 @@ fn a_killed_agent_gets_a_grace_period() {
             .find(|it| it.node == NodeId(1))
             .and_then(|it| it.report.role)
     };
-    let role = Some((Role::Primary, Epoch(1)));
+    let role = Some((InstanceRole::Primary, Epoch(1)));
     assert_eq!(told(&world), role, "clients are not sent away");
     seamless(&world);
     world.start_agent(1);

@@ -18,7 +18,7 @@ mod verdicts;
 mod years;
 
 use super::world::{Setup, World};
-use tenure_core::decision::{Gap, Unusable};
+use tenure_core::decision::{ProofGap, Unusable};
 use tenure_core::{Command, LossPolicy, Millis, NodeId, NodeRef, Note, PinKind};
 
 /// Three nodes in three zones, in sync and under write load.
@@ -70,7 +70,8 @@ fn pin(node: u64, kind: PinKind) -> Command {
 /// Checks that the proof of completeness lacks this member.
 #[track_caller]
 fn assert_missing(world: &World, node: &str, why: Unusable) {
-    let Some(Gap::TooFewHeard { missing, .. } | Gap::NoneInSyncHeard { missing }) = world.gap()
+    let Some(ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing }) =
+        world.gap()
     else {
         panic!("{:?}", world.held())
     };

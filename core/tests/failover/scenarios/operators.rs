@@ -6,7 +6,7 @@ use crate::fixture::node_name;
 use tenure_core::decision::{Excluded, Hold, PassedOver};
 use tenure_core::{
     Cause, Command, Completeness, Epoch, FenceProof, Lifecycle, LossPolicy, Millis, NodeId,
-    NodeRef, PinKind, Policy, PrimaryPolicy, agent::Input, controller::HoldCode,
+    NodeRef, PinKind, Policy, PrimaryPolicy, agent::AgentInput, controller::HoldCode,
 };
 
 fn hold_code(world: &World) -> Option<HoldCode> {
@@ -72,7 +72,7 @@ fn one_change_at_a_time() {
 #[test]
 fn a_node_that_leaves_hands_over_first() {
     let mut world = world(18);
-    world.tell_agent(1, Input::Leave);
+    world.tell_agent(1, AgentInput::Leave);
     let left = |world: &World| world.notes.iter().any(|it| it.ends_with("n1 left"));
     world.run_until(Millis(500), |world| left(world) && world.moved_to(2));
     assert_eq!(world.cause(), Cause::Drain);

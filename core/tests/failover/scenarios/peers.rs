@@ -1,13 +1,13 @@
 //! Services of peers: the log records changes of their reports, never heartbeats.
 
 use crate::failover::world::{Setup, World, policy};
-use tenure_core::{Health, Kind, LossPolicy, Millis, NodeId, Policy, Role};
+use tenure_core::{Health, InstanceRole, LossPolicy, Millis, NodeId, Policy, ServiceKind};
 
 fn equals(seed: u64, nodes: u64) -> World {
     let mut setup = Setup::of(seed, nodes, policy(LossPolicy::Never));
     setup.services.clear();
     let on: Vec<u64> = (1..=nodes).collect();
-    let setup = setup.with("web", Policy::default_for(Kind::Peers), &on);
+    let setup = setup.with("web", Policy::default_for(ServiceKind::Peers), &on);
     World::new(&setup)
 }
 
@@ -28,7 +28,10 @@ fn reports_of_peers_are_committed_only_when_they_change() {
     let mut world = equals(80, 5);
     world.run_until(Millis(3_000), |world| healthy(world) == 5);
     let instance = world.state.instance(&world.services[0], NodeId(3)).unwrap();
-    assert_eq!(instance.report.role.map(|(role, _)| role), Some(Role::Peer));
+    assert_eq!(
+        instance.report.role.map(|(role, _)| role),
+        Some(InstanceRole::Peer)
+    );
     let committed = world.committed();
     world.run(Millis(30_000));
     assert_eq!(world.committed(), committed, "heartbeats are not logged");

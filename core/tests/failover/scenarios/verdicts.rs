@@ -4,8 +4,9 @@
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, policy, service};
 use tenure_core::{
-    Command, Completeness, Endpoint, Epoch, Health, Kind, Lifecycle, LossPolicy, Millis, NodeId,
-    NodeRef, Note, Outcome, Policy, PrimaryPolicy, RejectCode, Unfit, Unmanaged, controller::Hold,
+    Command, Completeness, Endpoint, Epoch, Health, Lifecycle, LossPolicy, Millis, NodeId, NodeRef,
+    Note, Outcome, Policy, PrimaryPolicy, RejectCode, ServiceKind, Unfit, Unmanaged,
+    controller::Hold,
 };
 
 #[track_caller]
@@ -90,7 +91,8 @@ fn the_last_replica_is_no_spare() {
 fn peers_count_only_while_they_report_and_take_load() {
     let mut setup = Setup::of(304, 2, policy(LossPolicy::Never));
     setup.services.clear();
-    let mut world = World::new(&setup.with("web", Policy::default_for(Kind::Peers), &[1, 2]));
+    let mut world =
+        World::new(&setup.with("web", Policy::default_for(ServiceKind::Peers), &[1, 2]));
     world.run(Millis(3_000));
     assert_eq!(world.verdict(), [""; 0]);
     world.store_mut(1).health = Health::Failing;
@@ -312,7 +314,7 @@ fn servers_that_were_set_back_give_no_epoch_out_twice() {
 fn one_wrong_value_stops_no_primary() {
     let mut world = begun(&Setup::new(310, LossPolicy::Never).with(
         "other",
-        Policy::default_for(Kind::Primary),
+        Policy::default_for(ServiceKind::Primary),
         &[1, 2],
     ));
     let known = world.state.services()[&service()].clone();

@@ -4,7 +4,7 @@ use super::Case;
 use crate::failover::world::{Place, Setup, World, policy, service};
 use tenure_core::{
     Automation, Command, ControlLoss, Lifecycle, LossPolicy, Millis, NodeId, NodeRef, Note,
-    agent::Input,
+    agent::AgentInput,
 };
 
 fn strict() -> Setup {
@@ -311,7 +311,7 @@ pub const ALL: &[Case] = &[
         setup: strict,
         happens: |world| {
             befalls(world, "n1's agent is told to stop");
-            world.tell_agent(1, Input::Leave);
+            world.tell_agent(1, AgentInput::Leave);
             moves(world, 500, 2);
         },
     },

@@ -6,7 +6,7 @@ use tenure_core::{
     Assignment, Cause, Command, Epoch, LossPolicy, Millis, NodeId, NodeRef, Note, Outcome, Policy,
     PrimaryPolicy, Receipt, Revision, Service, ServiceName,
     controller::{Explanation, Forecast, Hold, Moved, OperatorRequest},
-    decision::Gap,
+    decision::ProofGap,
 };
 
 impl World {
@@ -117,7 +117,7 @@ impl World {
     }
 
     /// What the first service's proof of completeness lacks, outside a storm.
-    pub fn gap(&self) -> Option<Gap> {
+    pub fn gap(&self) -> Option<ProofGap> {
         let mut held = self.held()?;
         if let Hold::Unguarded { hold } = held {
             held = *hold;

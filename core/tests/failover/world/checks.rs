@@ -4,7 +4,7 @@ use super::World;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
     Epoch, Millis, Moment,
-    agent::{Input, Standing},
+    agent::{AgentInput, WriteRight},
 };
 
 /// The pause before an agent repeats a fence that has failed.
@@ -98,8 +98,8 @@ impl World {
     }
 
     /// Notes the end of a fence, before the agent hears of it.
-    pub(super) fn note_result(&mut self, node: u64, input: &Input) {
-        if let Input::Acted {
+    pub(super) fn note_result(&mut self, node: u64, input: &AgentInput) {
+        if let AgentInput::Acted {
             service, action, ..
         } = input
         {
@@ -116,7 +116,7 @@ impl World {
         for service in 0..self.services.len() {
             let agent = self.node(node).agent.as_ref();
             let standing = agent.map(|it| it.standing(&self.services[service], now));
-            if !matches!(standing, Some(Standing::Expired | Standing::Deposed))
+            if !matches!(standing, Some(WriteRight::Expired | WriteRight::Deposed))
                 || self.checks.clocks_broken
             {
                 continue;

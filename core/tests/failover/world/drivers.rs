@@ -5,7 +5,7 @@ use crate::failover::store::{Flavor, Process, Store, compare};
 use std::rc::Rc;
 use tenure_core::{
     Endpoint, Millis, Moment, NodeId, Note, ServiceName,
-    agent::{Action, ActionResult, Failure, Input},
+    agent::{Action, ActionError, ActionResult, AgentInput},
 };
 
 /// How often a driver observes its store.
@@ -163,7 +163,7 @@ impl World {
                 }
                 self.shapes.insert(seen.shape());
                 let service = self.services[service].clone();
-                self.tell_agent(node, Input::Observed { service, seen });
+                self.tell_agent(node, AgentInput::Observed { service, seen });
             }
             self.say_stored(node);
         }
@@ -226,15 +226,15 @@ impl World {
         }
         let (result, arrives) = match self.send_action(node, service, what) {
             Some(result) => (
-                result.map_err(|why| Failure::Refused(Note::truncated(&why))),
+                result.map_err(|why| ActionError::Refused(Note::truncated(&why))),
                 self.lasts(200, self.net.weather.slow_driver),
             ),
             None => (
-                Err(Failure::Unknown(Note::truncated("no answer"))),
+                Err(ActionError::Unknown(Note::truncated("no answer"))),
                 self.now.after(NO_ANSWER),
             ),
         };
-        let input = Input::Acted {
+        let input = AgentInput::Acted {
             service: self.services[service].clone(),
             action,
             result,

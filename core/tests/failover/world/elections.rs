@@ -7,7 +7,7 @@ use super::{
     servers::{RAFT_LEASE, drifted},
 };
 use std::collections::BTreeSet;
-use tenure_core::{Millis, Moment, ServerId, controller::Input};
+use tenure_core::{Millis, Moment, ServerId, controller::ControllerInput};
 
 /// What a server knows as a voter.
 #[derive(Debug, Clone, Copy, Default)]
@@ -87,8 +87,8 @@ impl World {
     pub(super) fn quorum(&mut self, server: u64, term: u64, sent: Moment) {
         let it = self.server(server);
         if it.settled && it.leads == Some(term) {
-            self.tell_server(server, Input::Quorum(sent));
-            self.tell_server(server, Input::RelayAlive(ServerId(server)));
+            self.tell_server(server, ControllerInput::Quorum(sent));
+            self.tell_server(server, ControllerInput::RelayAlive(ServerId(server)));
         }
     }
 
@@ -98,7 +98,7 @@ impl World {
         let told = it.settled;
         (it.leads, it.settled, it.stale) = (None, false, None);
         if told {
-            self.tell_server(server, Input::Follow);
+            self.tell_server(server, ControllerInput::Follow);
         }
         self.answer_nobody(server);
     }
@@ -182,8 +182,8 @@ impl World {
             return self.later(Millis(5), Event::Settled { server, term });
         }
         self.server_mut(server).settled = true;
-        self.tell_server(server, Input::Lead { term });
+        self.tell_server(server, ControllerInput::Lead { term });
         let voters: BTreeSet<ServerId> = (1..=3).map(ServerId).collect();
-        self.tell_server(server, Input::Voters(voters));
+        self.tell_server(server, ControllerInput::Voters(voters));
     }
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
     CopyOrder, HolderStatus, Moment, NodeId, OrderKind, OrderProgress, OrderReport, Outcome,
     StoredCopy,
-    agent::Input,
+    agent::AgentInput,
     copies::{
         Checksum, CopiesCommand, Item, ItemName, Ledger, RebalanceStep, Removing, Reported, Stage,
     },
@@ -210,7 +210,7 @@ impl World {
         };
         self.tell_agent(
             node,
-            Input::Stored {
+            AgentInput::Stored {
                 service,
                 holder: store,
             },

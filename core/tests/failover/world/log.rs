@@ -4,7 +4,8 @@
 use super::{Event, Place, World};
 use std::collections::BTreeMap;
 use tenure_core::{
-    Command, Envelope, LossPolicy, Millis, Note, Outcome, Policy, controller::Input, invariants,
+    Command, Envelope, LossPolicy, Millis, Note, Outcome, Policy, controller::ControllerInput,
+    invariants,
 };
 
 /// The undecided proposals.
@@ -100,7 +101,7 @@ impl World {
         outcome: Option<Outcome>,
     ) {
         if self.server(server).settled && self.server(server).leads == Some(term) {
-            self.tell_server(server, Input::Outcome { proposal, outcome });
+            self.tell_server(server, ControllerInput::Outcome { proposal, outcome });
         }
     }
 
@@ -165,7 +166,7 @@ impl World {
         self.tell_entry(&envelope.command, &applied.outcome);
         self.tell_watchers(&applied.events);
         if let Some(leader) = self.leader().filter(|leader| self.server(*leader).settled) {
-            self.tell_server(leader, Input::Applied);
+            self.tell_server(leader, ControllerInput::Applied);
         }
         applied.outcome
     }

@@ -35,7 +35,7 @@ use servers::Server;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
     Millis, Moment, ServiceName, State, Timestamp,
-    agent::{Input, Shape},
+    agent::{AgentInput, Shape},
     controller::{Hold, Moved},
 };
 use told::Told;
@@ -221,7 +221,9 @@ impl World {
             } => self.relayed(via, to, member, &beat),
             Event::Ear { from, to } => self.ear(from, to),
             Event::Carry { via, node, grant } => self.carry(via, node, grant),
-            Event::Grant { node, grant } => self.tell_agent(node, Input::Granted((*grant).clone())),
+            Event::Grant { node, grant } => {
+                self.tell_agent(node, AgentInput::Granted((*grant).clone()))
+            }
             Event::Decide(proposal) => self.decide(proposal),
             Event::Outcome {
                 server,
@@ -230,7 +232,7 @@ impl World {
                 outcome,
             } => self.outcome(server, term, proposal, outcome),
             Event::NodeWakes(node) => self.node_wakes(node),
-            Event::Wake { node, session } => self.tell_session(node, session, Input::Tick),
+            Event::Wake { node, session } => self.tell_session(node, session, AgentInput::Tick),
             Event::Observe {
                 node,
                 session,
@@ -270,7 +272,7 @@ impl World {
     }
 
     /// Gives an agent an input, unless the agent has restarted since.
-    fn tell_session(&mut self, node: u64, session: u64, input: Input) {
+    fn tell_session(&mut self, node: u64, session: u64, input: AgentInput) {
         if self.node(node).session == session {
             self.tell_agent(node, input);
         }

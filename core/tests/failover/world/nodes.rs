@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, rc::Rc};
 use tenure_core::{
     Command, Endpoint, Incarnation, Member, Millis, Moment, NodeId, NodeRef, Outcome,
     PledgeRequest, ServiceName,
-    agent::{Agent, Input, Output, PersistentState, Start},
+    agent::{Agent, AgentInput, AgentOutput, PersistentState, Start},
 };
 
 #[derive(Clone)]
@@ -26,7 +26,7 @@ pub struct Node {
     pub incarnation: u64,
     wakes_at: Moment,
     asks: BTreeMap<u64, (u64, u64)>,
-    inbox: Vec<Input>,
+    inbox: Vec<AgentInput>,
     /// The latest action that a driver was given, by service.
     pub(super) latest: Vec<u64>,
     /// The session that issued each action in `latest`.
@@ -152,7 +152,7 @@ impl World {
 
     pub(super) fn node_wakes(&mut self, node: u64) {
         if self.runs(node) {
-            self.tell_agent(node, Input::Tick);
+            self.tell_agent(node, AgentInput::Tick);
             let inbox = std::mem::take(&mut self.node_mut(node).inbox);
             for input in inbox {
                 self.tell_agent(node, input);
@@ -191,7 +191,7 @@ impl World {
         Some(())
     }
 
-    pub fn tell_agent(&mut self, id: u64, input: Input) {
+    pub fn tell_agent(&mut self, id: u64, input: AgentInput) {
         let now = self.clock(id);
         let runs = self.runs(id);
         if runs {
@@ -204,7 +204,7 @@ impl World {
         if !runs {
             return node.inbox.push(input);
         }
-        node.leaving |= matches!(input, Input::Leave);
+        node.leaving |= matches!(input, AgentInput::Leave);
         let mut out = Vec::new();
         agent.handle(now, input, &mut out);
         let wake = agent.next_tick();
@@ -223,9 +223,9 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, id: u64, output: Output) {
+    fn carry_out(&mut self, id: u64, output: AgentOutput) {
         match output {
-            Output::Heartbeat(beat) => {
+            AgentOutput::Heartbeat(beat) => {
                 let (member, beat) = (self.member(id), Rc::new(beat));
                 self.tell_ghost_of(member, &beat);
                 for server in 1..=3 {
@@ -239,13 +239,13 @@ impl World {
                 }
             }
             // Pass the orders to the model holder.
-            Output::Orders { orders, .. } => self.ordered(id, orders),
-            Output::Act {
+            AgentOutput::Orders { orders, .. } => self.ordered(id, orders),
+            AgentOutput::Act {
                 service,
                 action,
                 what,
             } => self.begin(id, &service, action, what),
-            Output::AskPledge {
+            AgentOutput::AskPledge {
                 request,
                 node,
                 what,
@@ -262,7 +262,7 @@ impl World {
                 };
                 self.hop(Place::Node(id), Place::Node(node.0), event);
             }
-            Output::AnswerPledge { ask, pledged } => {
+            AgentOutput::AnswerPledge { ask, pledged } => {
                 let Some((to, request)) = self.node_mut(id).asks.remove(&ask) else {
                     return;
                 };
@@ -274,8 +274,8 @@ impl World {
                 };
                 self.hop(Place::Node(id), Place::Node(to), event);
             }
-            Output::Persist(kept) => self.node_mut(id).kept = Some(kept),
-            Output::Left => self.note(&format!("n{id} left")),
+            AgentOutput::Persist(kept) => self.node_mut(id).kept = Some(kept),
+            AgentOutput::Left => self.note(&format!("n{id} left")),
         }
     }
 
@@ -285,14 +285,14 @@ impl World {
         if self.node(to).agent.is_some() {
             self.node_mut(to).asks.insert(ask, (from, request));
             let request = what.clone();
-            self.tell_agent(to, Input::PledgeAsked { ask, request });
+            self.tell_agent(to, AgentInput::PledgeAsked { ask, request });
         }
     }
 
     pub(super) fn pledge_answered(&mut self, to: u64, from: u64, request: u64, pledged: bool) {
         self.count(if pledged { "pledged" } else { "pledge refused" });
         let from = NodeId(from);
-        let answered = Input::PledgeAnswered {
+        let answered = AgentInput::PledgeAnswered {
             request,
             from,
             pledged,

@@ -93,7 +93,7 @@ pub enum Event {
     Tell {
         node: u64,
         session: u64,
-        input: Rc<agent::Input>,
+        input: Rc<agent::AgentInput>,
     },
     PledgeAsk {
         from: u64,

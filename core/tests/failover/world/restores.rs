@@ -4,7 +4,7 @@ use super::{Event, Place, World, elections::Voter};
 use std::{collections::BTreeSet, rc::Rc};
 use tenure_core::{
     Command, Endpoint, Envelope, Era, Heartbeat, Member, NodeId, Note, Restore, ServerId, State,
-    controller::{Controller, Input, Output},
+    controller::{Controller, ControllerInput, ControllerOutput},
 };
 
 /// An old leader with a quorum of other old servers. Its log commits at once.
@@ -88,9 +88,9 @@ impl World {
         let Some(server) = self.ghost.as_ref().map(|it| it.server) else {
             return;
         };
-        self.tell_ghost(Input::Quorum(self.server_clock(server)));
-        (1..=3).for_each(|id| self.tell_ghost(Input::RelayAlive(ServerId(id))));
-        self.tell_ghost(Input::Tick);
+        self.tell_ghost(ControllerInput::Quorum(self.server_clock(server)));
+        (1..=3).for_each(|id| self.tell_ghost(ControllerInput::RelayAlive(ServerId(id))));
+        self.tell_ghost(ControllerInput::Tick);
     }
 
     pub(super) fn tell_ghost_of(&mut self, member: Member, beat: &Heartbeat) {
@@ -100,11 +100,11 @@ impl World {
             .filter(|it| it.reaches.contains(&member.node.0))
         {
             let (via, beat) = (ServerId(ghost.server), beat.clone());
-            self.tell_ghost(Input::Heartbeat { via, member, beat });
+            self.tell_ghost(ControllerInput::Heartbeat { via, member, beat });
         }
     }
 
-    fn tell_ghost(&mut self, input: Input) {
+    fn tell_ghost(&mut self, input: ControllerInput) {
         let Some(mut ghost) = self.ghost.take() else {
             return;
         };
@@ -116,7 +116,9 @@ impl World {
                 .handle(now, stamp, &ghost.state, input, &mut out);
             for output in out {
                 match output {
-                    Output::Grant { grant, .. } if ghost.reaches.contains(&grant.member.node.0) => {
+                    ControllerOutput::Grant { grant, .. }
+                        if ghost.reaches.contains(&grant.member.node.0) =>
+                    {
                         let (node, grant) = (grant.member.node.0, Rc::new(grant));
                         self.hop(
                             Place::Server(ghost.server),
@@ -124,7 +126,7 @@ impl World {
                             Event::Grant { node, grant },
                         );
                     }
-                    Output::Propose { proposal, command } => {
+                    ControllerOutput::Propose { proposal, command } => {
                         self.note(&format!("the old leader commits {command:?}"));
                         let envelope = Envelope {
                             by: None,
@@ -139,9 +141,14 @@ impl World {
                                 .apply(ghost.state.applied().next(), &envelope)
                                 .outcome,
                         );
-                        inputs.extend([Input::Outcome { proposal, outcome }, Input::Applied]);
+                        inputs.extend([
+                            ControllerInput::Outcome { proposal, outcome },
+                            ControllerInput::Applied,
+                        ]);
                     }
-                    Output::Grant { .. } | Output::Answer { .. } | Output::Note(_) => {}
+                    ControllerOutput::Grant { .. }
+                    | ControllerOutput::Answer { .. }
+                    | ControllerOutput::Note(_) => {}
                 }
             }
         }

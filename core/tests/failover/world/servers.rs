@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, rc::Rc};
 use tenure_core::decision::Notice;
 use tenure_core::{
     Grant, Heartbeat, Member, Millis, Moment, ServerId, State,
-    controller::{Controller, Input, OperatorRequest, Output, Site},
+    controller::{Controller, ControllerInput, ControllerOutput, OperatorRequest, ServerContext},
 };
 
 /// No other leader is elected for this long after a leader's message.
@@ -30,12 +30,12 @@ pub struct Server {
     pub granted: BTreeMap<Member, u64>,
     /// The stale state of a deposed leader that has not noticed yet.
     pub stale: Option<State>,
-    inbox: Vec<Input>,
+    inbox: Vec<ControllerInput>,
 }
 
 impl Server {
     pub fn new(id: u64) -> Self {
-        let site = Site {
+        let site = ServerContext {
             server: ServerId(id),
             raft_lease: RAFT_LEASE,
         };
@@ -102,7 +102,7 @@ impl World {
         self.ask += 1;
         let ask = self.ask;
         if let Some(leader) = self.leader() {
-            self.tell_server(leader, Input::Ask { ask, request });
+            self.tell_server(leader, ControllerInput::Ask { ask, request });
         }
         ask
     }
@@ -110,7 +110,7 @@ impl World {
     pub(super) fn tick(&mut self) {
         for id in 1..=3 {
             if self.server(id).settled && self.is_awake(id) {
-                self.tell_server(id, Input::Tick);
+                self.tell_server(id, ControllerInput::Tick);
             }
         }
         self.tick_ghost();
@@ -118,7 +118,7 @@ impl World {
         self.later(super::TICK, Event::Tick);
     }
 
-    pub(super) fn tell_server(&mut self, id: u64, input: Input) {
+    pub(super) fn tell_server(&mut self, id: u64, input: ControllerInput) {
         let (now, wall) = (self.server_clock(id), self.wall());
         let awake = self.is_awake(id);
         let server = self.servers.get_mut(&id).expect("the server exists");
@@ -135,15 +135,17 @@ impl World {
         controller.handle(now, wall, state, input, &mut out);
         for output in out {
             match output {
-                Output::Grant { via, grant } => {
+                ControllerOutput::Grant { via, grant } => {
                     if grant.lease.0 > 0 && grant.lease < grant.pledge_max {
                         self.count("lease fitted");
                     }
                     self.send_grant(id, via.0, grant);
                 }
-                Output::Propose { proposal, command } => self.propose(id, proposal, command),
-                Output::Answer { ask, answer } => drop(self.answers.insert(ask, answer)),
-                Output::Note(notice) => {
+                ControllerOutput::Propose { proposal, command } => {
+                    self.propose(id, proposal, command)
+                }
+                ControllerOutput::Answer { ask, answer } => drop(self.answers.insert(ask, answer)),
+                ControllerOutput::Note(notice) => {
                     if let Notice::Held { hold, .. } = &notice {
                         self.count(&format!("held: {}", hold.kind()));
                     }
@@ -200,13 +202,13 @@ impl World {
     fn heard(&mut self, server: u64, via: u64, member: Member, beat: &Heartbeat) {
         if self.server(server).settled && self.is_told(server, via, member, beat.session) {
             let (via, beat) = (ServerId(via), beat.clone());
-            self.tell_server(server, Input::Heartbeat { via, member, beat });
+            self.tell_server(server, ControllerInput::Heartbeat { via, member, beat });
         }
     }
 
     pub(super) fn ear(&mut self, from: u64, to: u64) {
         if self.server(to).settled {
-            self.tell_server(to, Input::RelayAlive(ServerId(from)));
+            self.tell_server(to, ControllerInput::RelayAlive(ServerId(from)));
         }
     }
 

@@ -3,9 +3,9 @@
 use super::{Event, World};
 use std::rc::Rc;
 use tenure_core::{
-    Command, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceStatus, Member, Millis, Moment,
-    NodeId, NodeRef, PledgeRequest, Presence, PrimaryState, Report, Role, State,
-    agent::Input as AgentInput, controller::Input,
+    Command, Epoch, Grant, Health, Heartbeat, Incarnation, InstanceRole, InstanceStatus, Member,
+    Millis, Moment, NodeId, NodeRef, PledgeRequest, Presence, PrimaryState, Report, State,
+    agent::AgentInput, controller::ControllerInput,
 };
 
 /// After this long without a heartbeat, a server lets another process speak for a member.
@@ -37,7 +37,7 @@ impl World {
             } else {
                 "agent refused because of another"
             });
-            self.tell_leader(server, Input::Doubled(member));
+            self.tell_leader(server, ControllerInput::Doubled(member));
             return false;
         }
         let heard_at = now;
@@ -66,10 +66,10 @@ impl World {
         {
             seats.remove(&member);
         }
-        self.tell_leader(server, Input::SessionEnded { member, session });
+        self.tell_leader(server, ControllerInput::SessionEnded { member, session });
     }
 
-    fn tell_leader(&mut self, server: u64, input: Input) {
+    fn tell_leader(&mut self, server: u64, input: ControllerInput) {
         if self.server(server).settled {
             self.tell_server(server, input);
         }
@@ -199,7 +199,7 @@ impl World {
                 } else {
                     Health::Healthy
                 },
-                role: (!gone).then_some((Role::Primary, epoch)),
+                role: (!gone).then_some((InstanceRole::Primary, epoch)),
                 ..Report::default()
             },
             presence: if gone {

@@ -3,7 +3,7 @@
 use super::World;
 use std::fmt::Write as _;
 use tenure_core::{
-    Command, Epoch, Moment, Outcome, Position, Receipt, Role,
+    Command, Epoch, InstanceRole, Moment, Outcome, Position, Receipt,
     agent::{Action, ActionResult},
 };
 
@@ -224,7 +224,7 @@ fn sentence(command: &Command) -> String {
     if let Command::ReportInstance { member, report, .. } = command {
         let role = match report.role {
             None => "no role".to_owned(),
-            Some((Role::Primary, epoch)) => format!("primary in epoch {epoch}: serves"),
+            Some((InstanceRole::Primary, epoch)) => format!("primary in epoch {epoch}: serves"),
             Some((role, epoch)) => format!("{role} in epoch {epoch}"),
         };
         return format!("n{} is {}, {role}", member.node, report.health);

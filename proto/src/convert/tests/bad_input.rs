@@ -325,7 +325,7 @@ fn a_topology_that_names_something_twice_is_refused() {
     };
     let service = v1::topology::Service {
         name: "s".to_owned(),
-        policy: Some(wire(&Policy::default_for(Kind::Peers))),
+        policy: Some(wire(&Policy::default_for(ServiceKind::Peers))),
         instances: vec![instance],
         first_primary: String::new(),
     };

@@ -12,7 +12,7 @@ use prost::Message;
 use std::fmt::Debug;
 use tenure_core::{
     Command, ControlLoss, Detail, Event, Grant, Heartbeat, Key, PledgeRequest, Receipt, Record,
-    Reject, RejectCode, Step, Subject,
+    Reject, RejectCode, Subject, TopologyStep,
     controller::{Explanation, Hold},
 };
 use tenure_garble::{frugally, garbled};
@@ -69,8 +69,8 @@ fn rejects() -> Vec<Reject> {
     RejectCode::ALL.iter().map(reject).collect()
 }
 
-fn steps() -> Vec<Step> {
-    let step = |command| Step {
+fn steps() -> Vec<TopologyStep> {
+    let step = |command| TopologyStep {
         what: tenure_core::decision::PlanStep::RemoveService {
             service: tenure_core::ServiceName::new("web").unwrap(),
         },
@@ -143,8 +143,8 @@ proptest! {
     }
 
     #[test]
-    fn plans(bytes in any_of::<v1::plan_response::Step, Step>(steps())) {
-        parsed::<v1::plan_response::Step, Step>(&bytes);
+    fn plans(bytes in any_of::<v1::plan_response::Step, TopologyStep>(steps())) {
+        parsed::<v1::plan_response::Step, TopologyStep>(&bytes);
     }
 
     #[test]

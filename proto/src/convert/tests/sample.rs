@@ -4,11 +4,11 @@ use super::automation;
 use std::{collections::BTreeMap, sync::Arc};
 use tenure_core::{
     AgentFacts, Assignment, Attributes, BarrierKind, ClientId, Command, CopiesPolicy, Endpoint,
-    Epoch, Health, HistoryEntry, HistoryEvent, Incarnation, Instance, InstanceFacts, Kind,
-    Lifecycle, Loss, LossPolicy, Member, MemoryLimit, Millis, Node, NodeId, NodeName, NodeRef,
-    Note, Pin, PinKind, Policy, Position, PrimaryPolicy, Record, Report, Revision, Role, ServerId,
-    ServerRecord, ServerStatus, Service, ServiceName, Settings, Subject, TestWrite, Timestamp,
-    Unfit, Unmanaged, Zone,
+    Epoch, Health, HistoryEntry, HistoryEvent, Incarnation, Instance, InstanceFacts, InstanceRole,
+    Lifecycle, Loss, LossPolicy, Member, MemoryLimit, Millis, NodeId, NodeName, NodeRecord,
+    NodeRef, Note, Pin, PinKind, Policy, Position, PrimaryPolicy, Record, Report, Revision,
+    ServerId, ServerRecord, ServerStatus, Service, ServiceKind, ServiceName, Settings, Subject,
+    TestWrite, Timestamp, Unfit, Unmanaged, Zone,
 };
 
 pub(super) fn note(text: &str) -> Note {
@@ -64,7 +64,10 @@ pub(super) fn policies() -> Vec<Policy> {
         ..CopiesPolicy::default()
     };
     let mut all: Vec<Policy> = losses.map(with).into();
-    all.extend([Policy::default_for(Kind::Peers), Policy::Copies(spread)]);
+    all.extend([
+        Policy::default_for(ServiceKind::Peers),
+        Policy::Copies(spread),
+    ]);
     all
 }
 
@@ -77,9 +80,9 @@ pub(super) fn reports() -> Vec<Report> {
         Health::Failing,
     ];
     let roles = [
-        Some((Role::Primary, Epoch(4))),
-        Some((Role::Replica, Epoch(0))),
-        Some((Role::Peer, Epoch(0))),
+        Some((InstanceRole::Primary, Epoch(4))),
+        Some((InstanceRole::Replica, Epoch(0))),
+        Some((InstanceRole::Peer, Epoch(0))),
         None,
     ];
     let mut all = vec![Report::default()];
@@ -138,8 +141,8 @@ pub(super) fn reports() -> Vec<Report> {
     all
 }
 
-pub(super) fn nodes() -> Vec<Node> {
-    let with = |lifecycle| Node {
+pub(super) fn nodes() -> Vec<NodeRecord> {
+    let with = |lifecycle| NodeRecord {
         id: NodeId(7),
         name: name(),
         zone: (lifecycle != Lifecycle::Joining).then(|| Zone::new("z1").unwrap()),

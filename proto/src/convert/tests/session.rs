@@ -6,10 +6,10 @@ use super::{
 };
 use crate::v1;
 use tenure_core::{
-    ControlLoss, CopyOrder, Directive, Endpoint, Epoch, Grant, Heartbeat, HolderStatus,
-    Incarnation, InstanceStatus, Millis, NodeId, OrderKind, OrderProgress, OrderReport,
-    PledgeRequest, Pledger, Position, Presence, PrimaryState, Rejoin, Report, Returned, ServerId,
-    ServiceName, Source, StoredCopy, Surveyed, Wanted,
+    ControlLoss, CopyOrder, DesiredRole, Directive, Endpoint, Epoch, Grant, Heartbeat,
+    HolderStatus, Incarnation, InstanceStatus, Millis, NodeId, OrderKind, OrderProgress,
+    OrderReport, PledgeRequest, Pledger, Position, Presence, PrimaryState, Rejoin, Report,
+    Returned, ServerId, ServiceName, Source, StoredCopy, Surveyed,
     copies::{Checksum, ItemName},
 };
 
@@ -198,14 +198,14 @@ pub(super) fn beat() -> Heartbeat {
     }
 }
 
-fn wishes() -> Vec<Wanted> {
+fn wishes() -> Vec<DesiredRole> {
     let pledger = |agent: Option<Endpoint>| Pledger {
         incarnation: Incarnation(3),
         instance: endpoint(),
         agent,
     };
     vec![
-        Wanted::Primary {
+        DesiredRole::Primary {
             write_acks: 1,
             strict: true,
             members: [
@@ -215,18 +215,18 @@ fn wishes() -> Vec<Wanted> {
             .into(),
             detached: [NodeId(9)].into(),
         },
-        Wanted::Primary {
+        DesiredRole::Primary {
             write_acks: 0,
             strict: false,
             members: [].into(),
             detached: [].into(),
         },
-        Wanted::Replica {
+        DesiredRole::Replica {
             primary: NodeId(7),
             endpoint: endpoint(),
         },
-        Wanted::Standby,
-        Wanted::Peer,
+        DesiredRole::Standby,
+        DesiredRole::Peer,
     ]
 }
 

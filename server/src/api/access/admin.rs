@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use tenure_core::access::{
-    AccessCommand, Fingerprint, INVITE_LASTS_MAX, Identity, Invite, Principal, Rights, Role,
+    AccessCommand, AccessRole, Fingerprint, INVITE_LASTS_MAX, Identity, JoinTokenRecord, Principal,
+    Rights,
 };
 use tenure_core::{Endpoint, LoginName, Millis, NodeRef, ServiceName, State, Timestamp};
 use tenure_proto::identity::{InviteLine, PrivateKey, Signer, fingerprint};
@@ -46,7 +47,7 @@ impl Service {
             servers.take(ADDRESSES).collect(),
         )
         .map_err(failed)?;
-        let invite = Invite {
+        let invite = JoinTokenRecord {
             id: fingerprint(&line.secret),
             name,
             rights: Rights { role, services },
@@ -167,11 +168,11 @@ fn missing() -> Status {
     refusal::not_found("there is no such node, login or invite: `tenure access who` lists them")
 }
 
-fn role(text: &str) -> Result<Role, Status> {
-    Role::parse(text).ok_or_else(|| {
+fn role(text: &str) -> Result<AccessRole, Status> {
+    AccessRole::parse(text).ok_or_else(|| {
         refusal::invalid(format!(
             "role: must be one of {}",
-            tenure_core::wording::join(&Role::ALL, ", ")
+            tenure_core::wording::join(&AccessRole::ALL, ", ")
         ))
     })
 }

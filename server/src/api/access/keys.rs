@@ -1,6 +1,6 @@
 //! Accepts keys and signs their certificates. The leader signs only after the state has the key.
 
-use tenure_core::access::{AccessCommand, Denied, Fingerprint, KeyEntry, Principal, Role};
+use tenure_core::access::{AccessCommand, AccessRole, Denied, Fingerprint, KeyEntry, Principal};
 use tenure_core::{Ask, Endpoint, NodeId, NodeName, Note, Revision, State, Subject};
 use tenure_proto::identity::{Presented, PublicKey, Signer, fingerprint};
 use tenure_proto::v1;
@@ -88,7 +88,7 @@ impl Service {
                     .is_ok(),
                 ask_again_ms: STANDING_EVERY_MS * state.access().identities.len() as u64,
                 modified: identity.modified.0,
-                due: is_due && identity.rights.role != Role::Server,
+                due: is_due && identity.rights.role != AccessRole::Server,
                 next_key: identity
                     .next
                     .map(|it| it.key.0.to_vec().into())

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::State;
-use tenure_core::access::{Denied, Principal, Rights, Role};
+use tenure_core::access::{AccessRole, Denied, Principal, Rights};
 use tenure_proto::v1::who_response::Entry;
 
 use crate::clock;
@@ -24,7 +24,7 @@ pub(super) fn entries(state: &State, places: &BTreeMap<Principal, BTreeSet<Strin
     for (who, identity) in &registry.identities {
         // A server renews its own certificate without telling the state. So a server never counts as outdated.
         let is_behind =
-            Some(identity.key.authority) != newest && identity.rights.role != Role::Server;
+            Some(identity.key.authority) != newest && identity.rights.role != AccessRole::Server;
         let standing = match state.identity(who, now) {
             Ok(_) if is_behind => "old-authority",
             Ok(_) => "valid",

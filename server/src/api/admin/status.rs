@@ -7,9 +7,9 @@ use crate::{caller::Author, clock};
 use futures::future::join_all;
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use tenure_core::{
-    Ask, Assignment, Disk, Finding, LogIndex, LogState, Millis, Note, Problem, ServerId,
+    Ask, Assignment, DiskUsage, Finding, LogIndex, LogState, Millis, Note, Problem, ServerId,
     ServiceName, Severity, State, Subject,
-    access::Concern,
+    access::AccessProblem,
     controller::{Controller, Hold},
 };
 use tenure_proto::v1;
@@ -278,7 +278,7 @@ impl Verdicts {
         match self.consensus.access() {
             Some(access) => findings.extend(access.findings(state)),
             None if self.consensus.links().peers.is_exposed => {
-                findings.push(Concern::Open.about(Subject::Cluster));
+                findings.push(AccessProblem::Open.about(Subject::Cluster));
             }
             None => {}
         }
@@ -337,7 +337,7 @@ fn disk_findings(log: &v1::RaftStatusResponse) -> Vec<Finding> {
         let (age, why) = (Millis(age), log.backup_error.clone());
         Problem::BackupOld { age, why }.of(Subject::Server(server), Severity::Warning)
     });
-    Disk { free, total, sync }
+    DiskUsage { free, total, sync }
         .findings(server)
         .chain(late)
         .collect()

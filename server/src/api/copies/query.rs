@@ -5,7 +5,7 @@ use crate::api::{parse, refusal};
 use crate::hub::DiskReport;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tenure_core::copies::{Item, ItemName, Ledger, Located, Reader, Refusal};
+use tenure_core::copies::{CopiesRefusal, Item, ItemName, Ledger, Located, Reader};
 use tenure_core::{NodeId, ServiceName, State, Zone};
 use tenure_proto::{copies as wire, v1};
 use tonic::Status;
@@ -19,7 +19,7 @@ const NAMED_DEFAULT: usize = 20;
 /// Items in any answer, at most.
 const NAMED_MAX: usize = 4_096;
 
-type Answer = Result<Located, Refusal>;
+type Answer = Result<Located, CopiesRefusal>;
 
 fn holder_at(state: &State, service: &ServiceName, node: NodeId) -> v1::Holder {
     let record = state.nodes().get(&node);
@@ -46,12 +46,12 @@ fn holders_at(state: &State, service: &ServiceName, nodes: BTreeSet<NodeId>) -> 
 
 fn locate(
     ledger: &Ledger,
-    items: &[Result<ItemName, Refusal>],
+    items: &[Result<ItemName, CopiesRefusal>],
     zone: Option<&Zone>,
     loads: &BTreeMap<NodeId, u32>,
 ) -> Vec<Answer> {
     let reader = Reader { zone, loads };
-    let one = |item: &Result<ItemName, Refusal>| match item {
+    let one = |item: &Result<ItemName, CopiesRefusal>| match item {
         Ok(item) => ledger.locate_item(item, reader),
         Err(refusal) => Err(refusal.clone()),
     };
@@ -74,7 +74,7 @@ impl Service {
             Zone::new(text).map_err(|why| refusal::invalid(format!("zone: {why}")))
         })?;
         let names = request.items.iter().map(|name| ItemName::new(name));
-        let names: Vec<Result<ItemName, Refusal>> = names.collect();
+        let names: Vec<Result<ItemName, CopiesRefusal>> = names.collect();
         let check = |state: &State| check_ledger(state, &service);
         let (header, checked) = self.reads.read(request.consistency, check).await?;
         checked?;
@@ -91,7 +91,7 @@ impl Service {
     pub(super) fn located_now(
         &self,
         service: &ServiceName,
-        names: &[Result<ItemName, Refusal>],
+        names: &[Result<ItemName, CopiesRefusal>],
     ) -> Result<(v1::Header, Vec<v1::Located>, Vec<v1::Holder>), Status> {
         let header = self.header();
         let (items, holders) = self.look_up(service, names, None)?;
@@ -102,7 +102,7 @@ impl Service {
     fn look_up(
         &self,
         service: &ServiceName,
-        names: &[Result<ItemName, Refusal>],
+        names: &[Result<ItemName, CopiesRefusal>],
         zone: Option<&Zone>,
     ) -> Result<(Vec<v1::Located>, Vec<v1::Holder>), Status> {
         let loads = self.loads(service);
@@ -261,7 +261,7 @@ fn summaries(
     ledger: &Ledger,
     reports: &BTreeMap<NodeId, DiskReport>,
 ) -> Vec<v1::HolderSummary> {
-    let one = |holder: &tenure_core::copies::Holder| {
+    let one = |holder: &tenure_core::copies::HolderState| {
         let report = reports.get(&holder.node());
         v1::HolderSummary {
             name: holder_at(state, service, holder.node()).name,

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use tenure_core::{
-    Endpoint, Epoch, Instance, Kind, Lifecycle, Millis, NodeName, Role, ServiceName, State, Zone,
+    Endpoint, Epoch, Instance, InstanceRole, Lifecycle, Millis, NodeName, ServiceKind, ServiceName,
+    State, Zone,
 };
 use tokio::time::Instant;
 
@@ -85,7 +86,7 @@ pub(crate) fn host_and_port(endpoint: &str) -> (&str, u16) {
 /// One service, as clients should see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Listing {
-    pub(crate) kind: Kind,
+    pub(crate) kind: ServiceKind,
     /// The last primary that has confirmed, with its epoch. Without such a primary, the assigned one.
     pub(crate) primary: Option<(Entry, Epoch)>,
     pub(crate) standing: Standing,
@@ -141,7 +142,7 @@ impl Listing {
 
     /// The instances of a group that clients may use.
     pub(crate) fn group(&self, group: Group) -> Vec<&Entry> {
-        match (group, self.kind == Kind::Primary) {
+        match (group, self.kind == ServiceKind::Primary) {
             (Group::Default | Group::Primary, true) => {
                 let primary = self.primary.iter().filter(|_| !self.is_down());
                 primary.map(|(entry, _)| entry).collect()
@@ -174,7 +175,7 @@ fn assigned<'a>(state: &'a State, name: &ServiceName) -> Option<(&'a NodeName, E
         || state.instances(name).any(|it| it.report.role.is_some());
     let serves = if has_agents {
         instance.reported_in == member.incarnation
-            && instance.report.role == Some((Role::Primary, epoch))
+            && instance.report.role == Some((InstanceRole::Primary, epoch))
     } else {
         // An operator's report has no role, so health alone decides.
         state.health(instance).serves()
@@ -182,14 +183,14 @@ fn assigned<'a>(state: &'a State, name: &ServiceName) -> Option<(&'a NodeName, E
     Some((&state.nodes().get(&member.node)?.name, epoch, serves))
 }
 
-fn entry(state: &State, kind: Kind, instance: &Instance) -> Option<Entry> {
+fn entry(state: &State, kind: ServiceKind, instance: &Instance) -> Option<Entry> {
     let node = state.nodes().get(&instance.node)?;
     let fits = match kind {
-        Kind::Primary => {
+        ServiceKind::Primary => {
             is_replica(state, instance)
                 && !matches!(node.lifecycle, Lifecycle::Draining | Lifecycle::Maintenance)
         }
-        Kind::Peers | Kind::Copies => state.takes_load(node.id),
+        ServiceKind::Peers | ServiceKind::Copies => state.takes_load(node.id),
     };
     Some(Entry {
         node: node.name.clone(),
@@ -204,7 +205,7 @@ fn entry(state: &State, kind: Kind, instance: &Instance) -> Option<Entry> {
 
 fn is_replica(state: &State, instance: &Instance) -> bool {
     match instance.report.role {
-        Some((role, _)) => role == Role::Replica,
+        Some((role, _)) => role == InstanceRole::Replica,
         // Replicas detach during a failover, but reads must go on. So an in-sync instance without a role counts.
         None => state
             .assignment(&instance.service)
@@ -217,12 +218,16 @@ mod tests {
     use super::*;
     use std::sync::Arc;
     use tenure_core::{
-        Assignment, Attributes, Health, Incarnation, Node, NodeId, Note, Policy, PrimaryPolicy,
-        Record, Report, Revision, Service,
+        Assignment, Attributes, Health, Incarnation, NodeId, NodeRecord, Note, Policy,
+        PrimaryPolicy, Record, Report, Revision, Service,
     };
 
     /// Two instances with these roles. The node whose number equals the epoch is assigned.
-    fn state(service: &ServiceName, epoch: u64, roles: [Option<(Role, Epoch)>; 2]) -> State {
+    fn state(
+        service: &ServiceName,
+        epoch: u64,
+        roles: [Option<(InstanceRole, Epoch)>; 2],
+    ) -> State {
         let (mut state, created, modified) = (State::default(), Revision(1), Revision(1));
         let (name, policy) = (service.clone(), Policy::Primary(PrimaryPolicy::default()));
         state.put(Record::Service(Arc::new(Service {
@@ -232,7 +237,7 @@ mod tests {
             modified,
         })));
         for (number, role) in (1..).zip(roles) {
-            state.put(Record::Node(Arc::new(Node {
+            state.put(Record::Node(Arc::new(NodeRecord {
                 id: NodeId(number),
                 name: NodeName::new(&format!("db-{number}")).unwrap(),
                 zone: None,
@@ -271,8 +276,8 @@ mod tests {
     fn a_new_primary_is_listed_only_after_it_has_confirmed() {
         let (service, now) = (ServiceName::new("redis").unwrap(), Instant::now());
         let (primary, replica) = (
-            |epoch| Some((Role::Primary, Epoch(epoch))),
-            Some((Role::Replica, Epoch(1))),
+            |epoch| Some((InstanceRole::Primary, Epoch(epoch))),
+            Some((InstanceRole::Replica, Epoch(1))),
         );
         let mut before = None;
         for (epoch, roles, named, standing) in [

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::controller::{Controller, Hold, ServiceForecast};
-use tenure_core::{Finding, Kind, OrderKind, Problem, ServiceName, Severity, Subject};
+use tenure_core::{Finding, OrderKind, Problem, ServiceKind, ServiceName, Severity, Subject};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
@@ -111,11 +111,11 @@ impl Asker {
         let mut page = Page::default();
         self.nodes(&mut page).await?;
         let services = self.consensus.reader().read(|it| it.services().clone());
-        let of_kind = |kind: Kind| -> Vec<ServiceName> {
+        let of_kind = |kind: ServiceKind| -> Vec<ServiceName> {
             let services = services.values().filter(|it| it.kind() == kind);
             services.map(|it| it.name.clone()).collect()
         };
-        let primaries = of_kind(Kind::Primary);
+        let primaries = of_kind(ServiceKind::Primary);
         let forecasts = self
             .control
             .query_each(&primaries, Controller::service_forecast)
@@ -125,7 +125,7 @@ impl Asker {
                 write_forecast(&mut page, service, &forecast);
             }
         }
-        for service in of_kind(Kind::Copies) {
+        for service in of_kind(ServiceKind::Copies) {
             let asked = service.clone();
             let counts = self.control.query(move |controller, _, _, _| {
                 Some(ORDERS.map(|(name, kind)| (name, controller.copy_orders(&asked, kind))))

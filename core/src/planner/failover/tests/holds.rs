@@ -6,7 +6,7 @@ fn name(text: &str) -> NodeName {
     word(NodeName::new, text)
 }
 
-pub(super) fn unproven(gap: Gap, loss: LossPolicy) -> Hold {
+pub(super) fn unproven(gap: ProofGap, loss: LossPolicy) -> Hold {
     Hold::NotProven {
         service: word(ServiceName::new, "db"),
         gap,
@@ -16,9 +16,9 @@ pub(super) fn unproven(gap: Gap, loss: LossPolicy) -> Hold {
 }
 
 /// The gap of a proof that lacks only the answer of `node`.
-pub(super) fn one_too_few(heard: usize, node: &str, why: Unusable) -> Gap {
+pub(super) fn one_too_few(heard: usize, node: &str, why: Unusable) -> ProofGap {
     let node = name(node);
-    Gap::TooFewHeard {
+    ProofGap::TooFewHeard {
         heard,
         members: heard.saturating_add(1),
         more_than: heard,
@@ -32,7 +32,7 @@ fn held(hold: Hold, change: Change) {
 }
 
 #[track_caller]
-fn lacks(gap: Gap, change: Change) {
+fn lacks(gap: ProofGap, change: Change) {
     held(unproven(gap, LossPolicy::Never), change);
 }
 
@@ -78,21 +78,21 @@ fn a_failover_is_held_if_no_instance_may_take_over() {
 
 #[test]
 fn a_failover_is_held_if_the_answers_prove_nothing() {
-    lacks(Gap::NoWriteAcks, |it| it.write_acks = 0);
+    lacks(ProofGap::NoWriteAcks, |it| it.write_acks = 0);
     lacks(one_too_few(2, "n4", Unusable::NoAnswer), |it| {
         it.of(4).answered = false
     });
     lacks(one_too_few(2, "n3", Unusable::Restarted), |it| {
         it.of(3).data_intact = false
     });
-    lacks(Gap::OnlyPrimaryInSync, |it| {
+    lacks(ProofGap::OnlyPrimaryInSync, |it| {
         it.assignment = assignment(&[], &[2, 3, 4]);
     });
     let missing = vec![Missing {
         node: name("n2"),
         why: Unusable::NoAnswer,
     }];
-    lacks(Gap::NoneInSyncHeard { missing }, |it| {
+    lacks(ProofGap::NoneInSyncHeard { missing }, |it| {
         it.assignment = assignment(&[2], &[3, 4]);
         (it.write_acks, it.of(2).answered) = (2, false);
     });
@@ -100,7 +100,7 @@ fn a_failover_is_held_if_the_answers_prove_nothing() {
 
 #[test]
 fn a_failover_is_held_if_the_best_candidate_is_not_proven() {
-    let ahead = |why| Gap::AheadButUnfit {
+    let ahead = |why| ProofGap::AheadButUnfit {
         node: name("n2"),
         best: name("n3"),
         why,
@@ -111,7 +111,7 @@ fn a_failover_is_held_if_the_best_candidate_is_not_proven() {
     lacks(ahead(PassedOver::NotNamed), |it| {
         (it.only, it.of(2).position) = (Some(3), at("h", 101));
     });
-    let differ = |node, best| Gap::NotComparable {
+    let differ = |node, best| ProofGap::NotComparable {
         node: name(node),
         best: name(best),
     };
@@ -126,7 +126,7 @@ fn a_failover_is_held_if_the_best_candidate_is_not_proven() {
 
 #[test]
 fn a_failover_is_held_if_the_best_candidate_restarted() {
-    lacks(Gap::Restarted { best: name("n3") }, |it| {
+    lacks(ProofGap::Restarted { best: name("n3") }, |it| {
         (it.write_acks, it.only, it.of(3).data_intact) = (2, Some(3), false);
     });
 }

@@ -6,7 +6,7 @@ mod holds;
 use super::*;
 use crate::{
     Epoch, Health, HistoryId, Incarnation, LossPolicy, Member, Note, Revision, ServiceName,
-    decision::{Gap, HoldCode, Missing, Unusable},
+    decision::{HoldCode, Missing, ProofGap, Unusable},
     position::tests::position,
 };
 
