@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use tenure_storage::Probe;
+use tenure_storage::ImageProbe;
 use testkit::power_loss::{
     Treatment,
     damage::{flips, losses, try_all},
@@ -265,7 +265,7 @@ fn store_length() -> usize {
 }
 
 /// Traces the store load on an honest disk. Returns the trace, and the checker for the same plan.
-fn honest_store(probe: Probe) -> (Traced, Store) {
+fn honest_store(probe: ImageProbe) -> (Traced, Store) {
     let length = store_length();
     let run = traced(
         load(),
@@ -282,7 +282,7 @@ fn honest_store(probe: Probe) -> (Traced, Store) {
 #[test]
 #[ignore = "slow"]
 fn the_store_keeps_what_it_acknowledged_through_every_power_cut() {
-    let (run, store) = honest_store(Probe::None);
+    let (run, store) = honest_store(ImageProbe::None);
     let report = sweep(&store, &Image::default(), &run.trace, few_ways).unwrap();
     println!("store: {}", report.counts);
     assert_eq!(report.complaints, [""; 0]);
@@ -294,7 +294,10 @@ fn the_store_keeps_acknowledged_data_with_an_image_of_many_segments() {
     let (length, count) = if full() { (300, 200) } else { (36, 5) };
     let words = ["store", "heavy", "2", &length.to_string()];
     let run = traced(load(), &words, &Image::default()).unwrap();
-    let store = Store::new(&store::plan::plan(2, length, Weight::Heavy), Probe::None);
+    let store = Store::new(
+        &store::plan::plan(2, length, Weight::Heavy),
+        ImageProbe::None,
+    );
     let places = after_writes(&run.trace, count);
     let some = |after| {
         if places.contains(&after) {
@@ -315,7 +318,7 @@ fn the_store_keeps_acknowledged_data_with_an_image_of_many_segments() {
 #[test]
 #[ignore = "slow"]
 fn the_store_survives_a_power_cut_during_recovery_from_a_kill() {
-    let (run, store) = honest_store(Probe::None);
+    let (run, store) = honest_store(ImageProbe::None);
     let total = cuts_after_kills(
         &run,
         &store,
@@ -333,7 +336,7 @@ fn the_store_survives_a_power_cut_during_recovery_from_a_kill() {
 #[test]
 #[ignore = "slow"]
 fn the_bench_catches_an_image_that_is_flushed_but_not_synced() {
-    let (mut run, store) = honest_store(Probe::None);
+    let (mut run, store) = honest_store(ImageProbe::None);
     run.trace
         .retain(|record| record.kind != Kind::SyncFile || record.path != b"image/db");
     let after_half = |after| {
@@ -354,7 +357,7 @@ fn the_bench_catches_an_image_that_is_flushed_but_not_synced() {
 #[test]
 #[ignore = "slow"]
 fn a_damaged_image_is_refused_or_rebuilt_and_never_trusted() {
-    let trial = Probe::Command {
+    let trial = ImageProbe::Command {
         program: load().to_owned(),
         args: vec!["probe".into()],
     };

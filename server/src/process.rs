@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_proto::net::{self, Listener};
 use tenure_storage::{
-    Checkpoints, DataFolder, FolderHistory, Identity, LogOptions, OpenError, Probe, Storage,
-    StorageError, StorageOptions, accept_folder, work,
+    Checkpoints, DataFolder, FolderHistory, FolderOwner, ImageProbe, LogOptions, OpenError,
+    Storage, StorageError, StorageOptions, accept_folder, work,
 };
 use thiserror::Error;
 use tokio::sync::watch;
@@ -85,7 +85,7 @@ impl Server {
     /// # Errors
     /// [`StartError::Folder`]; a retry is safe.
     pub fn accept_folder(config: &Config) -> Result<(), StartError> {
-        let identity = Identity {
+        let identity = FolderOwner {
             cluster: config.cluster.clone(),
             server: config.server.0,
         };
@@ -203,16 +203,18 @@ struct Addresses {
 async fn open(config: &Config) -> Result<Opened, StartError> {
     let config = config.clone();
     let opened = work::blocking(move || {
-        let identity = Identity {
+        let identity = FolderOwner {
             cluster: config.cluster.clone(),
             server: config.server.0,
         };
         let folder = DataFolder::open(&config.data_dir, identity)?;
         let mut past = FolderHistory::open(&folder)?;
-        let probe = config.probe.map_or(Probe::None, |program| Probe::Command {
-            program,
-            args: vec!["probe-image".into()],
-        });
+        let probe = config
+            .probe
+            .map_or(ImageProbe::None, |program| ImageProbe::Command {
+                program,
+                args: vec!["probe-image".into()],
+            });
         let options = StorageOptions {
             probe,
             events_max: config.keeping.events_max,

@@ -10,7 +10,7 @@ use tenure_core::access::Fingerprint;
 use tenure_core::{Endpoint, Note, Restore, ServerStatus, State, Timestamp, Topology};
 use tenure_proto::identity::{PrivateKey, unseal};
 use tenure_proto::{net::Security, secret};
-use tenure_storage::{Backup, Identity, Label, types::ServerAddr};
+use tenure_storage::{Backup, FolderOwner, Label, types::ServerAddr};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{Config, clock};
@@ -163,7 +163,7 @@ impl Recovery {
             let text: String = self.keys.iter().map(PrivateKey::pem).collect();
             secret::write(&config.authority_keys_file(), text.as_bytes())
         };
-        let identity = Identity {
+        let identity = FolderOwner {
             cluster: config.cluster.clone(),
             server: config.server.0,
         };

@@ -18,7 +18,7 @@ use tenure_core::{
 };
 use tenure_storage::format::encode_command;
 use tenure_storage::types::{Entry, EntryPayload, Payload, log_id};
-use tenure_storage::{DataFolder, Identity, Storage, StorageOptions};
+use tenure_storage::{DataFolder, FolderOwner, Storage, StorageOptions};
 
 type Outcome = Result<(), Box<dyn Error>>;
 
@@ -61,7 +61,7 @@ fn all(arguments: &[String]) -> Outcome {
 }
 
 fn open(path: &Path) -> Result<Storage, Box<dyn Error>> {
-    let identity = Identity {
+    let identity = FolderOwner {
         cluster: "load-time".into(),
         server: 1,
     };

@@ -34,7 +34,7 @@ pub(crate) const CONTENT: [&str; 4] = [IDENTITY.name, history::FILE.name, LOG, I
 
 /// The server that a folder belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identity {
+pub struct FolderOwner {
     /// The cluster's name.
     pub cluster: String,
     /// The server's id.
@@ -45,7 +45,7 @@ pub struct Identity {
 #[derive(Debug, Clone)]
 pub struct DataFolder {
     path: PathBuf,
-    identity: Identity,
+    identity: FolderOwner,
     folder_id: u128,
     _lock: Arc<DirectoryLock>,
 }
@@ -57,7 +57,7 @@ impl DataFolder {
     ///
     /// Refuses any other folder before it writes a byte. The folder must be empty, or belong to exactly this
     /// cluster and server. See [`OpenError`] for when a retry helps.
-    pub fn open(path: impl AsRef<Path>, identity: Identity) -> Result<DataFolder, OpenError> {
+    pub fn open(path: impl AsRef<Path>, identity: FolderOwner) -> Result<DataFolder, OpenError> {
         let path = path.as_ref();
         create_folders(path)?;
         let lock = lock_folder(path)?;
@@ -86,7 +86,7 @@ impl DataFolder {
         let identity::Stored {
             cluster, server, ..
         } = IDENTITY.read(path)?.ok_or_else(missing)?;
-        Self::open(path, Identity { cluster, server })
+        Self::open(path, FolderOwner { cluster, server })
     }
 
     /// The folder's path, as given.
@@ -95,7 +95,7 @@ impl DataFolder {
     }
 
     /// The server that the folder belongs to.
-    pub fn identity(&self) -> &Identity {
+    pub fn identity(&self) -> &FolderOwner {
         &self.identity
     }
 
@@ -182,7 +182,7 @@ fn check_present(path: &Path) -> Result<(), OpenError> {
 
 /// Creates the content of a folder. The identity gets its name last. So a folder without one was never used,
 /// and holds only what an interrupted creation leaves.
-fn create(path: &Path, identity: &Identity) -> Result<identity::Stored, OpenError> {
+fn create(path: &Path, identity: &FolderOwner) -> Result<identity::Stored, OpenError> {
     check_unused(path)?;
     let body = identity::Stored {
         cluster: identity.cluster.clone(),
@@ -258,8 +258,8 @@ fn names_in(path: &Path) -> Result<Vec<String>, OpenError> {
 mod tests {
     use super::*;
 
-    fn mine() -> Identity {
-        Identity {
+    fn mine() -> FolderOwner {
+        FolderOwner {
             cluster: "site-1".into(),
             server: 3,
         }
@@ -333,10 +333,10 @@ mod tests {
             bytes[at] = byte;
             bytes
         };
-        let cases: Vec<(&str, Identity, Vec<u8>, &str)> = vec![
+        let cases: Vec<(&str, FolderOwner, Vec<u8>, &str)> = vec![
             (
                 "cluster",
-                Identity {
+                FolderOwner {
                     cluster: "x".into(),
                     server: 3,
                 },
@@ -345,7 +345,7 @@ mod tests {
             ),
             (
                 "server",
-                Identity {
+                FolderOwner {
                     cluster: "site-1".into(),
                     server: 4,
                 },

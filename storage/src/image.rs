@@ -39,13 +39,13 @@ pub use checkpoint::Changes;
 pub(crate) use db::set_aside;
 pub(crate) use entries::{Entries, push};
 pub use error::ImageError;
-pub(crate) use gate::Pin;
-pub use probe::{Probe, probe_image};
+pub(crate) use gate::ReadGuard;
+pub use probe::{ImageProbe, probe_image};
 pub(crate) use stage::Stage;
 
 use crate::format::Meta;
 use crate::lock;
-use checkpoint::Step;
+use checkpoint::CheckpointStep;
 use db::Db;
 use gate::Gate;
 
@@ -95,7 +95,7 @@ impl Image {
     ///
     /// # Errors
     /// See [`ImageError`]; [`ImageError::is_damage`] tells whether a rebuild would help.
-    pub fn open(folder: &Path, store: u128, trial: &Probe) -> Result<Self, ImageError> {
+    pub fn open(folder: &Path, store: u128, trial: &ImageProbe) -> Result<Self, ImageError> {
         ready::prepare(folder)?;
         let db = if db::exists(folder) {
             trial.run(folder)?;
@@ -200,7 +200,7 @@ impl Image {
     }
 
     /// Lets tests look at the disk between two steps.
-    fn reached(&self, step: Step) {
+    fn reached(&self, step: CheckpointStep) {
         #[cfg(test)]
         self.steps.reached(step);
         #[cfg(not(test))]

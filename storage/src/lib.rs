@@ -49,8 +49,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use backup::{Backup, Label, NewBackup};
 pub use error::{Damage, DiskError, OpenError};
-pub use folder::{DataFolder, FolderHistory, Identity, Reached, Seen, accept_folder};
-pub use image::{ImageError, Probe, probe_image};
+pub use folder::{DataFolder, FolderHistory, FolderOwner, Reached, Seen, accept_folder};
+pub use image::{ImageError, ImageProbe, probe_image};
 pub use live::Progress;
 pub use log_store::{LogReader, LogStore};
 pub use restore::restore;
@@ -58,7 +58,7 @@ pub use snapshot::{SnapshotData, SnapshotError, SnapshotInbox, SnapshotReceiver}
 pub use state_machine::StateMachine;
 pub use state_reader::{StateDigest, StateReader};
 pub use store::{Checkpoints, Storage, StorageError, StorageOptions};
-pub use wal::{LogError, Options as LogOptions};
+pub use wal::{LogError, WalOptions as LogOptions};
 
 /// The files of the log, for tests that damage them or cut the power.
 #[doc(hidden)]

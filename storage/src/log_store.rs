@@ -16,7 +16,7 @@ use crate::lock;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 use crate::wal::disk::{Disk, RealDisk};
 use crate::wal::record::{MAX_RECORD, encode_entry};
-use crate::wal::{self, Append, LogError, LogStats, Op, Options, Shared, Writer};
+use crate::wal::{self, Append, LogError, LogStats, Op, Shared, WalOptions, WalWriter};
 
 mod reader;
 
@@ -28,7 +28,7 @@ const APPEND_BYTES: usize = 1 << 20;
 /// The thread that writes the queued operations: a separate one, or the caller's.
 enum WrittenBy {
     Thread(JoinHandle<()>),
-    Caller(Box<Mutex<Writer>>),
+    Caller(Box<Mutex<WalWriter>>),
 }
 
 impl std::fmt::Debug for WrittenBy {
@@ -63,7 +63,7 @@ impl LogStore {
     /// Refuses a log that is neither intact nor torn by a crash, before it writes a byte. The error names file
     /// and offset. See [`OpenError`].
     pub fn open(folder: &DataFolder) -> Result<LogStore, OpenError> {
-        LogStore::open_with(folder, Options::default())
+        LogStore::open_with(folder, WalOptions::default())
     }
 
     /// [`LogStore::open`] with other options.
@@ -71,7 +71,7 @@ impl LogStore {
     /// # Errors
     ///
     /// As [`LogStore::open`].
-    pub fn open_with(folder: &DataFolder, options: Options) -> Result<LogStore, OpenError> {
+    pub fn open_with(folder: &DataFolder, options: WalOptions) -> Result<LogStore, OpenError> {
         let disk = Arc::new(RealDisk);
         let mut log = LogStore::open_on(disk, &folder.log_dir(), folder.folder_id(), options)?;
         log._folder = Some(folder.clone());
@@ -88,7 +88,7 @@ impl LogStore {
         disk: Arc<dyn Disk>,
         dir: &Path,
         store: u128,
-        options: Options,
+        options: WalOptions,
     ) -> Result<LogStore, OpenError> {
         let (queue, ops) = mpsc::channel();
         let (writer, shared) = wal::open(disk, dir, store, options, ops)?;

@@ -14,7 +14,8 @@ use crate::format::decode_command;
 use crate::image::{Changes, Image};
 use crate::types::{Membership, ServerAddr, StoredMembership, Vote, log_id};
 use crate::{
-    Backup, DataFolder, Identity, Label, LogOptions, LogStore, Probe, Storage, StorageOptions,
+    Backup, DataFolder, FolderOwner, ImageProbe, Label, LogOptions, LogStore, Storage,
+    StorageOptions,
 };
 
 /// Entries that are in memory at once.
@@ -45,7 +46,7 @@ impl Backup {
                 }
             }
         }
-        let Identity { cluster, server } = folder.identity().clone();
+        let FolderOwner { cluster, server } = folder.identity().clone();
         let label = Label {
             cluster,
             server,
@@ -66,7 +67,7 @@ impl Backup {
 pub async fn restore(
     path: &Path,
     aside: &Path,
-    (identity, address): (Identity, ServerAddr),
+    (identity, address): (FolderOwner, ServerAddr),
     state: &State,
     prepare: impl FnOnce() -> io::Result<()>,
 ) -> io::Result<()> {
@@ -113,7 +114,7 @@ async fn fill(folder: &DataFolder, address: ServerAddr, state: &State) -> io::Re
         membership: StoredMembership::new(Some(last), alone.map_err(io::Error::other)?),
         rows: state.records().map(|it| (it.key(), Some(it))).collect(),
     };
-    let image = Image::open(&folder.image_dir(), folder.folder_id(), &Probe::None);
+    let image = Image::open(&folder.image_dir(), folder.folder_id(), &ImageProbe::None);
     image
         .and_then(|it| it.checkpoint(|| changes))
         .map_err(io::Error::other)?;

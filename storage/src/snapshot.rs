@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, spawn_blocking};
 
 use crate::format::{FormatError, Meta};
-use crate::image::{Entries, Image, ImageError, Pin, Stage, push};
+use crate::image::{Entries, Image, ImageError, ReadGuard, Stage, push};
 use crate::types::SnapshotMeta;
 use crate::work;
 
@@ -131,7 +131,7 @@ impl SnapshotData {
 pub struct ImageSnapshot {
     image: Arc<Image>,
     meta: Meta,
-    pin: Option<Pin>,
+    pin: Option<ReadGuard>,
 }
 
 impl ImageSnapshot {

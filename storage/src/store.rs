@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::error::OpenError;
 use crate::folder::DataFolder;
-use crate::image::{self, Image, ImageError, Probe};
+use crate::image::{self, Image, ImageError, ImageProbe};
 use crate::live::Shared;
 use crate::log_store::LogStore;
 use crate::snapshot::SnapshotInbox;
@@ -20,19 +20,19 @@ use crate::wal;
 #[derive(Debug, Clone)]
 pub struct StorageOptions {
     /// How to test whether the image can be opened, in a process that may crash.
-    pub probe: Probe,
+    pub probe: ImageProbe,
     /// Number of events that are kept for watchers. An event is one record that changed.
     pub events_max: usize,
     /// Sizes and times of the log.
-    pub log: wal::Options,
+    pub log: wal::WalOptions,
 }
 
 impl Default for StorageOptions {
     fn default() -> Self {
         Self {
-            probe: Probe::None,
+            probe: ImageProbe::None,
             events_max: 100_000,
-            log: wal::Options::default(),
+            log: wal::WalOptions::default(),
         }
     }
 }
@@ -120,7 +120,7 @@ struct Opened {
 
 fn open_image(
     folder: &DataFolder,
-    probe: &Probe,
+    probe: &ImageProbe,
     purged: Option<LogId>,
 ) -> Result<Opened, ImageError> {
     let dir = folder.image_dir();
@@ -138,7 +138,7 @@ fn open_image(
     }
 }
 
-fn open_and_load(folder: &DataFolder, probe: &Probe) -> Result<(Image, State), ImageError> {
+fn open_and_load(folder: &DataFolder, probe: &ImageProbe) -> Result<(Image, State), ImageError> {
     let image = Image::open(&folder.image_dir(), folder.folder_id(), probe)?;
     let state = image.load()?;
     Ok((image, state))
@@ -166,7 +166,7 @@ fn rebuild(
     }
     let aside = image::set_aside(&folder.image_dir())?;
     tracing::warn!(%damage, aside = ?aside, "the image is rebuilt from the log");
-    let (image, state) = open_and_load(folder, &Probe::None)?;
+    let (image, state) = open_and_load(folder, &ImageProbe::None)?;
     Ok(Opened {
         image,
         state,

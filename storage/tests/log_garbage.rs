@@ -17,7 +17,7 @@ use proptest::sample::Index;
 use tenure_garble::{Edit, edit, frugally, garbled};
 use tenure_storage::internals::frame::{BatchHead, SegmentHead, seed};
 use tenure_storage::internals::record::{
-    Checkpoint, Record, decode_entry, encode_entry, encode_state, split_record,
+    Checkpoint, WalRecord, decode_entry, encode_entry, encode_state, split_record,
 };
 use tenure_storage::internals::segment;
 use tenure_storage::types::{
@@ -152,7 +152,7 @@ enum Written {
     /// Truncates or purges this many entries.
     Truncate(u64),
     Purge(u64),
-    State(Record),
+    State(WalRecord),
     Garbled(Vec<u8>),
 }
 
@@ -168,7 +168,7 @@ fn ids() -> impl Strategy<Value = LogId> {
     (0..4_u64, index).prop_map(|(term, index)| log_id(term, index))
 }
 
-fn states() -> impl Strategy<Value = Record> {
+fn states() -> impl Strategy<Value = WalRecord> {
     let vote = (any::<u64>(), any::<u64>()).prop_map(|(term, server)| Vote::new(term, server));
     let maybe = || proptest::option::of(ids());
     let checkpoint = (proptest::option::of(vote), maybe(), maybe(), maybe());
@@ -179,11 +179,11 @@ fn states() -> impl Strategy<Value = Record> {
         last,
     });
     prop_oneof![
-        checkpoint.prop_map(Record::Checkpoint),
-        maybe().prop_map(Record::Committed),
-        maybe().prop_map(Record::TruncateAfter),
-        ids().prop_map(Record::Purge),
-        ids().prop_map(Record::Entry),
+        checkpoint.prop_map(WalRecord::Checkpoint),
+        maybe().prop_map(WalRecord::Committed),
+        maybe().prop_map(WalRecord::TruncateAfter),
+        ids().prop_map(WalRecord::Purge),
+        ids().prop_map(WalRecord::Entry),
     ]
 }
 
@@ -265,12 +265,12 @@ fn body(records: &[Written], last: &mut Option<LogId>) -> Vec<u8> {
             }
             Written::Truncate(by) => {
                 let to = last.and_then(|last| Some(log_id(3, last.index.checked_sub(*by)?)));
-                encode_state(&mut bytes, &Record::TruncateAfter(to));
+                encode_state(&mut bytes, &WalRecord::TruncateAfter(to));
                 *last = to;
             }
             Written::Purge(behind) => {
                 let to = last.map_or(0, |last| last.index.saturating_sub(*behind));
-                encode_state(&mut bytes, &Record::Purge(log_id(3, to)));
+                encode_state(&mut bytes, &WalRecord::Purge(log_id(3, to)));
             }
             Written::State(record) => drop(encode_state(&mut bytes, record)),
             Written::Garbled(garbled) => bytes.extend(garbled),
@@ -289,7 +289,7 @@ fn segment(begin: &Checkpoint, number: u32, first_seq: u64, batches: &[Vec<Writt
     };
     let mut bytes = head.encode().to_vec();
     let mut first = Vec::new();
-    encode_state(&mut first, &Record::Checkpoint(*begin));
+    encode_state(&mut first, &WalRecord::Checkpoint(*begin));
     let mut last = begin.last;
     let bodies = batches.iter().map(|batch| body(batch, &mut last));
     for (seq, body) in std::iter::once(first).chain(bodies).enumerate() {
@@ -311,7 +311,7 @@ fn checkpoints() -> impl Strategy<Value = Checkpoint> {
         // Everything up to there was purged.
         3 => at.prop_map(|last| Checkpoint { last, purged: last, ..Checkpoint::default() }),
         1 => states().prop_map(|state| {
-            if let Record::Checkpoint(it) = state { it } else { Checkpoint::default() }
+            if let WalRecord::Checkpoint(it) = state { it } else { Checkpoint::default() }
         }),
     ]
 }

@@ -13,10 +13,10 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
 use tenure_storage::internals::segment;
 use tenure_storage::types::{Entry, TypeConfig, Vote, log_id};
-use tenure_storage::{DataFolder, Identity, LogError, LogStore};
+use tenure_storage::{DataFolder, FolderOwner, LogError, LogStore};
 
 fn folder(path: &Path) -> DataFolder {
-    let identity = Identity {
+    let identity = FolderOwner {
         cluster: "c".into(),
         server: 1,
     };
@@ -87,7 +87,7 @@ fn everything_is_back_after_a_restart_from_real_files() {
 fn the_log_keeps_the_folder_locked() {
     let temp = tempfile::tempdir().expect("temp");
     let log = LogStore::open(&folder(temp.path())).expect("open");
-    let identity = Identity {
+    let identity = FolderOwner {
         cluster: "c".into(),
         server: 1,
     };

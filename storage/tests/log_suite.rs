@@ -12,7 +12,7 @@ use openraft::type_config::alias::SnapshotOf;
 use openraft::{EntryPayload, OptionalSend, StorageError};
 use tempfile::TempDir;
 use tenure_storage::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
-use tenure_storage::{DataFolder, Identity, LogStore};
+use tenure_storage::{DataFolder, FolderOwner, LogStore};
 
 #[derive(Debug, Clone, Default)]
 struct Applied {
@@ -99,7 +99,7 @@ struct Builder;
 impl StoreBuilder<TypeConfig, LogStore, NoMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, NoMachine), StorageError<TypeConfig>> {
         let temp = tempfile::tempdir().expect("temp");
-        let identity = Identity {
+        let identity = FolderOwner {
             cluster: "suite".into(),
             server: 1,
         };

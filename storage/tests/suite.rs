@@ -3,7 +3,7 @@
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tenure_storage::types::TypeConfig;
-use tenure_storage::{DataFolder, Identity, LogStore, StateMachine, Storage, StorageOptions};
+use tenure_storage::{DataFolder, FolderOwner, LogStore, StateMachine, Storage, StorageOptions};
 
 struct Stores;
 
@@ -12,7 +12,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for Sto
         &self,
     ) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let temp = tempfile::tempdir().expect("temp");
-        let identity = Identity {
+        let identity = FolderOwner {
             cluster: "suite".into(),
             server: 1,
         };

@@ -62,7 +62,7 @@ fn restrict_one(path: &Path) -> Result<(), OpenError> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{DataFolder, Identity};
+    use super::super::{DataFolder, FolderOwner};
     use super::*;
 
     fn exposed(path: &Path, found: &mut Vec<String>) {
@@ -81,7 +81,7 @@ mod tests {
     fn nobody_but_the_owner_reads_a_data_folder() {
         let temp = tempfile::tempdir().expect("temp");
         let path = temp.path().join("data");
-        let identity = Identity {
+        let identity = FolderOwner {
             cluster: "site-1".into(),
             server: 3,
         };

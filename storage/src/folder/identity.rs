@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::Identity;
+use super::FolderOwner;
 use super::file::FileKind;
 use crate::error::OpenError;
 
@@ -26,7 +26,7 @@ pub(super) struct Stored {
 }
 
 /// Refuses the identity of another cluster or server.
-pub(super) fn check(path: &Path, found: &Stored, expected: &Identity) -> Result<(), OpenError> {
+pub(super) fn check(path: &Path, found: &Stored, expected: &FolderOwner) -> Result<(), OpenError> {
     if found.cluster != expected.cluster {
         return Err(OpenError::WrongCluster {
             path: path.to_owned(),

@@ -43,7 +43,7 @@ impl Changes {
 
 /// Steps of a checkpoint or an adoption. After each step everything before it is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum CheckpointStep {
     /// The changes are in the journal.
     Journal,
     /// The checkpoint counts.
@@ -69,16 +69,16 @@ pub(super) fn write(image: &Image, base: Meta, changes: &Changes) -> Result<Meta
         ..base
     };
     db.make_durable()?;
-    image.reached(Step::Journal);
+    image.reached(CheckpointStep::Journal);
     let pending = Pending { meta, pieces };
     db.put(META, pending.encode())?;
     db.make_durable()?;
-    image.reached(Step::Pending);
+    image.reached(CheckpointStep::Pending);
     carry_out(db, &pending)?;
     db.make_durable()?;
-    image.reached(Step::Rows);
+    image.reached(CheckpointStep::Rows);
     conclude(db, &pending.meta)?;
-    image.reached(Step::Meta);
+    image.reached(CheckpointStep::Meta);
     clear_journal(db)?;
     Ok(pending.meta)
 }

@@ -39,17 +39,17 @@ impl Gate {
     }
 
     /// Pins the rows. Returns `None` while a writer writes.
-    pub fn try_pin(&self) -> Option<Pin> {
+    pub fn try_pin(&self) -> Option<ReadGuard> {
         let mut inside = self.lock();
         if inside.writing {
             return None;
         }
         inside.pins += 1;
-        Some(Pin(self.clone()))
+        Some(ReadGuard(self.clone()))
     }
 
     /// Pins the rows. Blocks the thread while a writer writes.
-    pub fn pin(&self) -> Pin {
+    pub fn pin(&self) -> ReadGuard {
         let writing = |inside: &mut Inside| inside.writing;
         let mut inside = self
             .0
@@ -57,7 +57,7 @@ impl Gate {
             .wait_while(self.lock(), writing)
             .unwrap_or_else(PoisonError::into_inner);
         inside.pins += 1;
-        Pin(self.clone())
+        ReadGuard(self.clone())
     }
 
     /// Waits until there is neither a pin nor a writer. Does not block the thread.
@@ -86,9 +86,9 @@ impl Gate {
 
 /// A reader's guard. The rows do not change while it exists.
 #[derive(Debug)]
-pub struct Pin(Gate);
+pub struct ReadGuard(Gate);
 
-impl Drop for Pin {
+impl Drop for ReadGuard {
     fn drop(&mut self) {
         self.0.lock().pins -= 1;
         self.0.0.changed.notify_all();

@@ -19,7 +19,7 @@ const BYTES_MAX: usize = 32 * 1024;
 
 /// One stored part.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Part {
+pub struct ImagePart {
     /// The row's key, followed by the number of this part.
     pub key: Vec<u8>,
     /// The part's header, followed by its share of the row's bytes.
@@ -27,7 +27,7 @@ pub struct Part {
 }
 
 /// Splits a row into parts.
-pub fn split(key: &Key, record: &Record) -> Vec<Part> {
+pub fn split(key: &Key, record: &Record) -> Vec<ImagePart> {
     let prefix = encode_key(key);
     let bytes = encode_record(record);
     let pieces: Vec<&[u8]> = bytes.chunks(BYTES_MAX).collect();
@@ -39,7 +39,7 @@ pub fn split(key: &Key, record: &Record) -> Vec<Part> {
         .collect()
 }
 
-fn part(prefix: &[u8], number: u16, count: u16, bytes: &[u8]) -> Part {
+fn part(prefix: &[u8], number: u16, count: u16, bytes: &[u8]) -> ImagePart {
     let mut key = Vec::with_capacity(prefix.len() + NUMBER);
     key.extend_from_slice(prefix);
     key.extend_from_slice(&number.to_be_bytes());
@@ -48,7 +48,7 @@ fn part(prefix: &[u8], number: u16, count: u16, bytes: &[u8]) -> Part {
     value.extend_from_slice(&count.to_le_bytes());
     value.extend_from_slice(&checksum(&key, count, bytes).to_le_bytes());
     value.extend_from_slice(bytes);
-    Part { key, value }
+    ImagePart { key, value }
 }
 
 fn checksum(key: &[u8], count: u16, bytes: &[u8]) -> u32 {

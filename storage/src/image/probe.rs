@@ -14,7 +14,7 @@ const QUOTED_CHARS: usize = 400;
 /// How to test whether the image can be opened. Some damage makes the database crash its process. The server
 /// must survive that, and say what to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Probe {
+pub enum ImageProbe {
     /// Runs a program with these arguments, and the image's folder as the last one. The program calls
     /// [`probe_image`], and exits with 0 on success.
     Command {
@@ -27,7 +27,7 @@ pub enum Probe {
     None,
 }
 
-impl Probe {
+impl ImageProbe {
     pub(super) fn run(&self, folder: &Path) -> Result<(), ImageError> {
         let (program, args) = match self {
             Self::None => return Ok(()),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tenure_core::State;
 
-use super::checkpoint::{self, Step};
+use super::checkpoint::{self, CheckpointStep};
 use super::part::{self, Tally};
 use super::{Image, ImageError, load, rows};
 use crate::format::Meta;
@@ -56,9 +56,9 @@ impl Image {
             };
             let state = load::state(&self.db, &new)?;
             self.db.make_durable()?;
-            self.reached(Step::Staged);
+            self.reached(CheckpointStep::Staged);
             checkpoint::conclude(&self.db, &new)?;
-            self.reached(Step::Meta);
+            self.reached(CheckpointStep::Meta);
             stage.adopted = true;
             self.set_meta(&new)?;
             install(state);

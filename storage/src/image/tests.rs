@@ -9,26 +9,26 @@ use tenure_core::{
     Attributes, Incarnation, Key, Lifecycle, NodeId, NodeName, NodeRecord, Note, Record, Revision,
 };
 
-use super::checkpoint::Step;
+use super::checkpoint::CheckpointStep;
 use super::part::Tally;
-use super::{Changes, Image, ImageError, Probe, Stage, rows, tree_numbers};
+use super::{Changes, Image, ImageError, ImageProbe, Stage, rows, tree_numbers};
 use crate::format::Meta;
 use crate::types::log_id;
 
-type Observer = Box<dyn FnMut(Step) + Send>;
+type Observer = Box<dyn FnMut(CheckpointStep) + Send>;
 
 /// Calls back at each step.
 #[derive(Default)]
 pub(crate) struct Steps(Mutex<Option<Observer>>);
 
 impl Steps {
-    pub(super) fn reached(&self, step: Step) {
+    pub(super) fn reached(&self, step: CheckpointStep) {
         if let Some(observer) = self.0.lock().expect("observer").as_mut() {
             observer(step);
         }
     }
 
-    pub(super) fn observe(&self, observer: impl FnMut(Step) + Send + 'static) {
+    pub(super) fn observe(&self, observer: impl FnMut(CheckpointStep) + Send + 'static) {
         *self.0.lock().expect("observer") = Some(Box::new(observer));
     }
 }
@@ -56,7 +56,7 @@ impl Place {
 }
 
 fn open(folder: &Path) -> Image {
-    Image::open(folder, STORE, &Probe::None).expect("image")
+    Image::open(folder, STORE, &ImageProbe::None).expect("image")
 }
 
 /// After each step, copies the folder into one with the step's name. A killed process would leave the same
@@ -128,10 +128,10 @@ fn a_crash_at_any_step_of_a_checkpoint_leaves_the_old_image_or_the_new_one() {
     image.checkpoint(first).expect("first");
     let (none, old) = ((0, vec![]), (10, weights(1..=3_000, 1)));
     for (step, expected) in [
-        (Step::Journal, &none),
-        (Step::Pending, &old),
-        (Step::Rows, &old),
-        (Step::Meta, &old),
+        (CheckpointStep::Journal, &none),
+        (CheckpointStep::Pending, &old),
+        (CheckpointStep::Rows, &old),
+        (CheckpointStep::Meta, &old),
     ] {
         let copy = place.copies().join(format!("{step:?}"));
         assert_eq!(&found(&copy), expected, "first checkpoint, {step:?}");
@@ -145,10 +145,10 @@ fn a_crash_at_any_step_of_a_checkpoint_leaves_the_old_image_or_the_new_one() {
     new.extend(weights(1_001..=2_000, 1));
     let new = (20, new);
     for (step, expected) in [
-        (Step::Journal, &old),
-        (Step::Pending, &new),
-        (Step::Rows, &new),
-        (Step::Meta, &new),
+        (CheckpointStep::Journal, &old),
+        (CheckpointStep::Pending, &new),
+        (CheckpointStep::Rows, &new),
+        (CheckpointStep::Meta, &new),
     ] {
         let copy = place.copies().join(format!("{step:?}"));
         assert_eq!(&found(&copy), expected, "second checkpoint, {step:?}");
@@ -239,7 +239,7 @@ fn an_abandoned_snapshot_is_removed() {
     std::mem::forget(stage);
     image.db.make_durable().expect("durable");
     copy_at_each_step(&image, &place);
-    image.reached(Step::Rows);
+    image.reached(CheckpointStep::Rows);
     let copy = open(&place.copies().join("Rows"));
     assert_eq!(tree_numbers(&copy.db).len(), 1);
     assert_eq!(copy.load().expect("whole").nodes().len(), 1);

@@ -7,7 +7,7 @@ use crate::types::{Entry, LogId, log_id};
 
 /// Where an entry's record lies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct RecordLocation {
     /// The entry's term.
     pub term: u64,
     /// The segment's number; 0 while the entry is not written yet.
@@ -18,10 +18,10 @@ pub struct Place {
     pub length: u32,
 }
 
-impl Place {
+impl RecordLocation {
     /// The place of an entry that is not written yet.
-    pub fn waiting(term: u64, ticket: u32, length: u32) -> Place {
-        Place {
+    pub fn waiting(term: u64, ticket: u32, length: u32) -> RecordLocation {
+        RecordLocation {
             term,
             segment: 0,
             offset: ticket,
@@ -41,7 +41,7 @@ impl Place {
 #[derive(Debug)]
 pub struct Index {
     first: u64,
-    places: VecDeque<Place>,
+    places: VecDeque<RecordLocation>,
     cache: VecDeque<Entry>,
     cached_bytes: usize,
     cache_limit: usize,
@@ -54,7 +54,7 @@ pub struct Found {
     /// The index of the first of `cold`.
     pub first: u64,
     /// Entries that must be read from files.
-    pub cold: Vec<Place>,
+    pub cold: Vec<RecordLocation>,
     /// The entries that follow them.
     pub warm: Vec<Entry>,
 }
@@ -64,7 +64,7 @@ impl Index {
     pub fn restored(
         purged: Option<LogId>,
         first: u64,
-        places: VecDeque<Place>,
+        places: VecDeque<RecordLocation>,
         cache_limit: usize,
     ) -> Index {
         Index {
@@ -106,7 +106,8 @@ impl Index {
             self.first = entry.log_id.index;
         }
         let term = entry.log_id.leader_id.term;
-        self.places.push_back(Place::waiting(term, ticket, length));
+        self.places
+            .push_back(RecordLocation::waiting(term, ticket, length));
         self.cached_bytes += cost(length);
         self.cache.push_back(entry);
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile};
 use super::frame::{self, BATCH_HEAD, BatchHead, SEGMENT_HEAD, SegmentHead};
-use super::index::Place;
-use super::record::{MAX_RECORD, Record, split_record};
+use super::index::RecordLocation;
+use super::record::{MAX_RECORD, WalRecord, split_record};
 use super::replay::Replay;
 use super::segment::{SEGMENT_NEW, number_in, segment_path};
 use crate::error::{Damage, DiskError, OpenError};
@@ -248,7 +248,7 @@ impl Reader {
             let damaged = |what: String| Damage::new(path, (start + at) as u64, what);
             let (raw, length) = split_record(&body[at..]).map_err(|e| damaged(e.to_string()))?;
             let record = raw.decode().map_err(|e| damaged(e.to_string()))?;
-            let place = Place {
+            let place = RecordLocation {
                 term: 0,
                 segment: number,
                 offset: (start + at) as u32,
@@ -256,7 +256,7 @@ impl Reader {
             };
             if self.begun {
                 self.replay.apply(record, place).map_err(damaged)?;
-            } else if let Record::Checkpoint(state) = record {
+            } else if let WalRecord::Checkpoint(state) = record {
                 self.begun = true;
                 self.replay = Replay::starting_at(state);
             } else {

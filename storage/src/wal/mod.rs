@@ -26,7 +26,7 @@
 //!
 //! This rule mistakes one kind of damage for a torn write. A bit flips in the last batch after it was
 //! acknowledged, and before anything is written after it. To keep that time short, a log that is idle for
-//! [`Options::seal_after`] writes an empty batch, the *seal*. So does a log that is closed. The seal vouches
+//! [`WalOptions::seal_after`] writes an empty batch, the *seal*. So does a log that is closed. The seal vouches
 //! for the last batch. After that only the seal itself can be mistaken, and it holds nothing that was
 //! acknowledged.
 //!
@@ -71,16 +71,16 @@ pub use error::LogError;
 pub use shared::LogStats;
 
 pub(crate) use shared::Shared;
-pub(crate) use writer::{Append, Op, Writer};
+pub(crate) use writer::{Append, Op, WalWriter};
 
 use crate::error::OpenError;
 use disk::Disk;
 use index::Index;
-use writer::Batch;
+use writer::WriteBatch;
 
 /// Sizes and times of a log. The defaults are right; tests use small ones.
 #[derive(Debug, Clone, Copy)]
-pub struct Options {
+pub struct WalOptions {
     /// The log begins a new segment when one has this size, in bytes.
     pub segment_bytes: u64,
     /// A batch takes no more operations once it has this many bytes.
@@ -96,9 +96,9 @@ pub struct Options {
     pub on_thread: bool,
 }
 
-impl Default for Options {
+impl Default for WalOptions {
     fn default() -> Self {
-        Options {
+        WalOptions {
             segment_bytes: 16 << 20,
             batch_bytes: 4 << 20,
             ahead_bytes: 256 << 10,
@@ -115,9 +115,9 @@ pub(crate) fn open(
     disk: Arc<dyn Disk>,
     dir: &Path,
     store: u128,
-    options: Options,
+    options: WalOptions,
     queue: Receiver<Op>,
-) -> Result<(Writer, Arc<Shared>), OpenError> {
+) -> Result<(WalWriter, Arc<Shared>), OpenError> {
     let mut loaded = load::load(&*disk, dir, store)?;
     loaded.repair(&*disk, dir)?;
     let load::Loaded {
@@ -151,7 +151,7 @@ pub(crate) fn open(
         last.seq,
     ));
     let end = last.end();
-    let writer = Writer {
+    let writer = WalWriter {
         disk,
         dir: dir.to_owned(),
         store,
@@ -166,7 +166,7 @@ pub(crate) fn open(
         state,
         older,
         sealed: false,
-        batch: Batch::default(),
+        batch: WriteBatch::default(),
     };
     Ok((writer, shared))
 }

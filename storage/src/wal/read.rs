@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::disk::DiskFile;
 use super::error::LogError;
-use super::index::Place;
+use super::index::RecordLocation;
 use super::record::decode_entry;
 use super::segment::segment_path;
 use crate::error::{Damage, DiskError};
@@ -25,7 +25,7 @@ pub struct Run {
     path: PathBuf,
     file: Option<Arc<dyn DiskFile>>,
     first: u64,
-    places: Vec<Place>,
+    places: Vec<RecordLocation>,
 }
 
 /// Groups the entries from `first` on, which lie at `places`.
@@ -33,7 +33,7 @@ pub fn runs(
     dir: &Path,
     files: &BTreeMap<u32, Arc<dyn DiskFile>>,
     first: u64,
-    places: &[Place],
+    places: &[RecordLocation],
 ) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     for (index, place) in (first..).zip(places) {
@@ -51,7 +51,7 @@ pub fn runs(
 }
 
 impl Run {
-    fn takes(&self, place: &Place) -> bool {
+    fn takes(&self, place: &RecordLocation) -> bool {
         let (Some(first), Some(last)) = (self.places.first(), self.places.last()) else {
             return false;
         };

@@ -37,7 +37,7 @@ const CHECKPOINT: u8 = 6;
 
 /// What a record says.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Record {
+pub enum WalRecord {
     /// An entry was appended. [`decode_entry`] decodes its payload.
     Entry(LogId),
     /// A vote was saved.
@@ -112,9 +112,9 @@ pub fn encode_entry(out: &mut Vec<u8>, entry: &Entry) -> usize {
 }
 
 /// Appends a record that is not an entry to `out` and returns its length.
-pub fn encode_state(out: &mut Vec<u8>, record: &Record) -> usize {
+pub fn encode_state(out: &mut Vec<u8>, record: &WalRecord) -> usize {
     match record {
-        Record::Entry(id) => encode(
+        WalRecord::Entry(id) => encode(
             out,
             ENTRY,
             EntryV1 {
@@ -123,11 +123,11 @@ pub fn encode_state(out: &mut Vec<u8>, record: &Record) -> usize {
             },
             &[],
         ),
-        Record::Vote(vote) => encode(out, VOTE, VoteV1::from(*vote), &[]),
-        Record::Committed(id) => encode(out, COMMITTED, id.map(IdV1::from), &[]),
-        Record::TruncateAfter(id) => encode(out, TRUNCATE_AFTER, id.map(IdV1::from), &[]),
-        Record::Purge(id) => encode(out, PURGE, IdV1::from(*id), &[]),
-        Record::Checkpoint(at) => {
+        WalRecord::Vote(vote) => encode(out, VOTE, VoteV1::from(*vote), &[]),
+        WalRecord::Committed(id) => encode(out, COMMITTED, id.map(IdV1::from), &[]),
+        WalRecord::TruncateAfter(id) => encode(out, TRUNCATE_AFTER, id.map(IdV1::from), &[]),
+        WalRecord::Purge(id) => encode(out, PURGE, IdV1::from(*id), &[]),
+        WalRecord::Checkpoint(at) => {
             let body = CheckpointV1 {
                 vote: at.vote.map(VoteV1::from),
                 committed: at.committed.map(IdV1::from),
@@ -209,16 +209,16 @@ impl RawRecord<'_> {
     /// # Errors
     ///
     /// [`RecordError::Kind`] and [`RecordError::Body`].
-    pub fn decode(&self) -> Result<Record, RecordError> {
+    pub fn decode(&self) -> Result<WalRecord, RecordError> {
         match self.kind {
-            ENTRY => Ok(Record::Entry(self.id(self.head::<EntryV1>()?.0.id)?)),
-            VOTE => Ok(Record::Vote(self.whole::<VoteV1>()?.into())),
-            COMMITTED => Ok(Record::Committed(self.maybe_id(self.whole()?)?)),
-            TRUNCATE_AFTER => Ok(Record::TruncateAfter(self.maybe_id(self.whole()?)?)),
-            PURGE => Ok(Record::Purge(self.id(self.whole()?)?)),
+            ENTRY => Ok(WalRecord::Entry(self.id(self.head::<EntryV1>()?.0.id)?)),
+            VOTE => Ok(WalRecord::Vote(self.whole::<VoteV1>()?.into())),
+            COMMITTED => Ok(WalRecord::Committed(self.maybe_id(self.whole()?)?)),
+            TRUNCATE_AFTER => Ok(WalRecord::TruncateAfter(self.maybe_id(self.whole()?)?)),
+            PURGE => Ok(WalRecord::Purge(self.id(self.whole()?)?)),
             CHECKPOINT => {
                 let at = self.whole::<CheckpointV1>()?;
-                Ok(Record::Checkpoint(Checkpoint {
+                Ok(WalRecord::Checkpoint(Checkpoint {
                     vote: at.vote.map(Vote::from),
                     committed: self.maybe_id(at.committed)?,
                     purged: self.maybe_id(at.purged)?,

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use super::index::Place;
-use super::record::{Checkpoint, Record};
+use super::index::RecordLocation;
+use super::record::{Checkpoint, WalRecord};
 use crate::types::{LogId, log_id};
 
 /// The state after the records that were read so far.
@@ -14,7 +14,7 @@ pub struct Replay {
     /// The index of the first entry in `places`.
     pub first: u64,
     /// Where the entries lie.
-    pub places: VecDeque<Place>,
+    pub places: VecDeque<RecordLocation>,
 }
 
 impl Replay {
@@ -32,25 +32,25 @@ impl Replay {
     /// # Errors
     ///
     /// Describes why the record cannot follow the earlier records.
-    pub fn apply(&mut self, record: Record, place: Place) -> Result<(), String> {
+    pub fn apply(&mut self, record: WalRecord, place: RecordLocation) -> Result<(), String> {
         match record {
-            Record::Entry(id) => self.append(id, place)?,
-            Record::Vote(vote) => self.state.vote = Some(vote),
-            Record::Committed(committed) => self.state.committed = committed,
-            Record::TruncateAfter(after) => self.truncate(after),
-            Record::Purge(upto) => self.purge(upto),
-            Record::Checkpoint(said) if said != self.state => {
+            WalRecord::Entry(id) => self.append(id, place)?,
+            WalRecord::Vote(vote) => self.state.vote = Some(vote),
+            WalRecord::Committed(committed) => self.state.committed = committed,
+            WalRecord::TruncateAfter(after) => self.truncate(after),
+            WalRecord::Purge(upto) => self.purge(upto),
+            WalRecord::Checkpoint(said) if said != self.state => {
                 return Err(format!(
                     "the segment begins with {said:?}, but the earlier records result in {:?}",
                     self.state
                 ));
             }
-            Record::Checkpoint(_) => {}
+            WalRecord::Checkpoint(_) => {}
         }
         Ok(())
     }
 
-    fn append(&mut self, id: LogId, place: Place) -> Result<(), String> {
+    fn append(&mut self, id: LogId, place: RecordLocation) -> Result<(), String> {
         if id.index != next(self.state.last) {
             return Err(match self.state.last {
                 None => format!("entry {} is the first", id.index),
@@ -61,7 +61,7 @@ impl Replay {
             self.first = id.index;
         }
         let term = id.leader_id.term;
-        self.places.push_back(Place { term, ..place });
+        self.places.push_back(RecordLocation { term, ..place });
         self.state.append(id);
         Ok(())
     }
@@ -164,8 +164,8 @@ pub fn next(id: Option<LogId>) -> u64 {
 mod tests {
     use super::*;
 
-    fn place(offset: u32) -> Place {
-        Place {
+    fn place(offset: u32) -> RecordLocation {
+        RecordLocation {
             term: 0,
             segment: 2,
             offset,
@@ -173,7 +173,7 @@ mod tests {
         }
     }
 
-    fn replay(state: Checkpoint, records: &[Record]) -> Result<Replay, String> {
+    fn replay(state: Checkpoint, records: &[WalRecord]) -> Result<Replay, String> {
         let mut replay = Replay::starting_at(state);
         for (i, record) in records.iter().enumerate() {
             replay.apply(record.clone(), place(i as u32))?;
@@ -182,8 +182,8 @@ mod tests {
         Ok(replay)
     }
 
-    fn entries(term: u64, indexes: std::ops::RangeInclusive<u64>) -> Vec<Record> {
-        indexes.map(|i| Record::Entry(log_id(term, i))).collect()
+    fn entries(term: u64, indexes: std::ops::RangeInclusive<u64>) -> Vec<WalRecord> {
+        indexes.map(|i| WalRecord::Entry(log_id(term, i))).collect()
     }
 
     #[test]
@@ -194,33 +194,33 @@ mod tests {
         };
         let id = |index| Some(log_id(1, index));
         // (records after a checkpoint that ends at entry 10) -> first entry kept
-        let cases: Vec<(Vec<Record>, Option<u64>)> = vec![
+        let cases: Vec<(Vec<WalRecord>, Option<u64>)> = vec![
             (vec![], None),
             (entries(1, 11..=12), None),
-            (vec![Record::Purge(log_id(1, 9))], None),
-            (vec![Record::Purge(log_id(1, 10))], Some(11)),
+            (vec![WalRecord::Purge(log_id(1, 9))], None),
+            (vec![WalRecord::Purge(log_id(1, 10))], Some(11)),
             (
-                [entries(1, 11..=13), vec![Record::Purge(log_id(1, 12))]].concat(),
+                [entries(1, 11..=13), vec![WalRecord::Purge(log_id(1, 12))]].concat(),
                 Some(13),
             ),
             (
-                [vec![Record::TruncateAfter(id(5))], entries(2, 6..=9)].concat(),
+                [vec![WalRecord::TruncateAfter(id(5))], entries(2, 6..=9)].concat(),
                 None,
             ),
             (
                 [
-                    vec![Record::TruncateAfter(id(5))],
+                    vec![WalRecord::TruncateAfter(id(5))],
                     entries(2, 6..=9),
-                    vec![Record::Purge(log_id(2, 7))],
+                    vec![WalRecord::Purge(log_id(2, 7))],
                 ]
                 .concat(),
                 Some(8),
             ),
             (
-                [vec![Record::TruncateAfter(None)], entries(2, 0..=1)].concat(),
+                [vec![WalRecord::TruncateAfter(None)], entries(2, 0..=1)].concat(),
                 Some(0),
             ),
-            (vec![Record::Purge(log_id(5, 40))], Some(41)),
+            (vec![WalRecord::Purge(log_id(5, 40))], Some(41)),
         ];
         for (records, first) in cases {
             let got = replay(at_10, &records).ok().map(|r| r.first);
@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_checkpoint_that_contradicts_earlier_records_is_refused() {
-        let wrong = Record::Checkpoint(Checkpoint {
+        let wrong = WalRecord::Checkpoint(Checkpoint {
             last: Some(log_id(1, 7)),
             ..Checkpoint::default()
         });

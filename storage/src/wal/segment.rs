@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile};
 use super::frame::{self, BATCH_HEAD, BatchHead, SEGMENT_HEAD, SegmentHead};
-use super::record::{Checkpoint, Record, encode_state};
+use super::record::{Checkpoint, WalRecord, encode_state};
 use crate::error::DiskError;
 
 /// The end of an unfinished segment's file name.
@@ -71,7 +71,7 @@ pub fn begin(
 fn first_bytes(head: SegmentHead, state: Checkpoint) -> Vec<u8> {
     let seed = frame::seed(head.store);
     let mut body = Vec::new();
-    encode_state(&mut body, &Record::Checkpoint(state));
+    encode_state(&mut body, &WalRecord::Checkpoint(state));
     let batch = BatchHead::of(&body, head.first_seq, head.first_seq - 1, seed);
     let mut bytes = Vec::with_capacity(SEGMENT_HEAD + BATCH_HEAD + body.len());
     bytes.extend_from_slice(&head.encode());

@@ -12,11 +12,11 @@ use std::time::Instant;
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
 
-use super::Options;
+use super::WalOptions;
 use super::disk::{Disk, DiskFile};
 use super::error::LogError;
 use super::frame::{self, BATCH_HEAD, BatchHead, SegmentHead};
-use super::record::{Checkpoint, RECORD_HEAD, Record, encode_state};
+use super::record::{Checkpoint, RECORD_HEAD, WalRecord, encode_state};
 use super::replay::next;
 use super::segment::{self, segment_path};
 use super::shared::Shared;
@@ -74,11 +74,11 @@ struct Span {
 }
 
 /// The writer's side of the log.
-pub struct Writer {
+pub struct WalWriter {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) dir: PathBuf,
     pub(super) store: u128,
-    pub(super) options: Options,
+    pub(super) options: WalOptions,
     pub(super) shared: Arc<Shared>,
     pub(super) queue: Receiver<Op>,
     /// The segment being written.
@@ -95,12 +95,12 @@ pub struct Writer {
     pub(super) older: VecDeque<u64>,
     /// Whether the seal after the last batch with content was written.
     pub(super) sealed: bool,
-    pub(super) batch: Batch,
+    pub(super) batch: WriteBatch,
 }
 
 /// The batch being built.
 #[derive(Default)]
-pub struct Batch {
+pub struct WriteBatch {
     /// Room for the header, then the records.
     bytes: Vec<u8>,
     spans: Vec<Span>,
@@ -110,7 +110,7 @@ pub struct Batch {
     purges: bool,
 }
 
-impl Batch {
+impl WriteBatch {
     fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.resize(BATCH_HEAD, 0);
@@ -136,18 +136,18 @@ impl Batch {
                 state.append(append.last);
             }
             Op::Vote(vote, done) => {
-                encode_state(&mut self.bytes, &Record::Vote(vote));
+                encode_state(&mut self.bytes, &WalRecord::Vote(vote));
                 self.dones.push(Done::Vote(done));
                 state.vote = Some(vote);
             }
             Op::Truncate(after) => {
-                encode_state(&mut self.bytes, &Record::TruncateAfter(after));
+                encode_state(&mut self.bytes, &WalRecord::TruncateAfter(after));
                 state.truncate(after);
                 let end = next(after);
                 older.iter_mut().for_each(|older| *older = end.min(*older));
             }
             Op::Purge(upto) => {
-                encode_state(&mut self.bytes, &Record::Purge(upto));
+                encode_state(&mut self.bytes, &WalRecord::Purge(upto));
                 state.purge(upto);
                 self.purges = true;
             }
@@ -155,7 +155,7 @@ impl Batch {
     }
 }
 
-impl Writer {
+impl WalWriter {
     /// Serves the queue until its other end is dropped.
     pub fn run(mut self) {
         loop {
@@ -266,7 +266,7 @@ impl Writer {
 
     fn add_committed(&mut self) {
         if let Some(committed) = self.shared.take_committed(self.batch.ops) {
-            encode_state(&mut self.batch.bytes, &Record::Committed(committed));
+            encode_state(&mut self.batch.bytes, &WalRecord::Committed(committed));
             self.state.committed = committed;
         }
     }

@@ -5,13 +5,13 @@ use std::path::Path;
 
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use tenure_storage::types::log_id;
-use tenure_storage::{Probe, StorageError};
+use tenure_storage::{ImageProbe, StorageError};
 
 use super::fixture::{Fixture, a_world, add_node, copy_folder, data, entry, envelope, open};
 
 /// The probe process, which may crash. It is an example of this package, which cargo builds with
 /// the tests.
-fn child() -> Probe {
+fn child() -> ImageProbe {
     let own = std::env::current_exe().expect("this program");
     let built = own
         .parent()
@@ -23,7 +23,7 @@ fn child() -> Probe {
         "{} is built with the tests",
         program.display()
     );
-    Probe::Command {
+    ImageProbe::Command {
         program,
         args: vec![],
     }
@@ -179,7 +179,7 @@ async fn a_lost_image_is_detected() {
     for whole in [true, false] {
         let fixture = a_store(!whole).await;
         fs::remove_dir_all(data(fixture.temp.path()).join("image")).expect("remove");
-        let opened = open(fixture.temp.path(), Probe::None);
+        let opened = open(fixture.temp.path(), ImageProbe::None);
         match opened {
             Ok(store) => assert!(whole && store.set_aside.is_none()),
             Err(refused) => {
@@ -198,7 +198,7 @@ async fn an_empty_image_with_a_purged_log_is_refused() {
     let image = data(fixture.temp.path()).join("image");
     fs::remove_dir_all(&image).expect("remove");
     fs::create_dir(&image).expect("create");
-    let refused = open(fixture.temp.path(), Probe::None).expect_err("refused");
+    let refused = open(fixture.temp.path(), ImageProbe::None).expect_err("refused");
     let said = refused.to_string();
     assert!(said.contains("is at the beginning"), "{said}");
     assert!(said.contains("new server id"), "{said}");
@@ -210,7 +210,7 @@ async fn the_image_of_another_folder_is_refused() {
     let image = data(mine.temp.path()).join("image");
     fs::remove_dir_all(&image).expect("remove");
     copy_folder(&data(other.temp.path()).join("image"), &image);
-    let refused = open(mine.temp.path(), Probe::None).expect_err("refused");
+    let refused = open(mine.temp.path(), ImageProbe::None).expect_err("refused");
     assert!(matches!(refused, StorageError::Image(_)), "{refused}");
     let said = refused.to_string();
     assert!(said.contains("belongs to another data folder"), "{said}");
@@ -219,7 +219,7 @@ async fn the_image_of_another_folder_is_refused() {
 #[tokio::test]
 async fn a_probe_that_cannot_start_does_not_count_as_damage() {
     let fixture = a_store(false).await;
-    let probe = Probe::Command {
+    let probe = ImageProbe::Command {
         program: fixture.temp.path().join("no-such-program"),
         args: Vec::new(),
     };

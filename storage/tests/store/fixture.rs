@@ -12,7 +12,7 @@ use tenure_core::{
 use tenure_storage::format::encode_command;
 use tenure_storage::types::{Entry, EntryPayload, Payload, SnapshotMeta, log_id};
 use tenure_storage::{
-    DataFolder, Identity, Probe, SnapshotData, Storage, StorageError, StorageOptions,
+    DataFolder, FolderOwner, ImageProbe, SnapshotData, Storage, StorageError, StorageOptions,
 };
 
 pub struct Fixture {
@@ -25,8 +25,8 @@ pub fn data(temp: &Path) -> PathBuf {
     temp.join("data")
 }
 
-pub fn open(path: &Path, probe: Probe) -> Result<Storage, StorageError> {
-    let identity = Identity {
+pub fn open(path: &Path, probe: ImageProbe) -> Result<Storage, StorageError> {
+    let identity = FolderOwner {
         cluster: "test".into(),
         server: 1,
     };
@@ -42,7 +42,7 @@ pub fn open(path: &Path, probe: Probe) -> Result<Storage, StorageError> {
 impl Fixture {
     pub fn new() -> Self {
         let temp = tempfile::tempdir().expect("temp");
-        let store = open(temp.path(), Probe::None).expect("store");
+        let store = open(temp.path(), ImageProbe::None).expect("store");
         Self {
             temp,
             store: Some(store),
@@ -56,7 +56,7 @@ impl Fixture {
 
     pub fn reopen(&mut self) {
         self.store = None;
-        self.store = Some(open(self.temp.path(), Probe::None).expect("reopen"));
+        self.store = Some(open(self.temp.path(), ImageProbe::None).expect("reopen"));
     }
 
     pub fn state(&mut self) -> State {

@@ -2,7 +2,7 @@
 
 use std::{error::Error, path::Path};
 
-use tenure_storage::{Probe, probe_image};
+use tenure_storage::{ImageProbe, probe_image};
 use testkit::power_loss::loads::{
     files::{self, Fault},
     log::{
@@ -46,7 +46,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             let run = store::run::run(Path::new(folder), Path::new(marks), &plan.calls);
             runtime().block_on(run)?;
         }
-        ["store-open", folder, _] => drop(store::run::open(Path::new(folder), Probe::None)?),
+        ["store-open", folder, _] => drop(store::run::open(Path::new(folder), ImageProbe::None)?),
         ["probe", folder] => probe_image(Path::new(folder))?,
         _ => return Err(format!("there is no load {arguments:?}").into()),
     }

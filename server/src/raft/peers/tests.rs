@@ -1,11 +1,11 @@
 use super::*;
 use crate::raft::Links;
-use tenure_storage::{DataFolder, FolderHistory, Identity, Storage, StorageOptions};
+use tenure_storage::{DataFolder, FolderHistory, FolderOwner, Storage, StorageOptions};
 
 /// The peers of server 1 with an empty state, at feature level 1.
 fn peers(quiet: Duration) -> (tempfile::TempDir, DataFolder, Peers) {
     let dir = tempfile::tempdir().unwrap();
-    let identity = Identity {
+    let identity = FolderOwner {
         cluster: "test".into(),
         server: 1,
     };

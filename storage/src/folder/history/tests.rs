@@ -1,8 +1,8 @@
-use super::super::Identity;
+use super::super::FolderOwner;
 use super::*;
 
 fn folder(path: &Path) -> DataFolder {
-    let identity = Identity {
+    let identity = FolderOwner {
         cluster: "site-1".into(),
         server: 3,
     };

@@ -50,7 +50,7 @@ fn golden_entries_of_format_version_1() {
         let (raw, length) = split_record(&bytes).expect("whole");
         assert_eq!(
             (raw.decode(), length),
-            (Ok(Record::Entry(entry.log_id)), bytes.len())
+            (Ok(WalRecord::Entry(entry.log_id)), bytes.len())
         );
     }
 }
@@ -66,13 +66,13 @@ fn golden_state_records_of_format_version_1() {
         last: Some(log_id(5, 10)),
     };
     let cases = [
-        (Record::Vote(vote), "03000000cfedb11902050201"),
-        (Record::Committed(id), "03000000e7729eaa03010509"),
-        (Record::Committed(None), "010000004bdf86c50300"),
-        (Record::TruncateAfter(id), "030000002dca9eb304010509"),
-        (Record::Purge(log_id(5, 9)), "0200000079b7617e050509"),
+        (WalRecord::Vote(vote), "03000000cfedb11902050201"),
+        (WalRecord::Committed(id), "03000000e7729eaa03010509"),
+        (WalRecord::Committed(None), "010000004bdf86c50300"),
+        (WalRecord::TruncateAfter(id), "030000002dca9eb304010509"),
+        (WalRecord::Purge(log_id(5, 9)), "0200000079b7617e050509"),
         (
-            Record::Checkpoint(checkpoint),
+            WalRecord::Checkpoint(checkpoint),
             "0b0000002e44980c06010502010105090001050a",
         ),
     ];
@@ -88,7 +88,7 @@ fn golden_state_records_of_format_version_1() {
 #[test]
 fn records_that_cannot_be_read_say_why() {
     let mut good = Vec::new();
-    encode_state(&mut good, &Record::Purge(log_id(5, 9)));
+    encode_state(&mut good, &WalRecord::Purge(log_id(5, 9)));
     let made = |kind: u8, body: &[u8]| {
         let mut bytes = Vec::new();
         encode(&mut bytes, kind, (), body);

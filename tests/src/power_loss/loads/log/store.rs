@@ -9,7 +9,7 @@ use openraft::{
 };
 use tenure_storage::internals::disk::{Disk, RealDisk};
 use tenure_storage::types::{Entry, LogId, TypeConfig};
-use tenure_storage::{DataFolder, Identity, LogOptions, LogStore, OpenError};
+use tenure_storage::{DataFolder, FolderOwner, LogOptions, LogStore, OpenError};
 use tokio::runtime::{Builder, Runtime};
 
 use super::contents::{Contents, Held};
@@ -57,8 +57,8 @@ impl Store {
 
 /// The identity of the data folder.
 #[must_use]
-pub fn identity() -> Identity {
-    Identity {
+pub fn identity() -> FolderOwner {
+    FolderOwner {
         cluster: "power-loss".to_owned(),
         server: 1,
     }

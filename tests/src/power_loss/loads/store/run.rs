@@ -7,7 +7,7 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use tempfile::TempDir;
 use tenure_storage::types::Entry;
 use tenure_storage::{
-    DataFolder, Probe, SnapshotData, StateMachine, Storage, StorageError, StorageOptions,
+    DataFolder, ImageProbe, SnapshotData, StateMachine, Storage, StorageError, StorageOptions,
 };
 
 use super::plan::Call;
@@ -17,7 +17,7 @@ use crate::power_loss::loads::log::{plan, run::User, store};
 ///
 /// # Errors
 /// The errors of the store.
-pub fn open(folder: &Path, probe: Probe) -> Result<Storage, StorageError> {
+pub fn open(folder: &Path, probe: ImageProbe) -> Result<Storage, StorageError> {
     let folder = DataFolder::open(folder, store::identity())?;
     Storage::open(
         &folder,
@@ -45,7 +45,7 @@ pub async fn apply(machine: &mut StateMachine, entries: Vec<Entry>) -> io::Resul
 pub async fn run(folder: &Path, marks: &Path, calls: &[Call]) -> io::Result<()> {
     let mut user = User::new(marks)?;
     let mut other = Other::beside(marks)?;
-    let mut store = open(folder, Probe::None).map_err(io::Error::other)?;
+    let mut store = open(folder, ImageProbe::None).map_err(io::Error::other)?;
     let mut unapplied = Vec::new();
     for call in calls {
         match call {
@@ -75,7 +75,7 @@ pub async fn run(folder: &Path, marks: &Path, calls: &[Call]) -> io::Result<()> 
             }
             Call::Reopen => {
                 drop(store);
-                store = open(folder, Probe::None).map_err(io::Error::other)?;
+                store = open(folder, ImageProbe::None).map_err(io::Error::other)?;
                 unapplied = unapplied_in(&mut store).await?;
             }
         }
@@ -108,7 +108,7 @@ impl Other {
             .parent()
             .ok_or_else(|| io::Error::other(format!("{} lies nowhere", marks.display())))?;
         let folder = tempfile::tempdir_in(place)?;
-        let store = open(folder.path(), Probe::None).map_err(io::Error::other)?;
+        let store = open(folder.path(), ImageProbe::None).map_err(io::Error::other)?;
         Ok(Self {
             store,
             entries: Vec::new(),

@@ -4,7 +4,7 @@ use std::{io, path::Path};
 
 use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 use tenure_core::State;
-use tenure_storage::{Probe, Storage};
+use tenure_storage::{ImageProbe, Storage};
 
 use super::{
     plan::{self, Call, Plan},
@@ -28,7 +28,7 @@ pub struct Store {
     digests: Vec<u64>,
     /// After each step: the log's fingerprint, and the last entry in the image.
     steps: Vec<(u64, Option<u64>)>,
-    probe: Probe,
+    probe: ImageProbe,
 }
 
 /// The state of an opened store.
@@ -57,7 +57,7 @@ impl Found {
 impl Store {
     /// The store of a user who makes the calls of `plan`, opened with `probe`.
     #[must_use]
-    pub fn new(plan: &Plan, probe: Probe) -> Self {
+    pub fn new(plan: &Plan, probe: ImageProbe) -> Self {
         let mut log = Contents::default();
         let (mut applied, mut last, mut image) = (None, None, None);
         let mut steps = vec![(log.fingerprint(), None)];
@@ -219,8 +219,8 @@ impl Subject for Store {
     /// A forked child holds this process's file locks until it calls `exec`.
     fn at_once(&self) -> usize {
         match self.probe {
-            Probe::Command { .. } => 1,
-            Probe::None => 2,
+            ImageProbe::Command { .. } => 1,
+            ImageProbe::None => 2,
         }
     }
 
