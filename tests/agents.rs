@@ -10,7 +10,7 @@ use tenure_core::{Cause, NodeName, Note};
 use tenure_proto::v1::admin_client::AdminClient;
 use testkit::cluster::Access;
 use testkit::failover::{trace::Outcome, writer::Protocol as _};
-use testkit::site::config::{self, AgentConfig, CLUSTER};
+use testkit::site::config::{self, AgentFile, CLUSTER};
 use testkit::wait::{Wait, eventually};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
@@ -25,7 +25,7 @@ const BOUND: std::time::Duration = Wait::DEFAULT.bound;
 
 impl Site {
     /// Starts an agent that the site does not know, for the store of node 3.
-    async fn other_agent(&self, config: AgentConfig, endpoint: SocketAddr) -> Handle {
+    async fn other_agent(&self, config: AgentFile, endpoint: SocketAddr) -> Handle {
         let config = config.parse(&config::service("store", "embedded", endpoint));
         let started = self.stores[&3].launch(config).start().await;
         started.expect("it starts")
@@ -179,7 +179,7 @@ async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
         ..Plan::default()
     })
     .await;
-    let config = |cluster: &str| AgentConfig {
+    let config = |cluster: &str| AgentFile {
         cluster: cluster.to_owned(),
         state_dir: site.folder.path().join(cluster),
         ..site.agent_config(3)

@@ -8,7 +8,7 @@ use tenure_agent::{Handle, Launch};
 
 use tenure_core::{PeersPolicy, Policy, ServiceName, State};
 use testkit::cluster::{Options, in_process::Servers};
-use testkit::site::config::{self, AgentConfig};
+use testkit::site::config::{self, AgentFile};
 
 const SERVICES: usize = 300;
 const NODES: usize = 3;
@@ -28,7 +28,7 @@ async fn agent(place: &Path, servers: &Servers, node: usize) -> Handle {
         config::service(&name(at), "peer", endpoint) + config::LEAVE_ON_STOP + &settings
     };
     let services: String = (0..SERVICES).map(table).collect();
-    let config = AgentConfig::new(node, &[api], place);
+    let config = AgentFile::new(node, &[api], place);
 
     servers
         .admin

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::checks::{self, CheckContext, Joined, Protocol};
 use crate::clock;
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::copies::{CopyWorker, OrderBooks};
 use crate::driver::Driver;
 use crate::error::Error;
@@ -42,16 +42,16 @@ pub(crate) struct Addresses {
 
 /// What outlives a reload. The proxies keep their connections, and with them the login that the agent renews.
 #[derive(Default)]
-pub(crate) struct Lasting {
+pub(crate) struct KeptAcrossReloads {
     pub(crate) counters: Vec<Arc<Counters>>,
     pub(crate) started: OnceLock<(Option<Login>, Proxies)>,
 }
 
 /// The configuration, drivers and channels that an agent needs to start.
 pub(crate) struct Startup {
-    pub(crate) config: Config,
+    pub(crate) config: AgentConfig,
     pub(crate) folder: Folder,
-    pub(crate) lasting: Arc<Lasting>,
+    pub(crate) lasting: Arc<KeptAcrossReloads>,
     pub(crate) drivers: BTreeMap<ServiceName, Box<dyn Driver>>,
     pub(crate) controls: mpsc::Receiver<Control>,
     pub(crate) left: watch::Sender<bool>,
@@ -254,7 +254,7 @@ fn session() -> Result<u64, Error> {
     Ok((clock::now().0 << 16) | u64::from(u16::from_le_bytes(unique)))
 }
 
-async fn questions(config: &Config, client: &Client) -> Result<Option<PledgeListener>, Error> {
+async fn questions(config: &AgentConfig, client: &Client) -> Result<Option<PledgeListener>, Error> {
     let Some(pledge) = &config.pledge else {
         return Ok(None);
     };
@@ -321,7 +321,7 @@ impl Channels {
 }
 
 /// The address at which other agents reach this agent.
-fn advertised(config: &Config, questions: Option<&PledgeListener>) -> Option<Endpoint> {
+fn advertised(config: &AgentConfig, questions: Option<&PledgeListener>) -> Option<Endpoint> {
     let given = config.pledge.as_ref()?.advertise.clone();
     let bound = || Endpoint::new(&questions?.address().to_string()).ok();
     given.or_else(bound)

@@ -70,7 +70,7 @@ impl Error {
         Self::System(why.to_string())
     }
 
-    pub(crate) fn settings(service: &ServiceName, why: &driver::ConfigError) -> Self {
+    pub(crate) fn settings(service: &ServiceName, why: &driver::SettingsError) -> Self {
         Self::Driver {
             service: service.clone(),
             why: why.to_string(),

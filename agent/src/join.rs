@@ -10,7 +10,7 @@ use tenure_core::{InstanceRole, Member, Millis, access::Principal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::driver::prefetch_addresses;
 use crate::error::Error;
 use crate::state::{Folder, Identity};
@@ -23,7 +23,7 @@ pub(crate) struct Membership {
 }
 
 /// The node's login. None in an open cluster: the configuration names no file, and the usual one does not exist.
-pub(crate) fn login(config: &Config) -> Result<Option<Login>, Error> {
+pub(crate) fn login(config: &AgentConfig) -> Result<Option<Login>, Error> {
     let file = config.login_file();
     if config.login.is_none() && !file.exists() {
         return Ok(None);
@@ -50,7 +50,7 @@ pub(crate) fn login(config: &Config) -> Result<Option<Login>, Error> {
 /// [`Error`] if the folder or the servers belong to another node or another cluster.
 pub(crate) async fn identity(
     folder: &Folder,
-    config: &Config,
+    config: &AgentConfig,
     client: &Client,
     boot: String,
 ) -> Result<Membership, Error> {
@@ -90,7 +90,7 @@ pub(crate) async fn identity(
 }
 
 /// Adds what the operator of an agent can do about a failed join.
-fn explain(config: &Config, error: JoinError) -> Error {
+fn explain(config: &AgentConfig, error: JoinError) -> Error {
     match error {
         JoinError::OtherCluster(found) => Error::OtherCluster {
             found,
@@ -116,7 +116,7 @@ fn explain(config: &Config, error: JoinError) -> Error {
 
 /// Starts the task that caches addresses. It covers the other Redis and MySQL instances, and the proxies' primaries and
 /// replicas.
-pub(crate) fn watch_stores(config: &Config, client: &Client, tasks: &mut JoinSet<()>) {
+pub(crate) fn watch_stores(config: &AgentConfig, client: &Client, tasks: &mut JoinSet<()>) {
     let services = config.services.iter();
     let stores = services.filter(|it| matches!(it.driver.as_str(), "redis" | "mysql"));
     let mut names: BTreeSet<_> = stores.map(|it| it.name.clone()).collect();
@@ -132,7 +132,7 @@ pub(crate) fn watch_stores(config: &Config, client: &Client, tasks: &mut JoinSet
 
 /// Starts the task that registers the configured instances. Returns its problems, for the status page.
 pub(crate) fn register(
-    config: &Config,
+    config: &AgentConfig,
     client: Client,
     member: Member,
     session_states: SessionStates,

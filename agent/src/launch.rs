@@ -9,8 +9,8 @@ use tenure_core::{Endpoint, Member, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use crate::agent::{self, Lasting, Startup};
-use crate::config::{Config, EMBEDDED, OnStop, instance_at};
+use crate::agent::{self, KeptAcrossReloads, Startup};
+use crate::config::{AgentConfig, EMBEDDED, OnStop, instance_at};
 use crate::driver::{self, Driver};
 use crate::error::Error;
 use crate::proxy::Counters;
@@ -22,7 +22,7 @@ const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
 
 /// Starts an agent.
 pub struct Launch {
-    config: Config,
+    config: AgentConfig,
     drivers: Drivers,
 }
 
@@ -40,7 +40,7 @@ impl std::fmt::Debug for Launch {
 impl Launch {
     /// Prepares an agent with this configuration.
     #[must_use]
-    pub fn new(config: Config) -> Self {
+    pub fn new(config: AgentConfig) -> Self {
         Self {
             config,
             drivers: BTreeMap::new(),
@@ -67,15 +67,19 @@ impl Launch {
         let counters = self.config.proxies.iter().map(Counters::new).collect();
         self.start_with(
             drivers,
-            Arc::new(Lasting {
+            Arc::new(KeptAcrossReloads {
                 counters,
-                ..Lasting::default()
+                ..KeptAcrossReloads::default()
             }),
         )
         .await
     }
 
-    async fn start_with(self, drivers: Drivers, lasting: Arc<Lasting>) -> Result<Handle, Error> {
+    async fn start_with(
+        self,
+        drivers: Drivers,
+        lasting: Arc<KeptAcrossReloads>,
+    ) -> Result<Handle, Error> {
         let folder = Folder::open(self.config.state_dir())?;
         let (control, controls) = mpsc::channel(4);
         let (tell_left, left) = watch::channel(false);
@@ -233,8 +237,8 @@ pub struct Handle {
     ended: watch::Receiver<Option<Result<(), Error>>>,
     checks: Option<SocketAddr>,
     pledges: Option<SocketAddr>,
-    config: Config,
-    lasting: Arc<Lasting>,
+    config: AgentConfig,
+    lasting: Arc<KeptAcrossReloads>,
 }
 
 impl std::fmt::Debug for Handle {
@@ -279,7 +283,7 @@ impl Handle {
     /// # Errors
     /// [`Error`] if a driver cannot be made. The agent goes on as it was, and a retry is safe. It has ended only if
     /// even its old configuration no longer starts; [`Handle::ended`] tells.
-    pub async fn reload(&mut self, new: Config) -> Result<Vec<(&'static str, bool)>, Error> {
+    pub async fn reload(&mut self, new: AgentConfig) -> Result<Vec<(&'static str, bool)>, Error> {
         let (merged, changes) = self.config.reloaded(new);
         if merged == self.config {
             return Ok(changes);
@@ -362,7 +366,7 @@ impl Handle {
 ///
 /// # Errors
 /// [`Error`] if the agent cannot start, or ends by itself.
-pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
+pub async fn run(config: AgentConfig, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
     let handle = Launch::new(config).start().await?;
     tokio::select! {
         ended = handle.ended() => return ended,

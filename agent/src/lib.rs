@@ -23,7 +23,7 @@ mod runner;
 mod shared_state;
 mod state;
 
-pub use config::{Config, ConfigError, EMBEDDED, OnStop};
+pub use config::{AgentConfig, AgentConfigError, EMBEDDED, OnStop};
 pub use error::Error;
 pub use launch::{Handle, Launch, run};
 pub use state::StateError;

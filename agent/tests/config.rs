@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use tenure_agent::{Config, OnStop};
+use tenure_agent::{AgentConfig, OnStop};
 
 const GOOD: &str = r#"
 cluster = "site-1"
@@ -32,8 +32,8 @@ driver = "embedded"
 endpoint = "10.0.0.11:6380"
 "#;
 
-fn parse(text: &str) -> Result<Config, String> {
-    Config::parse(Path::new("agent.toml"), text)
+fn parse(text: &str) -> Result<AgentConfig, String> {
+    AgentConfig::parse(Path::new("agent.toml"), text)
         .and_then(|it| it.with_stores(&[]))
         .map_err(|error| error.to_string())
 }
@@ -57,7 +57,7 @@ fn the_example_is_accepted() {
 #[test]
 fn the_file_among_the_examples_is_accepted() {
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/agent.toml");
-    let config = Config::load(&example).expect("valid");
+    let config = AgentConfig::load(&example).expect("valid");
     assert_eq!(config.services().count(), 1);
 }
 
@@ -173,7 +173,7 @@ fn mistakes_are_named_with_key_and_value() {
 #[test]
 fn a_file_that_cannot_be_read_is_named() {
     let path = PathBuf::from("/nowhere/agent.toml");
-    let error = Config::load(&path)
+    let error = AgentConfig::load(&path)
         .expect_err("it is not there")
         .to_string();
     assert!(

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use proptest::prelude::*;
-use tenure_agent::Config;
+use tenure_agent::AgentConfig;
 use tenure_garble::garbled_text;
 
 const RIGHT: &str = r#"
@@ -47,14 +47,14 @@ program = ["/bin/true"]
 
 #[test]
 fn the_configuration_is_valid_before_garbling() {
-    let taken = Config::parse(Path::new("agent.toml"), RIGHT);
+    let taken = AgentConfig::parse(Path::new("agent.toml"), RIGHT);
     assert_eq!(taken.map(|it| it.services().count()), Ok(3));
 }
 
 proptest! {
     #[test]
     fn a_garbled_configuration_is_accepted_or_refused_with_the_file_name(text in garbled_text(Just(RIGHT.to_owned()).boxed())) {
-        if let Err(refused) = Config::parse(Path::new("agent.toml"), &text) {
+        if let Err(refused) = AgentConfig::parse(Path::new("agent.toml"), &text) {
             let said = refused.to_string();
             prop_assert!(said.starts_with("agent.toml: "), "{}", said);
             prop_assert!(said.len() > 16, "{}", said);

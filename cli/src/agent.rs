@@ -8,7 +8,7 @@ use crate::{
 };
 use clap::Args;
 use std::{path::Path, time::Duration};
-use tenure_agent::{Config, ConfigError, Error, Handle, Launch};
+use tenure_agent::{AgentConfig, AgentConfigError, Error, Handle, Launch};
 use tokio::time::{Instant, sleep_until};
 
 /// How long a stopping agent may take to hand its node's primaries over.
@@ -46,7 +46,7 @@ pub struct AgentArgs {
 }
 
 /// The stores that this program can manage.
-pub const STORES: [tenure_agent::driver::Kind; 4] = [
+pub const STORES: [tenure_agent::driver::DriverKind; 4] = [
     tenure_mysql::KIND,
     tenure_redis::KIND,
     tenure_copies::FILES,
@@ -54,8 +54,8 @@ pub const STORES: [tenure_agent::driver::Kind; 4] = [
 ];
 
 /// Reads an agent's file, with the drivers of all stores.
-pub fn load(file: &Path) -> Result<Config, ConfigError> {
-    Config::load(file)?.with_stores(&STORES)
+pub fn load(file: &Path) -> Result<AgentConfig, AgentConfigError> {
+    AgentConfig::load(file)?.with_stores(&STORES)
 }
 
 pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, Failure> {

@@ -110,7 +110,13 @@ impl Home {
             let config = tenure_server::Config::load(&self.server()).ok()?;
             config.is_secure().then(|| config.login_file())
         };
-        let of_node = || there(tenure_agent::Config::load(&self.agent()).ok()?.login_file());
+        let of_node = || {
+            there(
+                tenure_agent::AgentConfig::load(&self.agent())
+                    .ok()?
+                    .login_file(),
+            )
+        };
         there(self.login()).or_else(of_server).or_else(of_node)
     }
 }

@@ -61,7 +61,7 @@ fn server_error(text: &str) -> Option<String> {
 }
 
 fn agent_error(text: &str) -> Option<String> {
-    let parsed = tenure_agent::Config::parse(Path::new("agent.toml"), text)
+    let parsed = tenure_agent::AgentConfig::parse(Path::new("agent.toml"), text)
         .and_then(|it| it.with_stores(&crate::agent::STORES));
     parsed.err().map(|error| error.to_string())
 }

@@ -11,7 +11,7 @@ use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 use testkit::flood::Flood;
 use testkit::redis::{Redis, link};
-use testkit::site::config::{self, AgentConfig};
+use testkit::site::config::{self, AgentFile};
 use testkit::site::processes::Site;
 use testkit::store::Store;
 
@@ -213,7 +213,7 @@ async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
 #[ignore = "needs redis-server"]
 async fn an_agent_finds_the_servers_of_its_login_when_those_in_its_file_are_gone() {
     let cluster = start(Options::servers(1)).await;
-    let config = AgentConfig {
+    let config = AgentFile {
         servers: vec!["127.0.0.1:1".to_owned()],
         ..cluster.agent_config(&Host::LOOPBACK, 1).expect("ports")
     };

@@ -43,13 +43,13 @@ fn mistakes(file: &str) -> Vec<String> {
 fn no_mistake_in_a_file_prints_its_secret() {
     let path = Path::new("file.toml");
     assert!(
-        tenure_agent::Config::parse(path, AGENT).is_ok()
+        tenure_agent::AgentConfig::parse(path, AGENT).is_ok()
             && tenure_server::Config::parse(path, SERVER).is_ok()
     );
     // Each file also goes to the commands that expect another one.
     for text in [mistakes(AGENT), mistakes(SERVER)].concat() {
         let errors = [
-            tenure_agent::Config::parse(path, &text)
+            tenure_agent::AgentConfig::parse(path, &text)
                 .and_then(|it| it.with_stores(&testkit::site::config::STORES))
                 .err()
                 .map(|it| it.to_string()),

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
-use tenure_agent::{Config, Launch};
+use tenure_agent::{AgentConfig, Launch};
 use tenure_core::agent::{Action, ActionResult, Observation, Observed};
 use tenure_core::{Endpoint, Health, Millis, Note, Position, Presence, Rejoin, Writes};
 use testkit::failover::{network::Host, trace::Outcome, writer::Protocol};
@@ -78,7 +78,7 @@ impl Kind for Memory {
         }
     }
 
-    fn launch(&self, config: Config) -> Launch {
+    fn launch(&self, config: AgentConfig) -> Launch {
         let service = Self::SERVICE.parse().expect("a name");
         Launch::new(config).with_driver(service, Box::new(self.clone()))
     }

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tenure_agent::{Config, Handle, Launch};
+use tenure_agent::{AgentConfig, Handle, Launch};
 use tenure_client::Error;
 use tenure_client::{Client, PrimaryWatcher, Resolved};
 use tenure_core::controller::HoldCode;
@@ -22,7 +22,7 @@ use testkit::cluster::{Access, Options, Timing};
 use testkit::failover::writer::Protocol;
 use testkit::mariadb::{dialect::Dialect, server::Mariadb};
 use testkit::redis::Redis;
-use testkit::site::config::{AgentConfig, node_name};
+use testkit::site::config::{AgentFile, node_name};
 use testkit::site::operator;
 use testkit::store::Store;
 use testkit::wait::Wait;
@@ -142,7 +142,7 @@ pub trait Kind: Store + Sized {
     fn prepare(plan: &Plan, logs: &Path, data: PathBuf, node: u64) -> Self;
 
     /// Prepares the agent of this store.
-    fn launch(&self, config: Config) -> Launch {
+    fn launch(&self, config: AgentConfig) -> Launch {
         Launch::new(config)
     }
 
@@ -274,8 +274,8 @@ impl<S: Kind> Site<S> {
     }
 
     /// The default configuration of a node's agent.
-    pub fn agent_config(&self, node: u64) -> AgentConfig {
-        AgentConfig::new(node, &self.servers.apis, self.folder.path())
+    pub fn agent_config(&self, node: u64) -> AgentFile {
+        AgentFile::new(node, &self.servers.apis, self.folder.path())
     }
 
     /// Starts the agent of a node's store.

@@ -8,17 +8,19 @@ use tenure_core::limits::WEIGHT_MAX;
 use tenure_core::{Attributes, Endpoint, InstanceRole, NodeName, ServiceName, Zone};
 
 use super::file::{self, File};
-use super::{Config, ConfigError, EMBEDDED, OnStop, PledgeAddress, ProxyConfig, ServiceConfig};
-use crate::driver::{self, BUILT_IN, InstanceAt, Kind};
+use super::{
+    AgentConfig, AgentConfigError, EMBEDDED, OnStop, PledgeAddress, ProxyConfig, ServiceConfig,
+};
+use crate::driver::{self, BUILT_IN, DriverKind, InstanceAt};
 
 /// Checks the values of one file, and reports the wrong ones.
 struct Checker<'a> {
     path: &'a Path,
 }
 
-type Checked<T> = Result<T, ConfigError>;
+type Checked<T> = Result<T, AgentConfigError>;
 
-pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
+pub(super) fn check(path: &Path, file: File) -> Checked<AgentConfig> {
     let checker = Checker { path };
     if let Err(error) = NodeName::new(&file.cluster) {
         return checker.wrong("cluster", quoted(&file.cluster), error.to_string());
@@ -35,7 +37,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         Some(pledge) => Some(checker.pledge(pledge, listen)?),
         None => None,
     };
-    Ok(Config {
+    Ok(AgentConfig {
         path: path.to_owned(),
         kinds: BUILT_IN.to_vec(),
         servers: checker.servers(&file.servers)?,
@@ -70,7 +72,7 @@ fn quoted(text: &str) -> String {
 
 impl Checker<'_> {
     fn wrong<T>(&self, key: &str, value: impl ToString, why: impl Into<String>) -> Checked<T> {
-        Err(ConfigError::Value {
+        Err(AgentConfigError::Value {
             path: self.path.to_owned(),
             key: key.to_owned(),
             value: value.to_string(),
@@ -280,12 +282,12 @@ pub(super) fn check_driver(
     key: &str,
     state_dir: &Path,
     service: &ServiceConfig,
-    kinds: &[Kind],
+    kinds: &[DriverKind],
 ) -> Checked<()> {
     if service.driver == EMBEDDED {
         return Ok(());
     }
-    let refused = |why: driver::ConfigError| ConfigError::Driver {
+    let refused = |why: driver::SettingsError| AgentConfigError::Driver {
         path: path.to_owned(),
         key: format!("{key} ({})", service.name),
         why: why.to_string(),

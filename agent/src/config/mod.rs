@@ -1,4 +1,4 @@
-//! The configuration of one node's agent. A [`Config`] is always valid, because it is checked when it is
+//! The configuration of one node's agent. A [`AgentConfig`] is always valid, because it is checked when it is
 //! read.
 
 mod check;
@@ -21,7 +21,7 @@ use crate::driver::Barriers;
 
 /// Why a configuration was not accepted. A retry cannot help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
+pub enum AgentConfigError {
     /// The file cannot be read.
     #[error("cannot read the configuration {}: {why}", path.display())]
     Unreadable {
@@ -151,9 +151,9 @@ impl std::fmt::Debug for ServiceConfig {
 /// # tenure_agent::Config::parse(std::path::Path::new("agent.toml"), text).unwrap();
 /// ```
 #[derive(Debug, Clone, PartialEq)]
-pub struct Config {
+pub struct AgentConfig {
     path: PathBuf,
-    pub(crate) kinds: Vec<crate::driver::Kind>,
+    pub(crate) kinds: Vec<crate::driver::DriverKind>,
     pub(crate) cluster: String,
     pub(crate) servers: Vec<Endpoint>,
     pub(crate) node: NodeName,
@@ -171,7 +171,7 @@ pub struct Config {
     pub(crate) proxies: Vec<ProxyConfig>,
 }
 
-impl Config {
+impl AgentConfig {
     /// The id under which this node's agent has joined. This reads the agent's folder.
     #[must_use]
     pub fn joined_as(&self) -> Option<tenure_core::NodeId> {
@@ -181,19 +181,19 @@ impl Config {
     /// Reads and checks a file.
     ///
     /// # Errors
-    /// [`ConfigError`] names the file, the key, the value and what would be right.
-    pub fn load(path: &Path) -> Result<Config, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|error| ConfigError::Unreadable {
+    /// [`AgentConfigError`] names the file, the key, the value and what would be right.
+    pub fn load(path: &Path) -> Result<AgentConfig, AgentConfigError> {
+        let text = std::fs::read_to_string(path).map_err(|error| AgentConfigError::Unreadable {
             path: path.to_owned(),
             why: error.to_string(),
         })?;
-        let config = Config::parse(path, &text)?;
+        let config = AgentConfig::parse(path, &text)?;
         let tables = config.services.iter().map(|it| &it.settings);
         let tables = tables.chain(config.proxies.iter().map(|it| &it.settings));
         let mut keys = tables.flat_map(toml::Table::keys);
         if keys.any(|key| key.ends_with("password")) {
             tenure_proto::secret::read(path)
-                .map_err(|why| ConfigError::Exposed(why.to_string()))?;
+                .map_err(|why| AgentConfigError::Exposed(why.to_string()))?;
         }
         Ok(config)
     }
@@ -201,9 +201,9 @@ impl Config {
     /// Checks the text of a configuration. Errors name `path` as its file.
     ///
     /// # Errors
-    /// As for [`Config::load`].
-    pub fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
-        let file: file::File = toml::from_str(text).map_err(|error| ConfigError::Syntax {
+    /// As for [`AgentConfig::load`].
+    pub fn parse(path: &Path, text: &str) -> Result<AgentConfig, AgentConfigError> {
+        let file: file::File = toml::from_str(text).map_err(|error| AgentConfigError::Syntax {
             path: path.to_owned(),
             why: tenure_proto::secret::mistake(
                 text,
@@ -218,8 +218,11 @@ impl Config {
     /// an agent has only [`BUILT_IN`](crate::driver::BUILT_IN).
     ///
     /// # Errors
-    /// As for [`Config::load`], also if a service names a driver that is still unknown.
-    pub fn with_stores(mut self, stores: &[crate::driver::Kind]) -> Result<Config, ConfigError> {
+    /// As for [`AgentConfig::load`], also if a service names a driver that is still unknown.
+    pub fn with_stores(
+        mut self,
+        stores: &[crate::driver::DriverKind],
+    ) -> Result<AgentConfig, AgentConfigError> {
         self.kinds.extend(stores);
         for (at, service) in self.services.iter().enumerate() {
             let key = format!("services[{at}]");
@@ -236,7 +239,7 @@ impl Config {
     pub(crate) fn barriers(
         &self,
         proxy: &ProxyConfig,
-    ) -> Result<BTreeMap<&'static str, Barriers>, ConfigError> {
+    ) -> Result<BTreeMap<&'static str, Barriers>, AgentConfigError> {
         const LOGIN: [&str; 3] = ["username", "password", "password_file"];
         let has_login = LOGIN.iter().any(|key| proxy.settings.contains_key(*key));
         let is_taken_over = |key: &str| {
@@ -253,7 +256,7 @@ impl Config {
             let mut settings = own.map(|it| it.settings.clone()).unwrap_or_default();
             settings.retain(|key, _| is_taken_over(key));
             settings.extend(proxy.settings.clone());
-            let made = make(settings).map_err(|why| ConfigError::Driver {
+            let made = make(settings).map_err(|why| AgentConfigError::Driver {
                 path: self.path.clone(),
                 key: format!("the proxy at {}", proxy.listen),
                 why: why.to_string(),

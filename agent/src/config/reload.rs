@@ -1,16 +1,16 @@
 //! What a running agent takes from a changed file.
 
-use super::{Config, ProxyConfig, ServiceConfig};
+use super::{AgentConfig, ProxyConfig, ServiceConfig};
 
 const OF_THE_NODE: &str =
     "zone, labels or weight (these even need a reboot; `tenure node set` changes them now)";
 const OF_A_SERVICE: &str = "a removed service, or its driver or endpoint";
 
-impl Config {
+impl AgentConfig {
     /// This configuration with what a reload takes from `new`, and each key that differs, with whether it was taken.
-    pub(crate) fn reloaded(&self, new: Config) -> (Config, Vec<(&'static str, bool)>) {
+    pub(crate) fn reloaded(&self, new: AgentConfig) -> (AgentConfig, Vec<(&'static str, bool)>) {
         // No `..` here: a new key must be put into one of the two groups.
-        let Config {
+        let AgentConfig {
             path: _,
             kinds: _,
             cluster,
@@ -34,7 +34,7 @@ impl Config {
             .iter()
             .map(|old| successor(old, &services).unwrap_or(old));
         let is_new = |new: &&ServiceConfig| self.services.iter().all(|it| it.name != new.name);
-        let merged = Config {
+        let merged = AgentConfig {
             services: kept
                 .chain(services.iter().filter(is_new))
                 .cloned()
@@ -93,12 +93,12 @@ fn successor<'a>(old: &ServiceConfig, all: &'a [ServiceConfig]) -> Option<&'a Se
 mod tests {
     use super::*;
 
-    fn config(endpoint: &str, more: &str) -> Config {
+    fn config(endpoint: &str, more: &str) -> AgentConfig {
         let text = format!(
             "cluster='c'\nservers=['h:1']\nnode='n'\nstate_dir='/s'\n\
              [[services]]\nname='a'\ndriver='embedded'\nendpoint='{endpoint}'\n{more}"
         );
-        Config::parse("agent.toml".as_ref(), &text).unwrap()
+        AgentConfig::parse("agent.toml".as_ref(), &text).unwrap()
     }
 
     #[test]

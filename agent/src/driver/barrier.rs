@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tenure_core::Endpoint;
 
-use super::{ConfigError, DriverFuture};
+use super::{DriverFuture, SettingsError};
 
 /// Proves that replicas have all that one primary has done so far.
 ///
@@ -42,4 +42,4 @@ pub enum Unconfirmed {
 pub type Barriers = Arc<dyn Fn(&Endpoint) -> Box<dyn Barrier> + Send + Sync>;
 
 /// The type of [`Kind::barriers`](super::Kind::barriers).
-pub type MakeBarriers = fn(toml::Table) -> Result<Barriers, ConfigError>;
+pub type MakeBarriers = fn(toml::Table) -> Result<Barriers, SettingsError>;

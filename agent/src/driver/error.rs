@@ -142,4 +142,4 @@ pub fn millis(duration: Duration) -> Millis {
 /// retry cannot help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct ConfigError(pub String);
+pub struct SettingsError(pub String);

@@ -12,21 +12,21 @@ pub struct Inspection {
     /// The addresses of the attached replicas.
     pub replicas: Vec<String>,
     /// What an operator must or should change.
-    pub lacks: Vec<Lack>,
+    pub lacks: Vec<InspectionFinding>,
 }
 
 /// Something that an operator must change (critical), or should change (a warning).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lack {
+pub struct InspectionFinding {
     /// How much it matters.
     pub severity: Severity,
     /// What is wrong, and what to do.
     pub what: String,
-    /// The statements for the store's own client that mend it. [`Lack::PASSWORD`] stands for the agent's password.
+    /// The statements for the store's own client that mend it. [`InspectionFinding::PASSWORD`] stands for the agent's password.
     pub statements: Vec<String>,
 }
 
-impl Lack {
+impl InspectionFinding {
     /// Stands for the agent's password in a statement.
     pub const PASSWORD: &str = "THE-PASSWORD";
 
@@ -54,9 +54,9 @@ impl Lack {
     }
 }
 
-impl From<Lack> for Inspection {
+impl From<InspectionFinding> for Inspection {
     /// An instance that could not be read.
-    fn from(lack: Lack) -> Self {
+    fn from(lack: InspectionFinding) -> Self {
         Self {
             lacks: vec![lack],
             ..Self::default()

@@ -23,8 +23,8 @@ mod start;
 pub mod store;
 
 pub use barrier::{Barrier, Barriers, MakeBarriers, Unconfirmed};
-pub use error::{ConfigError, DriverError, millis};
-pub use inspection::{Inspection, Lack};
+pub use error::{DriverError, SettingsError, millis};
+pub use inspection::{Inspection, InspectionFinding};
 pub use presence::{PresenceSender, PresenceWatch};
 pub(crate) use store::{connect, prefetch_addresses};
 
@@ -162,7 +162,7 @@ pub struct InstanceAt {
 
 /// A kind of driver, as the key `driver` of a service names it.
 #[derive(Debug, Clone, Copy)]
-pub struct Kind {
+pub struct DriverKind {
     /// The value of `driver`, such as `redis`.
     pub name: &'static str,
     /// Checks the table `settings`, and makes the driver. It connects to nothing yet. The error names the key, the
@@ -175,18 +175,18 @@ pub struct Kind {
     pub needs_agent: bool,
 }
 
-/// The type of [`Kind::make`].
-pub type Make = fn(InstanceAt, toml::Table) -> Result<Box<dyn Driver>, ConfigError>;
+/// The type of [`DriverKind::make`].
+pub type Make = fn(InstanceAt, toml::Table) -> Result<Box<dyn Driver>, SettingsError>;
 
-impl PartialEq for Kind {
+impl PartialEq for DriverKind {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name
     }
 }
 
 /// The kinds that every agent has. A program adds those of stores with [`Config::with_stores`](crate::Config::with_stores).
-pub const BUILT_IN: [Kind; 2] = [
-    Kind {
+pub const BUILT_IN: [DriverKind; 2] = [
+    DriverKind {
         name: "command",
         barriers: None,
         needs_agent: true,
@@ -196,7 +196,7 @@ pub const BUILT_IN: [Kind; 2] = [
             )))
         },
     },
-    Kind {
+    DriverKind {
         name: "peer",
         barriers: None,
         needs_agent: false,
@@ -207,19 +207,19 @@ pub const BUILT_IN: [Kind; 2] = [
 /// Makes the driver that `name` names among `kinds`.
 ///
 /// # Errors
-/// [`ConfigError`] names the key, the value and the right form. A retry cannot help.
+/// [`SettingsError`] names the key, the value and the right form. A retry cannot help.
 pub fn parse(
-    kinds: &[Kind],
+    kinds: &[DriverKind],
     name: &str,
     instance: InstanceAt,
     settings: toml::Table,
-) -> Result<Box<dyn Driver>, ConfigError> {
+) -> Result<Box<dyn Driver>, SettingsError> {
     let Some(kind) = kinds.iter().find(|kind| kind.name == name) else {
         let known: Vec<String> = kinds
             .iter()
             .map(|kind| format!("{:?}", kind.name))
             .collect();
-        return Err(ConfigError(format!(
+        return Err(SettingsError(format!(
             "driver = {name:?} is not known: use one of {}",
             known.join(", ")
         )));

@@ -1,9 +1,9 @@
 //! The one loop that brings a store to a goal: read the facts, choose one step, take it, and read again.
 //!
 //! The result of a step proves nothing. A step may fail after its effect, and its future may be dropped at any time.
-//! So only [`Store::next_step`] says that a goal is reached, and it knows nothing but the facts that were just read.
+//! So only [`ReconciledStore::next_step`] says that a goal is reached, and it knows nothing but the facts that were just read.
 //!
-//! The loop pursues a goal only while the core's action runs. Between actions it makes [`Store::repairs`], and those
+//! The loop pursues a goal only while the core's action runs. Between actions it makes [`ReconciledStore::repairs`], and those
 //! never let writes in. Otherwise a driver could promote an instance whose lease has ended.
 
 #[cfg(test)]
@@ -31,7 +31,7 @@ const FAILED_TOLD_FOR: Duration = Duration::from_secs(3);
 
 /// What must hold for an instance. Each goal is that of the [`Action`] with the same fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Goal {
+pub enum StoreGoal {
     /// It takes writes.
     Primary {
         /// The epoch of the promotion.
@@ -151,7 +151,7 @@ impl<Step> Repair<Step> {
 }
 
 /// A kind of store. Every future may be dropped at any time, and must end within a bounded time.
-pub trait Store: Send + 'static {
+pub trait ReconciledStore: Send + 'static {
     /// All that [`Self::next_step`] may know: what was just read, and the notes of the journal.
     type Facts: Send + Sync;
     /// One request to the store, which is safe to repeat. Its `Debug` form goes into the log, so it must hide secrets.
@@ -165,13 +165,13 @@ pub trait Store: Send + 'static {
     /// The store does not answer, or it is not the process that was observed last. A retry is safe.
     fn read(
         &mut self,
-        goal: &Goal,
+        goal: &StoreGoal,
     ) -> impl Future<Output = Result<Self::Facts, DriverError>> + Send;
 
     /// Chooses what to do. This is a pure function.
     fn next_step(
         facts: &Self::Facts,
-        goal: &Goal,
+        goal: &StoreGoal,
         attempt: &Attempt<Self::Step>,
     ) -> Next<Self::Step>;
 
@@ -191,7 +191,7 @@ pub trait Store: Send + 'static {
     }
 
     /// Hears that an action has ended: with the facts that proved its goal, or with an error.
-    fn ended(&mut self, goal: &Goal, result: Result<&Self::Facts, &DriverError>);
+    fn ended(&mut self, goal: &StoreGoal, result: Result<&Self::Facts, &DriverError>);
 
     /// The fast path of [`Action::Fence`]. It reads nothing first, and ends with the read that proves it.
     ///
@@ -276,7 +276,7 @@ pub trait Store: Send + 'static {
     }
 }
 
-/// The driver of a [`Store`].
+/// The driver of a [`ReconciledStore`].
 #[derive(Debug)]
 pub struct Reconciler<S> {
     store: S,
@@ -287,7 +287,7 @@ pub struct Reconciler<S> {
     failed: BTreeMap<String, (String, Instant)>,
 }
 
-impl<S: Store> Reconciler<S> {
+impl<S: ReconciledStore> Reconciler<S> {
     /// Makes the driver.
     pub fn new(store: S) -> Self {
         Self {
@@ -314,7 +314,7 @@ impl<S: Store> Reconciler<S> {
                 write_acks,
                 strict,
             } => {
-                self.reach(&Goal::Primary {
+                self.reach(&StoreGoal::Primary {
                     epoch,
                     write_acks,
                     strict,
@@ -322,13 +322,13 @@ impl<S: Store> Reconciler<S> {
                 .await?
             }
             Action::Follow { epoch, primary } => {
-                self.reach(&Goal::Replica { epoch, primary }).await?
+                self.reach(&StoreGoal::Replica { epoch, primary }).await?
             }
-            Action::Permit { members } => self.reach(&Goal::Members(members)).await?,
-            Action::Quiesce { lasting } => self.reach(&Goal::Paused(lasting)).await?,
-            Action::Resume => self.reach(&Goal::Resumed).await?,
-            Action::Detach => self.reach(&Goal::Detached).await?,
-            Action::Measure => self.reach(&Goal::Measured).await?,
+            Action::Permit { members } => self.reach(&StoreGoal::Members(members)).await?,
+            Action::Quiesce { lasting } => self.reach(&StoreGoal::Paused(lasting)).await?,
+            Action::Resume => self.reach(&StoreGoal::Resumed).await?,
+            Action::Detach => self.reach(&StoreGoal::Detached).await?,
+            Action::Measure => self.reach(&StoreGoal::Measured).await?,
         };
         if let Some(supervisor) = self.store.supervisor() {
             supervisor.action_succeeded(&action);
@@ -346,7 +346,7 @@ impl<S: Store> Reconciler<S> {
         Ok(result)
     }
 
-    async fn reach(&mut self, goal: &Goal) -> Result<ActionResult, DriverError> {
+    async fn reach(&mut self, goal: &StoreGoal) -> Result<ActionResult, DriverError> {
         let mut attempt = Attempt {
             in_maintenance: self.in_maintenance,
             ..Attempt::default()
@@ -363,7 +363,7 @@ impl<S: Store> Reconciler<S> {
 
     async fn pursue(
         &mut self,
-        goal: &Goal,
+        goal: &StoreGoal,
         attempt: &mut Attempt<S::Step>,
     ) -> Result<(ActionResult, S::Facts), DriverError> {
         let began = Instant::now();
@@ -471,7 +471,7 @@ impl<S: Store> Reconciler<S> {
     }
 }
 
-impl<S: Store> Driver for Reconciler<S> {
+impl<S: ReconciledStore> Driver for Reconciler<S> {
     fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(async {
             let mut seen = self.observe_and_repair().await.unwrap_or_else(|seen| *seen);

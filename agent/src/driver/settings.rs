@@ -6,40 +6,40 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use tenure_core::Period;
 
-use super::ConfigError;
+use super::SettingsError;
 
 /// Reads the settings from a table. The error names the key that is wrong. Its value may be a password.
-pub fn typed<T: DeserializeOwned>(settings: toml::Table) -> Result<T, ConfigError> {
+pub fn typed<T: DeserializeOwned>(settings: toml::Table) -> Result<T, SettingsError> {
     T::deserialize(settings)
-        .map_err(|error| ConfigError(tenure_proto::secret::without_values(&error.to_string())))
+        .map_err(|error| SettingsError(tenure_proto::secret::without_values(&error.to_string())))
 }
 
 /// Checks that a time is from `least` to `most` milliseconds.
-pub fn within(key: &str, value: Period, least: u64, most: u64) -> Result<Duration, ConfigError> {
-    let refused = |why| ConfigError(format!("{key} = \"{value}\": {why}"));
+pub fn within(key: &str, value: Period, least: u64, most: u64) -> Result<Duration, SettingsError> {
+    let refused = |why| SettingsError(format!("{key} = \"{value}\": {why}"));
     value.between(least, most).map_err(refused)
 }
 
 /// Checks a program with its arguments. Neither the list nor its first member may be empty.
-pub fn program(key: &str, argv: Vec<String>) -> Result<Vec<String>, ConfigError> {
+pub fn program(key: &str, argv: Vec<String>) -> Result<Vec<String>, SettingsError> {
     match argv.first() {
         Some(program) if !program.is_empty() => Ok(argv),
-        Some(_) | None => Err(ConfigError(format!(
+        Some(_) | None => Err(SettingsError(format!(
             "{key} = {argv:?} names no program: use [\"PROGRAM\", \"ARGUMENT\", ...]"
         ))),
     }
 }
 
 /// The bytes of a file that a setting names.
-pub fn read(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
+pub fn read(key: &str, path: &Path) -> Result<Vec<u8>, SettingsError> {
     std::fs::read(path).map_err(|error| {
         let path = path.display().to_string();
-        ConfigError(format!("{key} = {path:?} cannot be read: {error}"))
+        SettingsError(format!("{key} = {path:?} cannot be read: {error}"))
     })
 }
 
 /// Like [`read`], for a secret. Refuses a file to which other users have access.
-pub fn read_private(key: &str, path: &Path) -> Result<Vec<u8>, ConfigError> {
+pub fn read_private(key: &str, path: &Path) -> Result<Vec<u8>, SettingsError> {
     tenure_proto::secret::read(path)
-        .map_err(|why| ConfigError(format!("{key} cannot be used: {why}")))
+        .map_err(|why| SettingsError(format!("{key} cannot be used: {why}")))
 }

@@ -15,10 +15,10 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::flow::{Flow, Held};
+use super::flow::{Flow, Release};
 use super::gate::{BEFORE_PAUSE, Gate};
 use super::listener::{Listener, Socket, keep_alive, reset};
-use super::refusal::{Hold, is_refusal};
+use super::refusal::{RefusalDelay, is_refusal};
 use super::routes::Routes;
 use crate::config::ProxyConfig;
 use crate::driver::Barriers;
@@ -116,7 +116,7 @@ pub(super) struct Proxy {
     config: ProxyConfig,
     routes: watch::Receiver<Routes>,
     counters: Arc<Counters>,
-    hold: Hold,
+    hold: RefusalDelay,
     barriers: BTreeMap<&'static str, Barriers>,
     /// The gate that new connections use, and its primary.
     gate: Mutex<Option<(Endpoint, Arc<Gate>)>>,
@@ -140,7 +140,7 @@ impl Proxy {
             config,
             routes,
             counters,
-            hold: Hold::default(),
+            hold: RefusalDelay::default(),
             barriers,
             gate: Mutex::new(None),
         })
@@ -321,7 +321,7 @@ impl Proxy {
             (until.is_some() || gate.is_some()).then(|| self.held(until, gate))
         };
         let stop = |_: &[u8]| {
-            let wait = || -> Held<'_> {
+            let wait = || -> Release<'_> {
                 Box::pin(async {
                     sleep(BEFORE_PAUSE).await;
                     Ok(())
@@ -349,7 +349,7 @@ impl Proxy {
         self.hold.until(epoch, Instant::now())
     }
 
-    fn held<'a>(&'a self, until: Option<Instant>, gate: Option<&'a Gate>) -> Held<'a> {
+    fn held<'a>(&'a self, until: Option<Instant>, gate: Option<&'a Gate>) -> Release<'a> {
         Box::pin(async move {
             if let Some(until) = until {
                 sleep_until(until).await;

@@ -18,14 +18,14 @@ thread_local! {
 }
 
 /// Ends when a chunk may go on. After an error the chunk must never arrive.
-pub(super) type Held<'a> = Pin<Box<dyn Future<Output = io::Result<()>> + Send + 'a>>;
+pub(super) type Release<'a> = Pin<Box<dyn Future<Output = io::Result<()>> + Send + 'a>>;
 
 /// One direction of a connection. It holds at most one chunk.
 #[derive(Default)]
 pub(super) struct Flow<'a> {
     /// The bytes that the receiver has not taken yet. The flow reads no more until they are gone.
     unsent: Vec<u8>,
-    held: Option<Held<'a>>,
+    held: Option<Release<'a>>,
     has_ended: bool,
 }
 
@@ -36,7 +36,7 @@ impl<'a> Flow<'a> {
         context: &mut Context<'_>,
         mut from: &mut dyn Socket,
         mut to: &mut dyn Socket,
-        hold: impl Fn(&[u8]) -> Option<Held<'a>>,
+        hold: impl Fn(&[u8]) -> Option<Release<'a>>,
     ) -> Poll<io::Result<()>> {
         while !self.has_ended {
             if let Some(held) = &mut self.held {

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::routes::{Durability, Routes, View};
-use crate::config::{Config, ProxyConfig};
+use crate::config::{AgentConfig, ProxyConfig};
 
 /// How long new connections wait for a new primary to take writes. After that the proxy connects them anyway. The
 /// primary may answer reads, or only its agent may be down.
@@ -32,7 +32,7 @@ pub(super) struct Follower {
 
 impl Follower {
     pub(super) fn new(
-        config: &Config,
+        config: &AgentConfig,
         proxy: &ProxyConfig,
         publish: watch::Sender<Routes>,
     ) -> Self {
@@ -203,7 +203,7 @@ mod tests {
         let text = "cluster = 'c'\nservers = ['s:1']\nnode = 'n'\nstate_dir = '/state'\n\
             [[proxies]]\nlisten = '127.0.0.1:1'\nservice = 'db'\nrole = 'primary'\ndurable = false\n\
             [[proxies]]\nlisten = '127.0.0.1:2'\nservice = 'db'\nrole = 'primary'\ndurable = true\n";
-        let config = Config::parse(Path::new("agent.toml"), text).unwrap();
+        let config = AgentConfig::parse(Path::new("agent.toml"), text).unwrap();
         [0, 1].map(|at| Follower::new(&config, &config.proxies[at], watch::Sender::default()))
     }
 

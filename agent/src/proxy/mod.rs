@@ -20,7 +20,7 @@ use tenure_client::Client;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
-use crate::config::Config;
+use crate::config::AgentConfig;
 use crate::error::Error;
 pub(crate) use connection::Counters;
 use connection::Proxy;
@@ -47,7 +47,7 @@ impl Drop for Proxies {
 impl Proxies {
     /// Opens the addresses. `counters` has one entry for each proxy. Starts no thread if there is no proxy.
     pub(crate) fn start(
-        config: &Config,
+        config: &AgentConfig,
         counters: &[Arc<Counters>],
         client: &Client,
     ) -> Result<Self, Error> {

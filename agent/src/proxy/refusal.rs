@@ -25,9 +25,9 @@ pub(super) fn is_refusal(answer: &[u8]) -> bool {
 
 /// When the proxy last began to delay refusals, and in which epoch. All connections of a proxy share this value.
 #[derive(Default)]
-pub(super) struct Hold(Mutex<Option<(Epoch, Instant)>>);
+pub(super) struct RefusalDelay(Mutex<Option<(Epoch, Instant)>>);
 
-impl Hold {
+impl RefusalDelay {
     /// The time until which the proxy holds a refusal that arrives now. None if the refusal passes at once.
     pub(super) fn until(&self, epoch: Epoch, now: Instant) -> Option<Instant> {
         let mut latest = crate::lock(&self.0);

@@ -258,7 +258,7 @@ async fn bytes_pass_unchanged_beside_a_client_that_never_reads() {
 
 #[test]
 fn a_primary_that_keeps_refusing_is_held_once() {
-    let (hold, start) = (refusal::Hold::default(), Instant::now());
+    let (hold, start) = (refusal::RefusalDelay::default(), Instant::now());
     let at = |ms| start + Duration::from_millis(ms);
     for (epoch, now, until) in [
         (1, 0, Some(1_000)),

@@ -16,8 +16,8 @@ use std::{
     path::{Path, PathBuf},
 };
 use tenure_agent::{
-    Config, Launch,
-    driver::{self, Inspection, InstanceAt, Lack, pid},
+    AgentConfig, Launch,
+    driver::{self, Inspection, InspectionFinding, InstanceAt, pid},
 };
 use tenure_core::{Endpoint, ServiceName, Severity};
 
@@ -187,7 +187,7 @@ fn stores(ip: IpAddr, port: Option<u16>) -> Result<Vec<(&'static str, SocketAddr
 }
 
 impl Adoption {
-    fn config(&self) -> Result<Config, Failure> {
+    fn config(&self) -> Result<AgentConfig, Failure> {
         crate::agent::load(&self.home.agent()).map_err(Failure::invalid)
     }
 
@@ -212,7 +212,7 @@ impl Adoption {
             let what = format!(
                 "agent.toml has another instance of {service}: adopt each with --port and --service"
             );
-            (Lack::critical(what).into(), None)
+            (InspectionFinding::critical(what).into(), None)
         } else {
             let at = InstanceAt {
                 service: service.clone(),
@@ -238,7 +238,7 @@ impl Adoption {
             checks
                 .iter_mut()
                 .flat_map(|it| &mut it.statements)
-                .for_each(|it| *it = it.replace(Lack::PASSWORD, &literal));
+                .for_each(|it| *it = it.replace(InspectionFinding::PASSWORD, &literal));
         }
         if Checked::worst(&checks) < Severity::Critical {
             if listed.is_none() {
@@ -303,7 +303,7 @@ impl Adoption {
             first.get_or_insert((found, password));
         }
         let what = "the agent needs an account there: choose its password, the same on each node, and give --password-file";
-        first.unwrap_or((Lack::critical(what).into(), None))
+        first.unwrap_or((InspectionFinding::critical(what).into(), None))
     }
 
     /// Adds a service to the agent's file. It appends, so the operator's comments and the file's owner stay.
@@ -323,7 +323,7 @@ impl Adoption {
         more.extend(
             password.map(|it| format!("settings.password_file = {}\n", super::join::quoted(it))),
         );
-        Config::parse(&file, &(fs::read_to_string(&file).map_err(failed)? + &more))
+        AgentConfig::parse(&file, &(fs::read_to_string(&file).map_err(failed)? + &more))
             .map_err(Failure::invalid)?;
         let mut open = fs::OpenOptions::new()
             .append(true)
@@ -338,7 +338,8 @@ impl Adoption {
 async fn inspect(driver: Option<Box<dyn driver::Driver>>) -> Inspection {
     let found = async { driver?.inspect(None).await }.await;
     found.unwrap_or_else(|| {
-        Lack::critical("its driver cannot read it: check its entry in agent.toml").into()
+        InspectionFinding::critical("its driver cannot read it: check its entry in agent.toml")
+            .into()
     })
 }
 

@@ -14,7 +14,7 @@ use serde::Serialize;
 use std::fmt::Display;
 use tenure_agent::{
     Launch,
-    driver::{Inspection, Lack},
+    driver::{Inspection, InspectionFinding},
 };
 use tenure_core::{Severity, State};
 
@@ -59,7 +59,7 @@ impl Checked {
         let read = found
             .version
             .map(|it| Self::new(Severity::Ok, subject, format!("version {it}{role}")));
-        let lack = |Lack {
+        let lack = |InspectionFinding {
                         severity,
                         what,
                         statements,
@@ -134,7 +134,7 @@ pub(super) async fn all(context: &Context) -> Vec<Checked> {
 }
 
 /// Reads this node's instances, and logs in at the others of their services, as the agent does in a failover.
-async fn stores(config: tenure_agent::Config, state: &State) -> Vec<Checked> {
+async fn stores(config: tenure_agent::AgentConfig, state: &State) -> Vec<Checked> {
     let (own, mut found) = (config.node().clone(), Vec::new());
     if config.pledge_address().is_none()
         && config

@@ -175,13 +175,13 @@ impl Joining<'_> {
     async fn node(&self) -> Result<Exit, Failure> {
         let (file, state) = (self.home.agent(), self.home.data.join("agent"));
         let is_agent = self.args.out.is_none();
-        let config = (is_agent && file.exists()).then(|| tenure_agent::Config::load(&file));
+        let config = (is_agent && file.exists()).then(|| tenure_agent::AgentConfig::load(&file));
         let config = config.transpose().map_err(Failure::invalid)?;
         let path = self
             .args
             .out
             .clone()
-            .or(config.as_ref().map(tenure_agent::Config::login_file));
+            .or(config.as_ref().map(tenure_agent::AgentConfig::login_file));
         let path = path.unwrap_or_else(|| state.join("login.pem"));
         if path.exists() && !self.args.again {
             // An interrupted run may have written only the identity.
@@ -199,7 +199,10 @@ impl Joining<'_> {
             .map(|it| it.node())
             .or(self.args.name.as_ref())
         {
-            Some(name) => match config.as_ref().and_then(tenure_agent::Config::joined_as) {
+            Some(name) => match config
+                .as_ref()
+                .and_then(tenure_agent::AgentConfig::joined_as)
+            {
                 Some(id) => Place::Returning(name.clone(), id),
                 None => Place::Node(name.clone()),
             },

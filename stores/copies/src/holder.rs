@@ -22,8 +22,8 @@ use std::{
     time::Duration,
 };
 use tenure_agent::driver::{
-    Capacity, ConfigError, CopyDriver, Driver, DriverError, DriverFuture, InstanceAt,
-    PresenceSender, PresenceWatch, settings,
+    Capacity, CopyDriver, Driver, DriverError, DriverFuture, InstanceAt, PresenceSender,
+    PresenceWatch, SettingsError, settings,
 };
 use tenure_client::{Client, Consistency};
 use tenure_core::{
@@ -114,10 +114,10 @@ pub(crate) fn make(
     kind: Kind,
     at: InstanceAt,
     table: toml::Table,
-) -> Result<Box<dyn Driver>, ConfigError> {
+) -> Result<Box<dyn Driver>, SettingsError> {
     let settings: Settings = settings::typed(table)?;
     if !settings.folder.is_absolute() {
-        return Err(ConfigError(format!(
+        return Err(SettingsError(format!(
             "folder = {:?} is relative: give the whole path",
             settings.folder
         )));
@@ -126,7 +126,7 @@ pub(crate) fn make(
         kind,
         at,
         settings,
-        run: random().map_err(|why| ConfigError(why.to_string()))?,
+        run: random().map_err(|why| SettingsError(why.to_string()))?,
         presence: PresenceSender::new(),
         running: Arc::default(),
         _stop: None,

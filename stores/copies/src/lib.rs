@@ -29,7 +29,7 @@ pub use mend::Rebuilt;
 use tenure_agent::driver;
 
 /// The driver `files`.
-pub const FILES: driver::Kind = driver::Kind {
+pub const FILES: driver::DriverKind = driver::DriverKind {
     name: "files",
     barriers: None,
     needs_agent: false,
@@ -37,7 +37,7 @@ pub const FILES: driver::Kind = driver::Kind {
 };
 
 /// The driver `git`.
-pub const GIT: driver::Kind = driver::Kind {
+pub const GIT: driver::DriverKind = driver::DriverKind {
     name: "git",
     barriers: None,
     needs_agent: false,

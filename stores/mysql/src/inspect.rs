@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::{Inspection, Lack};
+use tenure_agent::driver::{Inspection, InspectionFinding};
 use tenure_core::Endpoint;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
@@ -98,16 +98,17 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
                 .await
                 .into();
         }
-        Err(trouble @ StoreError::Denied(_)) => return Lack::critical(trouble).into(),
+        Err(trouble @ StoreError::Denied(_)) => return InspectionFinding::critical(trouble).into(),
         Err(trouble) => {
-            return Lack::critical(format!(
+            return InspectionFinding::critical(format!(
                 "{trouble}: check that it runs, its `bind-address`, and the firewall"
             ))
             .into();
         }
     };
-    let unread =
-        |why| Lack::critical(format!("it cannot be read: {why}; see docs/mysql.md")).into();
+    let unread = |why| {
+        InspectionFinding::critical(format!("it cannot be read: {why}; see docs/mysql.md")).into()
+    };
     let mut found = read(
         &mut lines,
         Method::of(settings, dialect),
@@ -117,7 +118,7 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
     .await
     .unwrap_or_else(unread);
     if other.is_none() && starts_read_only(process).await == Some(false) {
-        found.lacks.push(Lack::warning(
+        found.lacks.push(InspectionFinding::warning(
             "after a restart it would take writes until its agent fences it: put `read-only = 1` into its configuration \
              file, also at the primary; it needs no restart now",
         ));
@@ -126,7 +127,7 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
     found
 }
 
-async fn no_account(connector: &Connector, user: &str, why: &str) -> Lack {
+async fn no_account(connector: &Connector, user: &str, why: &str) -> InspectionFinding {
     // Without a login, only the server's greeting tells the dialect.
     let mut greeting = [0; 256];
     if let Ok(mut stream) = connector.tcp().await {
@@ -134,26 +135,33 @@ async fn no_account(connector: &Connector, user: &str, why: &str) -> Lack {
     }
     let dialect = Dialect::of(&String::from_utf8_lossy(&greeting), "");
     let account = format!("'{user}'@'%'");
-    let creating = format!("CREATE USER {account} IDENTIFIED BY '{}';", Lack::PASSWORD);
+    let creating = format!(
+        "CREATE USER {account} IDENTIFIED BY '{}';",
+        InspectionFinding::PASSWORD
+    );
     let statements = [
         vec![UNLOGGED.to_owned(), creating],
         grants(&rights(dialect), &account, &[]),
     ]
     .concat();
-    Lack::critical(format!(
+    InspectionFinding::critical(format!(
         "it refuses the agent's login ({why}). If the account exists, check the password. If not, run this as an administrator"
     ))
     .mended_by(statements)
 }
 
 /// Warns of tables that a copy of all data would leave empty.
-async fn of_tables(lines: &Lines, method: Method, own: &Status) -> Result<Option<Lack>, String> {
+async fn of_tables(
+    lines: &Lines,
+    method: Method,
+    own: &Status,
+) -> Result<Option<InspectionFinding>, String> {
     let tables = Tables::of(&lines.connector)
         .await
         .map_err(|why| why.to_string())?;
     let left_behind = tables.left_behind_by(method, own.values.text("datadir").as_ref());
     Ok(left_behind.map(|why| {
-        Lack::warning(format!(
+        InspectionFinding::warning(format!(
             "the agent could not copy all data to a replica, because {why}"
         ))
     }))
@@ -182,7 +190,7 @@ async fn read(
             .map_while(|it| it.parse::<u32>().ok()),
     );
     if dialect == Dialect::MySql && release.as_slice() < OLDEST_MYSQL.as_slice() {
-        found.lacks.push(Lack::critical(format!(
+        found.lacks.push(InspectionFinding::critical(format!(
             "version {version} is too old: upgrade it to 8.0.26 or newer"
         )));
         return Ok(found);
@@ -194,8 +202,10 @@ async fn read(
     if !missing.is_empty() {
         let statements = [vec![UNLOGGED.to_owned()], missing].concat();
         found.lacks.push(
-            Lack::critical("the agent's account lacks rights; run this as an administrator")
-                .mended_by(statements),
+            InspectionFinding::critical(
+                "the agent's account lacks rights; run this as an administrator",
+            )
+            .mended_by(statements),
         );
         return Ok(found);
     }
@@ -218,8 +228,8 @@ async fn read(
         .filter(|_| own.upstream().is_some_and(|it| it.receives()))
     {
         found.lacks.extend(match status(lines, On::Other(primary), dialect).await {
-            Ok(theirs) => errant::before_adoption(&own, &theirs).map(Lack::critical),
-            Err(why) => Some(Lack::critical(format!(
+            Ok(theirs) => errant::before_adoption(&own, &theirs).map(InspectionFinding::critical),
+            Err(why) => Some(InspectionFinding::critical(format!(
                 "its primary {primary} cannot be read: {why}. Prepare the primary first, with the same password"
             ))),
         });
@@ -229,7 +239,7 @@ async fn read(
     checks.read_log_filter(lines, &own).await;
     found
         .lacks
-        .extend(checks.log_filter.flatten().map(Lack::critical));
+        .extend(checks.log_filter.flatten().map(InspectionFinding::critical));
     Ok(found)
 }
 
@@ -267,7 +277,10 @@ async fn status(lines: &mut Lines, on: On<'_>, dialect: Dialect) -> Result<Statu
 }
 
 /// Names the accounts that write past a fence, except those of the agent and of the installation.
-async fn of_accounts(lines: &mut Lines, dialect: Dialect) -> Result<Option<Lack>, String> {
+async fn of_accounts(
+    lines: &mut Lines,
+    dialect: Dialect,
+) -> Result<Option<InspectionFinding>, String> {
     let privileged = match dialect {
         // Only this table has the roles too. The bits are those of SUPER and READ_ONLY ADMIN.
         Dialect::MariaDb => {
@@ -287,16 +300,16 @@ async fn of_accounts(lines: &mut Lines, dialect: Dialect) -> Result<Option<Lack>
     let named =
         Vec::from_iter(all.iter().map(|it| it.first()).filter(|it| !is_usual(it))).join(", ");
     Ok((!named.is_empty()).then(|| {
-        Lack::warning(format!(
+        InspectionFinding::warning(format!(
             "{named} can write past a fence: if an application logs in so, revoke SUPER, READ_ONLY ADMIN and CONNECTION_ADMIN"
         ))
     }))
 }
 
-fn of_status(own: &Status) -> Vec<Lack> {
+fn of_status(own: &Status) -> Vec<InspectionFinding> {
     let wrong = manual::left_to_operator(own).map(|(name, wanted)| {
         let value = own.values.text(name);
-        Lack::critical(format!(
+        InspectionFinding::critical(format!(
             "{name} is {value}: put `{name} = {wanted}` into its configuration file, and restart it"
         ))
     });
@@ -315,13 +328,13 @@ fn of_status(own: &Status) -> Vec<Lack> {
             own.dialect.start_replication(),
         ];
         lacks.push(
-            Lack::critical("it does not replicate by GTID; run this")
+            InspectionFinding::critical("it does not replicate by GTID; run this")
                 .mended_by(statements.map(|it| format!("{it};")).into()),
         );
     }
     if !replica.is_linked() {
         let why = [replica.receive_error.as_str(), &replica.apply_error].join(" ");
-        lacks.push(Lack::critical(format!("it does not replicate now: start it, and check that no other server has its server_id. {}",
+        lacks.push(InspectionFinding::critical(format!("it does not replicate now: start it, and check that no other server has its server_id. {}",
             why.trim()
         )));
     }
@@ -330,7 +343,13 @@ fn of_status(own: &Status) -> Vec<Lack> {
             "it leaves transactions out ({it}), so it can neither acknowledge nor take over: remove that, and copy it anew"
         )
     };
-    lacks.extend(replica.filter.as_ref().map(filtered).map(Lack::critical));
+    lacks.extend(
+        replica
+            .filter
+            .as_ref()
+            .map(filtered)
+            .map(InspectionFinding::critical),
+    );
     lacks
 }
 

@@ -74,9 +74,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_agent::driver::reconcile::{Attempt, Goal, Journal, Next, Reconciler, Repair, Store};
-use tenure_agent::driver::store::{Deposing, Recovery, StoreError, Supervisor, TailSaver, Writer};
-use tenure_agent::driver::{ConfigError, DriverError, Inspection, InstanceAt, Kind, PresenceWatch};
+use tenure_agent::driver::reconcile::{
+    Attempt, Journal, Next, ReconciledStore, Reconciler, Repair, StoreGoal,
+};
+use tenure_agent::driver::store::{
+    Deposing, ProbeWriter, RestartRecovery, StoreError, Supervisor, TailSaver,
+};
+use tenure_agent::driver::{
+    DriverError, DriverKind, Inspection, InstanceAt, PresenceWatch, SettingsError,
+};
 use tenure_core::agent::Observation;
 use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
@@ -89,7 +95,7 @@ use plan::Step;
 use settings::Settings;
 
 /// The driver `mysql`, for [`Config::with_stores`](tenure_agent::Config::with_stores).
-pub const KIND: Kind = Kind {
+pub const KIND: DriverKind = DriverKind {
     name: "mysql",
     barriers: None,
     needs_agent: false,
@@ -116,7 +122,7 @@ struct Mysql {
     /// After a promotion: the fence of the primary before.
     deposing: Option<Deposing>,
     earlier: read::Earlier,
-    recovery: Recovery<Gtids>,
+    recovery: RestartRecovery<Gtids>,
     /// Saves the transactions that only this instance has, by their fork and their GTIDs.
     saving: TailSaver<(Gtids, Gtids), tail::Tail>,
     /// Keeps the logs of an instance that has these transactions.
@@ -127,7 +133,7 @@ struct Mysql {
 }
 
 impl Mysql {
-    fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
+    fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
         let settings = Settings::parse(&instance, table)?;
         let journal = Journal::<Notes>::of(&instance);
         let notes = journal.notes();
@@ -154,7 +160,7 @@ impl Mysql {
             successor: None,
             deposing: None,
             earlier: read::Earlier::default(),
-            recovery: Recovery::after(notes.complete_run),
+            recovery: RestartRecovery::after(notes.complete_run),
             saving: TailSaver::new("transactions"),
             keeping: TailSaver::new("logs"),
             copier: reclone::Copier::default(),
@@ -165,16 +171,16 @@ impl Mysql {
     }
 }
 
-impl Store for Mysql {
+impl ReconciledStore for Mysql {
     type Facts = Facts;
     type Step = Step;
     type Notes = Notes;
 
-    async fn read(&mut self, goal: &Goal) -> Result<Facts, DriverError> {
+    async fn read(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
         self.read_for(goal).await
     }
 
-    fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+    fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>) -> Next<Step> {
         plan::next_step(facts, goal, attempt)
     }
 
@@ -189,8 +195,8 @@ impl Store for Mysql {
         }
     }
 
-    fn ended(&mut self, goal: &Goal, result: Result<&Facts, &DriverError>) {
-        let (Goal::Primary { epoch, .. } | Goal::Replica { epoch, .. }) = goal else {
+    fn ended(&mut self, goal: &StoreGoal, result: Result<&Facts, &DriverError>) {
+        let (StoreGoal::Primary { epoch, .. } | StoreGoal::Replica { epoch, .. }) = goal else {
             return;
         };
         self.checks.failed = result.err().map(|error| (error.clone(), Instant::now()));
@@ -203,7 +209,7 @@ impl Store for Mysql {
         self.journal.close();
         self.journal
             .note(|notes| notes.verdict = Default::default());
-        if matches!(goal, Goal::Primary { .. }) {
+        if matches!(goal, StoreGoal::Primary { .. }) {
             self.checks.promoted_at = Some(Instant::now());
             self.supervisor.probe().turn(Some(*epoch));
         }

@@ -8,7 +8,7 @@ mod tests;
 
 use std::time::Duration;
 
-use tenure_agent::driver::reconcile::{Attempt, Goal, Intent, Next};
+use tenure_agent::driver::reconcile::{Attempt, Intent, Next, StoreGoal};
 use tenure_agent::driver::store::RejoinResult;
 use tenure_core::agent::ActionResult;
 use tenure_core::{Endpoint, Epoch, Position};
@@ -90,12 +90,12 @@ pub(crate) enum Step {
     Copy(Endpoint, Option<RejoinResult>),
 }
 
-pub(crate) fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+pub(crate) fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>) -> Next<Step> {
     let own = &facts.own;
     let at = |position| Next::Reached(ActionResult::At(position));
     let applying = await_applied(facts, attempt, SURVEY_PATIENCE).map(Next::Step);
     match goal {
-        Goal::Primary {
+        StoreGoal::Primary {
             epoch,
             write_acks,
             strict,
@@ -105,12 +105,14 @@ pub(crate) fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> 
             if *strict { *write_acks } else { 0 },
             attempt,
         ),
-        Goal::Replica { epoch, primary } => replica::as_replica(facts, *epoch, primary, attempt),
-        Goal::Members(_) | Goal::Paused(_) if facts.replica().is_some() => {
+        StoreGoal::Replica { epoch, primary } => {
+            replica::as_replica(facts, *epoch, primary, attempt)
+        }
+        StoreGoal::Members(_) | StoreGoal::Paused(_) if facts.replica().is_some() => {
             Next::Held("it is a replica".to_owned())
         }
-        Goal::Members(_) => primary::with_members_alone(facts, attempt),
-        Goal::Paused(lasting) => match (
+        StoreGoal::Members(_) => primary::with_members_alone(facts, attempt),
+        StoreGoal::Paused(lasting) => match (
             attempt.count(|it| matches!(it, Step::Pause(_))) > 0,
             own.pause(),
         ) {
@@ -120,20 +122,20 @@ pub(crate) fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> 
             (false, Some(_)) => Next::Step(Step::Resume),
             (false, None) => Next::Step(Step::Pause(Duration::from_millis(lasting.0))),
         },
-        Goal::Resumed if own.pause().is_some() || attempt.taken.is_empty() => {
+        StoreGoal::Resumed if own.pause().is_some() || attempt.taken.is_empty() => {
             Next::Step(Step::Resume)
         }
-        Goal::Resumed => Next::Reached(ActionResult::Done),
-        Goal::Detached if own.replica().is_some_and(|it| it.has_receiver()) => {
+        StoreGoal::Resumed => Next::Reached(ActionResult::Done),
+        StoreGoal::Detached if own.replica().is_some_and(|it| it.has_receiver()) => {
             Next::Step(Step::StopReceiver)
         }
-        Goal::Detached
+        StoreGoal::Detached
             if facts.position() == Position::Unknown && own.replication.unapplied().is_some() =>
         {
             applying.unwrap_or_else(|| still_applying(facts))
         }
-        Goal::Detached => at(facts.position()),
-        Goal::Measured => applying.unwrap_or_else(|| at(facts.applied_position())),
+        StoreGoal::Detached => at(facts.position()),
+        StoreGoal::Measured => applying.unwrap_or_else(|| at(facts.applied_position())),
     }
 }
 

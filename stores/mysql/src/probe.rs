@@ -9,7 +9,7 @@ use tenure_core::Epoch;
 
 use super::commit_group::waits_for_replicas;
 use super::connection::{Connection, Connector, StoreError};
-use tenure_agent::driver::store::{Outcome, Wait, Writer};
+use tenure_agent::driver::store::{ProbeOutcome, ProbeWriter, Wait};
 
 /// How long a commit may wait for attached replicas before the wait counts as a stall. The replicas may only be slow.
 /// After this time a failover may help, because one of them could take over.
@@ -45,7 +45,7 @@ pub(crate) fn writing(row: u8, epoch: Epoch) -> String {
 #[derive(Clone)]
 pub(crate) struct RowWriter(pub(crate) Connector);
 
-impl Writer for RowWriter {
+impl ProbeWriter for RowWriter {
     const WRITE: &'static str = "a commit";
 
     type Connection = Connection;
@@ -54,20 +54,24 @@ impl Writer for RowWriter {
         self.0.open().await
     }
 
-    async fn write(&mut self, mut conn: Connection, epoch: Epoch) -> (Outcome, Option<Connection>) {
+    async fn write(
+        &mut self,
+        mut conn: Connection,
+        epoch: Epoch,
+    ) -> (ProbeOutcome, Option<Connection>) {
         match conn.ask(&writing(1, epoch), Duration::MAX).await {
-            Ok(_) => (Outcome::Written, Some(conn)),
+            Ok(_) => (ProbeOutcome::Written, Some(conn)),
             Err(StoreError::Server { code, message }) => (classify(code, &message), Some(conn)),
             // A fence ends the probe's connection. That is not a fault of the instance.
             Err(StoreError::Unreachable(why))
                 if matches!(self.0.open().await, Ok(_) | Err(StoreError::Denied(_))) =>
             {
                 let why = format!("the probe's connection was ended: {why}");
-                (Outcome::Untested(why), None)
+                (ProbeOutcome::Untested(why), None)
             }
             Err(trouble) => {
                 let why = format!("a commit is not answered: {trouble}");
-                (Outcome::Stuck(why), None)
+                (ProbeOutcome::Stuck(why), None)
             }
         }
     }
@@ -87,16 +91,16 @@ impl Writer for RowWriter {
 
 /// What a refusal means. The instance is stuck only if another instance could do better. That is not so for a
 /// missing right, or for a limit that is the same everywhere.
-fn classify(code: u16, message: &str) -> Outcome {
+fn classify(code: u16, message: &str) -> ProbeOutcome {
     match code {
         // Either `read_only` or MySQL's `super_read_only` is on.
-        1290 | 1836 => Outcome::HeldBack("it is read-only".to_owned()),
-        1205 => Outcome::Stuck(format!("a write waits for a lock: {message}")),
+        1290 | 1836 => ProbeOutcome::HeldBack("it is read-only".to_owned()),
+        1205 => ProbeOutcome::Stuck(format!("a write waits for a lock: {message}")),
         // The disk is full or fails. The server and its storage engine have different errors for this.
-        3 | 1021 | 1026 | 1030 | 1114 | 1180 | 1598 | 1950 => Outcome::Stuck(format!(
+        3 | 1021 | 1026 | 1030 | 1114 | 1180 | 1598 | 1950 => ProbeOutcome::Stuck(format!(
             "commits fail because of the disk: error {code}: {message}"
         )),
-        _ => Outcome::Untested(format!(
+        _ => ProbeOutcome::Untested(format!(
             "the probe's write is refused: error {code}: {message}"
         )),
     }
@@ -109,13 +113,16 @@ mod tests {
     #[test]
     fn only_faults_that_a_failover_would_fix_count_as_stuck() {
         for code in [3, 1021, 1114, 1205] {
-            assert!(matches!(classify(code, "x"), Outcome::Stuck(_)), "{code}");
+            assert!(
+                matches!(classify(code, "x"), ProbeOutcome::Stuck(_)),
+                "{code}"
+            );
         }
         for code in [1045, 1142, 1290, 1836] {
             assert!(
                 matches!(
                     classify(code, "x"),
-                    Outcome::HeldBack(_) | Outcome::Untested(_)
+                    ProbeOutcome::HeldBack(_) | ProbeOutcome::Untested(_)
                 ),
                 "{code}"
             );

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenure_agent::driver::DriverError;
-use tenure_agent::driver::reconcile::Goal;
+use tenure_agent::driver::reconcile::StoreGoal;
 use tenure_agent::driver::store::{Every, OnDiverged};
 use tenure_core::{Endpoint, Epoch};
 use tokio::time::Instant;
@@ -177,8 +177,8 @@ impl Mysql {
         });
     }
 
-    pub(crate) async fn read_for(&mut self, goal: &Goal) -> Result<Facts, DriverError> {
-        if let Goal::Replica { epoch, .. } = goal {
+    pub(crate) async fn read_for(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
+        if let StoreGoal::Replica { epoch, .. } = goal {
             self.leave_office(*epoch);
             if self.await_copy(COPY_PATIENCE).await? {
                 return Err(DriverError::UnderWay {
@@ -190,11 +190,11 @@ impl Mysql {
         let dialect =
             dialect.map_err(|trouble| self.lines.about("the query for its version", trouble))?;
         let (mut setup, mut strangers) = (Vec::new(), Vec::new());
-        if let Goal::Members(members) = goal {
+        if let StoreGoal::Members(members) = goal {
             self.members = Some(members.values().cloned().collect());
             setup = self.read_setup(dialect, false).await?;
             strangers = self.read_strangers(dialect).await?;
-        } else if matches!(goal, Goal::Primary { .. }) && !self.checks.is_set_up {
+        } else if matches!(goal, StoreGoal::Primary { .. }) && !self.checks.is_set_up {
             setup = self.read_setup(dialect, false).await?;
         }
         let own = self.lines.status(On::Acting, dialect).await;
@@ -204,7 +204,7 @@ impl Mysql {
             strangers,
             ..self.facts(own)
         };
-        if matches!(goal, Goal::Primary { .. } | Goal::Replica { .. })
+        if matches!(goal, StoreGoal::Primary { .. } | StoreGoal::Replica { .. })
             && facts.own.lineage.epoch().is_none()
         {
             let answers = self.lines.send("looking for data", SCHEMAS).await?;
@@ -216,13 +216,13 @@ impl Mysql {
             );
         }
         match goal {
-            Goal::Primary { .. } | Goal::Detached | Goal::Measured => {
+            StoreGoal::Primary { .. } | StoreGoal::Detached | StoreGoal::Measured => {
                 self.recovery.check_reported(facts.notes.run)?
             }
-            Goal::Replica { epoch, primary } => {
+            StoreGoal::Replica { epoch, primary } => {
                 self.read_as_replica(&mut facts, *epoch, primary).await?
             }
-            Goal::Members(_) | Goal::Paused(_) | Goal::Resumed => {}
+            StoreGoal::Members(_) | StoreGoal::Paused(_) | StoreGoal::Resumed => {}
         }
         Ok(facts)
     }

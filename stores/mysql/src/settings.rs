@@ -10,7 +10,7 @@ use tenure_agent::driver::settings::{program, typed, within};
 use tenure_agent::driver::store::{
     OnDiverged, ProcessSettings, Secret, Tls, TlsSettings, read_secret,
 };
-use tenure_agent::driver::{ConfigError, InstanceAt, store};
+use tenure_agent::driver::{InstanceAt, SettingsError, store};
 
 /// The table as an operator writes it.
 #[derive(Debug, Deserialize)]
@@ -76,7 +76,7 @@ impl Default for RawSettings {
 }
 
 /// A user's name and password.
-pub(crate) type Login = store::Login<String>;
+pub(crate) type Login = store::StoreLogin<String>;
 
 /// The checked settings.
 #[derive(Debug)]
@@ -111,7 +111,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// Reads and checks the table.
-    pub(crate) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
+    pub(crate) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
         let raw: RawSettings = typed(table)?;
         let password = read_secret("password", raw.password, raw.password_file.as_ref())?;
         let replication_password = read_secret(
@@ -123,7 +123,7 @@ impl Settings {
             .or(password.clone())
             .filter(|it| !it.text().is_empty())
         else {
-            return Err(ConfigError(
+            return Err(SettingsError(
                 "password_file is not set: name a file that has only the password of the agent's account \
                  in it, and that only the agent can read"
                     .to_owned(),
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
     use tenure_core::ServiceName;
 
-    fn parse(text: &str) -> Result<Settings, ConfigError> {
+    fn parse(text: &str) -> Result<Settings, SettingsError> {
         let instance = InstanceAt {
             service: ServiceName::new("mysql-server").unwrap(),
             endpoint: Endpoint::new("10.0.0.1:3306").unwrap(),

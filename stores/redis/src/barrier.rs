@@ -13,7 +13,7 @@ use redis::{Pipeline, Value};
 use serde::Deserialize;
 use tenure_agent::driver::settings::typed;
 use tenure_agent::driver::store::{Every, Tls, TlsSettings, host_and_port};
-use tenure_agent::driver::{Barrier, Barriers, ConfigError, DriverFuture, Unconfirmed};
+use tenure_agent::driver::{Barrier, Barriers, DriverFuture, SettingsError, Unconfirmed};
 use tenure_core::Endpoint;
 use tokio::time::{sleep, timeout};
 
@@ -60,7 +60,7 @@ struct RawSettings {
     replication_username: Option<String>,
 }
 
-pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, ConfigError> {
+pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, SettingsError> {
     let raw: RawSettings = typed(table)?;
     let login = Arc::new(login("", raw.username, raw.password, raw.password_file)?);
     let (tls, wait_aof) = (raw.tls.map(Tls::load).transpose()?, raw.wait_aof);

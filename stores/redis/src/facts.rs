@@ -6,7 +6,7 @@ use std::time::Duration;
 use redis::{Pipeline, Value};
 use serde::{Deserialize, Serialize};
 use tenure_agent::driver::DriverError;
-use tenure_agent::driver::reconcile::Goal;
+use tenure_agent::driver::reconcile::StoreGoal;
 use tenure_agent::driver::store::{OnDiverged, Verdict, host_and_port};
 use tenure_core::agent::Observed;
 use tenure_core::{Endpoint, Epoch, Position, TestWrite};
@@ -427,14 +427,14 @@ impl Redis {
         }
     }
 
-    pub(crate) async fn read_for(&mut self, goal: &Goal) -> Result<Facts, DriverError> {
+    pub(crate) async fn read_for(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
         let (mut pipe, mut attachments) = (Status::asking(), None);
         match goal {
-            Goal::Members(members) => {
+            StoreGoal::Members(members) => {
                 self.members = Some(members.values().map(host_and_port).collect());
                 attachments = self.read_attachments().await?;
             }
-            Goal::Replica { epoch, .. } => {
+            StoreGoal::Replica { epoch, .. } => {
                 self.supervisor.probe().turn(None);
                 self.members = None;
                 let followed = self.journal.notes().followed.as_ref();
@@ -444,11 +444,11 @@ impl Redis {
                 pipe.cmd("EXISTS")
                     .arg(format!("{KEY_PREFIX}{}", self.instance.service));
             }
-            Goal::Primary { .. }
-            | Goal::Paused(_)
-            | Goal::Resumed
-            | Goal::Detached
-            | Goal::Measured => {}
+            StoreGoal::Primary { .. }
+            | StoreGoal::Paused(_)
+            | StoreGoal::Resumed
+            | StoreGoal::Detached
+            | StoreGoal::Measured => {}
         }
         let own = Status::read(&self.lines.send(&pipe).await?)?;
         match &self.journal.notes().run {
@@ -465,13 +465,13 @@ impl Redis {
             ..self.facts(own)
         };
         match goal {
-            Goal::Primary { .. } | Goal::Detached | Goal::Measured => {
+            StoreGoal::Primary { .. } | StoreGoal::Detached | StoreGoal::Measured => {
                 self.recovery.check_reported(self.run_number())?
             }
-            Goal::Replica { epoch, primary } => {
+            StoreGoal::Replica { epoch, primary } => {
                 facts.primary = self.read_primary_for(&facts, *epoch, primary).await?
             }
-            Goal::Members(_) | Goal::Paused(_) | Goal::Resumed => {}
+            StoreGoal::Members(_) | StoreGoal::Paused(_) | StoreGoal::Resumed => {}
         }
         Ok(facts)
     }

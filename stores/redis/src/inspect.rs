@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tenure_agent::driver::store::endpoint_of;
-use tenure_agent::driver::{Inspection, Lack};
+use tenure_agent::driver::{Inspection, InspectionFinding};
 use tenure_core::Endpoint;
 
 use super::account::PREFIX;
@@ -34,7 +34,8 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     let missing = missing_right(&values);
     let answers = Answers::new(&pipe, values);
     if answers.has("NOAUTH") || answers.has("DENIED") {
-        return Lack::critical("it wants a password: give the agent's in a file").into();
+        return InspectionFinding::critical("it wants a password: give the agent's in a file")
+            .into();
     }
     let info = answers.text(TRIED.len()).unwrap_or_default();
     let (process, replication) = (Process::read(&info), answers.replication(TRIED.len()).ok());
@@ -48,14 +49,15 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     if answers.parameter(TRIED.len() + 1).is_ok_and(|it| it == "0") {
         let allowing = vec!["CONFIG SET replica-priority 100".to_owned()];
         lacks.push(
-            Lack::warning("its replica-priority is 0, so it is never promoted").mended_by(allowing),
+            InspectionFinding::warning("its replica-priority is 0, so it is never promoted")
+                .mended_by(allowing),
         );
     }
     if is_own && !info.is_empty() {
         lacks.extend(of_file(&process.file));
     }
     if is_watched(connector).await {
-        lacks.push(Lack::warning(
+        lacks.push(InspectionFinding::warning(
             "a Sentinel watches it, and would fight the agent: stop the Sentinels before the first primary is named (docs/sentinel.md)",
         ));
     }
@@ -80,10 +82,10 @@ async fn of_replica(
     user: &str,
     upstream: &Upstream,
     process: &Process,
-) -> Vec<Lack> {
+) -> Vec<InspectionFinding> {
     let mut lacks = Vec::new();
     if !upstream.read_only {
-        lacks.push(Lack::critical(
+        lacks.push(InspectionFinding::critical(
             "it is a replica that takes writes, so its keys may differ from the primary's: set `replica-read-only yes`, and \
              copy it anew if anybody has written there",
         ));
@@ -99,7 +101,7 @@ async fn of_replica(
     }
     let refused = theirs.lacks.first().filter(|_| theirs.version.is_none());
     lacks.extend(refused.map(|it| {
-        Lack::critical(format!(
+        InspectionFinding::critical(format!(
             "the agent needs the same login at its primary {primary}: {}",
             it.what
         ))
@@ -107,7 +109,7 @@ async fn of_replica(
     lacks
 }
 
-fn without_rights(why: &str, user: &str, release: (u32, u32)) -> Lack {
+fn without_rights(why: &str, user: &str, release: (u32, u32)) -> InspectionFinding {
     let more = if release == OLDEST { "" } else { SINCE_7 };
     let patterns = PATTERNS
         .iter()
@@ -117,32 +119,32 @@ fn without_rights(why: &str, user: &str, release: (u32, u32)) -> Lack {
     let granting = rules
         .filter(|_| why.contains("NOPERM"))
         .map(|it| format!("ACL SETUSER {user} {it}"));
-    Lack::critical(format!("the agent could not change its role: {why}"))
+    InspectionFinding::critical(format!("the agent could not change its role: {why}"))
         .mended_by(granting.collect())
 }
 
-fn of_info(info: &str, process: &Process, release: (u32, u32)) -> Vec<Lack> {
+fn of_info(info: &str, process: &Process, release: (u32, u32)) -> Vec<InspectionFinding> {
     let mut lacks = Vec::from_iter(
         Memory::read(info)
             .is_full()
-            .then(|| Lack::warning(MEMORY_FULL)),
+            .then(|| InspectionFinding::warning(MEMORY_FULL)),
     );
     if !info.is_empty() && release < OLDEST {
-        lacks.push(Lack::critical(format!(
+        lacks.push(InspectionFinding::critical(format!(
             "version {} is too old: upgrade it to 6.2 or newer",
             process.version
         )));
     }
     if info.contains("cluster_enabled:1") || info.contains("_mode:sentinel") {
-        lacks.push(Lack::critical(
+        lacks.push(InspectionFinding::critical(
             "it is a Sentinel or part of a Redis Cluster: Tenure manages only plain instances",
         ));
     }
     lacks
 }
 
-fn unreadable(trouble: StoreError) -> Lack {
-    Lack::critical(match trouble {
+fn unreadable(trouble: StoreError) -> InspectionFinding {
+    InspectionFinding::critical(match trouble {
         StoreError::Denied(Denial::Login(_)) => trouble.to_string(),
         StoreError::Refused
         | StoreError::Unreachable(_)
@@ -155,9 +157,9 @@ fn unreadable(trouble: StoreError) -> Lack {
 }
 
 /// Whether a fence can be kept over a restart.
-fn of_file(file: &str) -> Option<Lack> {
+fn of_file(file: &str) -> Option<InspectionFinding> {
     if file.is_empty() {
-        return Some(Lack::warning(
+        return Some(InspectionFinding::warning(
             "it runs without a configuration file, so after a restart it takes writes until its agent fences it: give it one",
         ));
     }
@@ -166,14 +168,14 @@ fn of_file(file: &str) -> Option<Lack> {
         .lines()
         .any(|it| it.trim_start().to_lowercase().starts_with("include "));
     (includes || std::path::Path::new(file).is_symlink()).then(|| {
-        Lack::warning(format!(
+        InspectionFinding::warning(format!(
             "{file} is a link or has `include`, and CONFIG REWRITE would flatten it: let the agent edit it (docs/install.md)"
         ))
     })
 }
 
 /// Redis does not replicate its users. Only instances of one version print the same rights alike.
-async fn of_users(own: &Connector, primary: &Endpoint) -> Option<Lack> {
+async fn of_users(own: &Connector, primary: &Endpoint) -> Option<InspectionFinding> {
     let users = async |connector: Connector| {
         let pipe = commands(&["ACL LIST"]);
         let lines: Vec<String> =
@@ -193,7 +195,7 @@ async fn of_users(own: &Connector, primary: &Endpoint) -> Option<Lack> {
     let (name, _) = there
         .iter()
         .find(|(name, rules)| here.get(*name) != Some(rules))?;
-    Some(Lack::warning(format!(
+    Some(InspectionFinding::warning(format!(
         "the user {name} differs from that at its primary, so a failover may lock clients out: compare ACL LIST at both"
     )))
 }

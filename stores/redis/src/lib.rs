@@ -71,9 +71,13 @@ mod tail;
 use std::sync::{Arc, atomic::AtomicU32};
 use std::time::Duration;
 
-use tenure_agent::driver::reconcile::{Attempt, Goal, Journal, Next, Reconciler, Repair, Store};
-use tenure_agent::driver::store::{Deposing, Recovery, Supervisor, TailSaver, Writer};
-use tenure_agent::driver::{ConfigError, DriverError, Inspection, InstanceAt, Kind, PresenceWatch};
+use tenure_agent::driver::reconcile::{
+    Attempt, Journal, Next, ReconciledStore, Reconciler, Repair, StoreGoal,
+};
+use tenure_agent::driver::store::{Deposing, ProbeWriter, RestartRecovery, Supervisor, TailSaver};
+use tenure_agent::driver::{
+    DriverError, DriverKind, Inspection, InstanceAt, PresenceWatch, SettingsError,
+};
 use tenure_core::agent::Observation;
 use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
@@ -88,7 +92,7 @@ pub use sentinels::{SentinelView, ask_sentinel};
 use settings::Settings;
 
 /// The driver `redis`, for [`Config::with_stores`](tenure_agent::Config::with_stores).
-pub const KIND: Kind = Kind {
+pub const KIND: DriverKind = DriverKind {
     name: "redis",
     barriers: Some(barrier::barriers),
     needs_agent: false,
@@ -120,7 +124,7 @@ struct Redis {
     probe_acks: Arc<AtomicU32>,
     received: received::Received,
     /// The goal is an offset.
-    recovery: Recovery<u64>,
+    recovery: RestartRecovery<u64>,
     saving: TailSaver<facts::Fork, tail::Tail>,
     resync: resync::Resync,
     restart: config_rewrite::RestartFence,
@@ -134,7 +138,7 @@ struct Redis {
 }
 
 impl Redis {
-    fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
+    fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
         let settings = Settings::parse(&instance, table)?;
         let journal = Journal::<Notes>::of(&instance);
         let notes = journal.notes();
@@ -164,7 +168,7 @@ impl Redis {
             members: None,
             probe_acks,
             received: notes.received.clone(),
-            recovery: Recovery::after(notes.complete_run),
+            recovery: RestartRecovery::after(notes.complete_run),
             saving: TailSaver::new("writes"),
             resync: resync::Resync::default(),
             restart: config_rewrite::RestartFence::new(settings.on_restart),
@@ -179,16 +183,16 @@ impl Redis {
     }
 }
 
-impl Store for Redis {
+impl ReconciledStore for Redis {
     type Facts = Facts;
     type Step = Step;
     type Notes = Notes;
 
-    async fn read(&mut self, goal: &Goal) -> Result<Facts, DriverError> {
+    async fn read(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
         self.read_for(goal).await
     }
 
-    fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+    fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>) -> Next<Step> {
         plan::next_step(facts, goal, attempt)
     }
 
@@ -196,16 +200,16 @@ impl Store for Redis {
         self.take(step, facts).await
     }
 
-    fn ended(&mut self, goal: &Goal, result: Result<&Facts, &DriverError>) {
+    fn ended(&mut self, goal: &StoreGoal, result: Result<&Facts, &DriverError>) {
         let Ok(facts) = result else {
             return;
         };
         match goal {
-            Goal::Primary { epoch, .. } => {
+            StoreGoal::Primary { epoch, .. } => {
                 self.supervisor.fence_due = false;
                 self.supervisor.probe().turn(Some(*epoch));
             }
-            Goal::Replica { epoch, primary } => {
+            StoreGoal::Replica { epoch, primary } => {
                 self.supervisor.fence_due = false;
                 // Without the primary's run id the agent could not notice later that the primary was restarted.
                 let followed = facts
@@ -222,11 +226,11 @@ impl Store for Redis {
                     }
                 });
             }
-            Goal::Members(_)
-            | Goal::Paused(_)
-            | Goal::Resumed
-            | Goal::Detached
-            | Goal::Measured => {}
+            StoreGoal::Members(_)
+            | StoreGoal::Paused(_)
+            | StoreGoal::Resumed
+            | StoreGoal::Detached
+            | StoreGoal::Measured => {}
         }
     }
 

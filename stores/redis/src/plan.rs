@@ -10,7 +10,7 @@ mod tests;
 
 use std::time::Duration;
 
-use tenure_agent::driver::reconcile::{Attempt, Goal, Intent, Next, Repair};
+use tenure_agent::driver::reconcile::{Attempt, Intent, Next, Repair, StoreGoal};
 use tenure_agent::driver::store::{OnDiverged, RejoinResult, host_and_port};
 use tenure_core::agent::ActionResult;
 use tenure_core::{Endpoint, Epoch, Millis, Rejoin};
@@ -60,14 +60,14 @@ pub(crate) enum Step {
     Set(&'static str, String),
 }
 
-pub(crate) fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+pub(crate) fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>) -> Next<Step> {
     let own = &facts.own;
     let is_replica = own.replication.upstream.is_some();
     let at = || Next::Reached(ActionResult::At(facts.position()));
     // Redis does not show a pause. So a step that begins or ends one is taken once in any case.
     let is_first = attempt.taken.is_empty();
     match goal {
-        Goal::Primary {
+        StoreGoal::Primary {
             epoch,
             write_acks,
             strict,
@@ -82,18 +82,18 @@ pub(crate) fn next_step(facts: &Facts, goal: &Goal, attempt: &Attempt<Step>) -> 
                 false => Next::Reached(ActionResult::Done),
             }
         }
-        Goal::Members(_) | Goal::Paused(_) if is_replica => {
+        StoreGoal::Members(_) | StoreGoal::Paused(_) if is_replica => {
             Next::Held("it is a replica".to_owned())
         }
-        Goal::Members(_) => with_members_alone(facts, attempt),
-        Goal::Paused(lasting) if is_first => Next::Step(Step::Pause(*lasting)),
-        Goal::Resumed if is_first => Next::Step(Step::Unpause),
-        Goal::Resumed => Next::Reached(ActionResult::Done),
+        StoreGoal::Members(_) => with_members_alone(facts, attempt),
+        StoreGoal::Paused(lasting) if is_first => Next::Step(Step::Pause(*lasting)),
+        StoreGoal::Resumed if is_first => Next::Step(Step::Unpause),
+        StoreGoal::Resumed => Next::Reached(ActionResult::Done),
         // A primary has no link to cut. As a replica of nowhere it would look like a replica, whose data may be
         // discarded.
-        Goal::Detached if own.follows() => Next::Step(Step::Detach),
-        Goal::Paused(_) | Goal::Detached | Goal::Measured => at(),
-        Goal::Replica { epoch, primary } => as_replica(facts, *epoch, primary, attempt),
+        StoreGoal::Detached if own.follows() => Next::Step(Step::Detach),
+        StoreGoal::Paused(_) | StoreGoal::Detached | StoreGoal::Measured => at(),
+        StoreGoal::Replica { epoch, primary } => as_replica(facts, *epoch, primary, attempt),
     }
 }
 

@@ -12,7 +12,7 @@ use super::answer::{Answers, refusal};
 use super::connection::{Connection, Connector, StoreError, TOO_MANY};
 use super::settings::Settings;
 use tenure_agent::driver::millis;
-use tenure_agent::driver::store::{CONFIRMED_WITHIN, Outcome, Writer};
+use tenure_agent::driver::store::{CONFIRMED_WITHIN, ProbeOutcome, ProbeWriter};
 
 /// The prefix of every probe key.
 pub(crate) const KEY_PREFIX: &str = "tenure:probe:";
@@ -53,7 +53,7 @@ impl KeyWriter {
 
 impl KeyWriter {
     /// None if the wait was for other replicas than are attached now.
-    async fn wait_for_members(&mut self, conn: &mut Connection, acks: u32) -> Option<Outcome> {
+    async fn wait_for_members(&mut self, conn: &mut Connection, acks: u32) -> Option<ProbeOutcome> {
         let awaited = self.acknowledgers.awaited(acks);
         let mut pipe = redis::Pipeline::new();
         pipe.cmd("WAIT")
@@ -64,7 +64,7 @@ impl KeyWriter {
         let answers = match conn.ask(&pipe, CONFIRMED_WITHIN + ANSWER_SPARE).await {
             Ok(values) => Answers::new(&pipe, values),
             Err(trouble) => {
-                return Some(Outcome::Untested(format!(
+                return Some(ProbeOutcome::Untested(format!(
                     "WAIT is not answered: {trouble}"
                 )));
             }
@@ -75,10 +75,10 @@ impl KeyWriter {
                     (u32::try_from(*confirmed).unwrap_or(0), replication, listing)
                 }
                 (Err(error), ..) | (_, Err(error), _) | (.., Err(error)) => {
-                    return Some(Outcome::Untested(error.to_string()));
+                    return Some(ProbeOutcome::Untested(error.to_string()));
                 }
                 (Ok(_), ..) => {
-                    return Some(Outcome::Untested(
+                    return Some(ProbeOutcome::Untested(
                         "the answer to WAIT is no number".to_owned(),
                     ));
                 }
@@ -88,11 +88,12 @@ impl KeyWriter {
             self.acknowledgers
                 .members_among(confirmed, &listing, &replication.attached, |_| true)?;
         if members >= acks {
-            return Some(Outcome::Written);
+            return Some(ProbeOutcome::Written);
         }
         let has_waited_in_vain = confirmed < awaited;
-        has_waited_in_vain
-            .then(|| Outcome::HeldBack(format!("{members} of {acks} replica(s) confirm a write")))
+        has_waited_in_vain.then(|| {
+            ProbeOutcome::HeldBack(format!("{members} of {acks} replica(s) confirm a write"))
+        })
     }
 }
 
@@ -105,7 +106,7 @@ pub(crate) fn test_write(value: &str) -> Option<TestWrite> {
     })
 }
 
-impl Writer for KeyWriter {
+impl ProbeWriter for KeyWriter {
     const WRITE: &'static str = "a write";
 
     type Connection = Connection;
@@ -117,7 +118,11 @@ impl Writer for KeyWriter {
         Ok(conn)
     }
 
-    async fn write(&mut self, mut conn: Connection, epoch: Epoch) -> (Outcome, Option<Connection>) {
+    async fn write(
+        &mut self,
+        mut conn: Connection,
+        epoch: Epoch,
+    ) -> (ProbeOutcome, Option<Connection>) {
         // With the clock, the numbers keep growing after a restart of the agent.
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -132,8 +137,8 @@ impl Writer for KeyWriter {
                 let trouble = self.connector.explained(trouble).await;
                 let said = format!("a write is not answered: {trouble}");
                 let outcome = match matches!(trouble, StoreError::Denied(_)) {
-                    true => Outcome::Untested(said),
-                    false => Outcome::Stuck(said),
+                    true => ProbeOutcome::Untested(said),
+                    false => ProbeOutcome::Stuck(said),
                 };
                 (outcome, None)
             }
@@ -141,10 +146,10 @@ impl Writer for KeyWriter {
     }
 
     /// Redis answers a write before any replica has it. So only `WAIT` shows whether they confirm.
-    async fn confirm(&mut self, conn: &mut Connection) -> Outcome {
+    async fn confirm(&mut self, conn: &mut Connection) -> ProbeOutcome {
         let acks = self.acks.load(Relaxed);
         if acks == 0 {
-            return Outcome::Written;
+            return ProbeOutcome::Written;
         }
         // The first attempt may only find out that the replicas have changed.
         for _ in 0..2 {
@@ -152,7 +157,7 @@ impl Writer for KeyWriter {
                 return outcome;
             }
         }
-        Outcome::Untested("its replicas keep changing".to_owned())
+        ProbeOutcome::Untested("its replicas keep changing".to_owned())
     }
 
     fn is_open(conn: &Connection) -> bool {
@@ -166,17 +171,17 @@ impl Writer for KeyWriter {
 
 /// Classifies the answer to a write. `Stuck` is only for faults that a failover would fix. A limit that all
 /// instances share is `HeldBack`, and a missing right is `Untested`.
-fn classify(answer: Option<&Value>) -> Outcome {
+fn classify(answer: Option<&Value>) -> ProbeOutcome {
     let Some(Value::ServerError(error)) = answer else {
-        return Outcome::Written;
+        return ProbeOutcome::Written;
     };
     let said = refusal(error);
     match error.code() {
-        _ if said.contains(TOO_MANY) => Outcome::Untested(said),
-        "NOREPLICAS" => Outcome::HeldBack(format!("too few replicas acknowledge: {said}")),
-        "READONLY" | "LOADING" | "OOM" => Outcome::HeldBack(said),
-        "MISCONF" => Outcome::Stuck(format!("writes are refused after a disk error: {said}")),
-        "BUSY" => Outcome::Stuck(format!("a script blocks all other commands: {said}")),
-        _ => Outcome::Untested(format!("the probe's write is refused: {said}")),
+        _ if said.contains(TOO_MANY) => ProbeOutcome::Untested(said),
+        "NOREPLICAS" => ProbeOutcome::HeldBack(format!("too few replicas acknowledge: {said}")),
+        "READONLY" | "LOADING" | "OOM" => ProbeOutcome::HeldBack(said),
+        "MISCONF" => ProbeOutcome::Stuck(format!("writes are refused after a disk error: {said}")),
+        "BUSY" => ProbeOutcome::Stuck(format!("a script blocks all other commands: {said}")),
+        _ => ProbeOutcome::Untested(format!("the probe's write is refused: {said}")),
     }
 }

@@ -9,7 +9,7 @@ use tenure_core::{Endpoint, Period};
 use super::connection::Renamed;
 use tenure_agent::driver::settings::{program, typed, within};
 use tenure_agent::driver::store::{OnDiverged, ProcessSettings, Tls, TlsSettings, read_secret};
-use tenure_agent::driver::{ConfigError, InstanceAt, store};
+use tenure_agent::driver::{InstanceAt, SettingsError, store};
 
 /// What the agent does if a restart would make the instance take writes without a promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -82,7 +82,7 @@ impl Default for RawSettings {
 }
 
 /// A user's name and password.
-pub(crate) type Login = store::Login<Option<String>>;
+pub(crate) type Login = store::StoreLogin<Option<String>>;
 
 /// The settings, checked.
 #[derive(Debug)]
@@ -112,7 +112,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// Reads the table.
-    pub(crate) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
+    pub(crate) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
         let raw: RawSettings = typed(table)?;
         // With 0, Redis does not check replicas at all. Then no fence would work.
         let lag = within(
@@ -122,7 +122,7 @@ impl Settings {
             3_600_000,
         )?;
         if lag.subsec_millis() != 0 {
-            return Err(ConfigError(format!(
+            return Err(SettingsError(format!(
                 "min_replicas_max_lag = \"{}\": use whole seconds, because Redis has no smaller unit",
                 raw.min_replicas_max_lag
             )));
@@ -165,11 +165,11 @@ pub(crate) fn login(
     username: Option<String>,
     password: Option<String>,
     file: Option<PathBuf>,
-) -> Result<Login, ConfigError> {
+) -> Result<Login, SettingsError> {
     let key = format!("{prefix}password");
     let password = read_secret(&key, password, file.as_ref())?;
     match (&username, &password) {
-        (Some(name), None) => Err(ConfigError(format!(
+        (Some(name), None) => Err(SettingsError(format!(
             "{prefix}username = {name:?} is set without {key}: set {key} or {key}_file too"
         ))),
         (Some(_) | None, _) => Ok(Login { username, password }),
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
     use tenure_core::ServiceName;
 
-    fn parse(text: &str) -> Result<Settings, ConfigError> {
+    fn parse(text: &str) -> Result<Settings, SettingsError> {
         let instance = InstanceAt {
             service: ServiceName::new("redis-server").unwrap(),
             endpoint: Endpoint::new("10.0.0.1:6379").unwrap(),

@@ -258,12 +258,12 @@ fn a_secret_that_others_can_read_is_refused() {
     ] {
         let example = include_str!("../../../examples/agent.toml");
         write_secret(&config, &format!("{example}{settings}"));
-        let loaded = tenure_agent::Config::load(&config)
+        let loaded = tenure_agent::AgentConfig::load(&config)
             .and_then(|it| it.with_stores(&[tenure_redis::KIND]))
             .unwrap();
         assert!(!format!("{loaded:?}").contains(SECRET));
         std::fs::set_permissions(secret, std::fs::Permissions::from_mode(0o644)).unwrap();
-        let refused = tenure_agent::Config::load(&config)
+        let refused = tenure_agent::AgentConfig::load(&config)
             .and_then(|it| it.with_stores(&[tenure_redis::KIND]))
             .unwrap_err()
             .to_string();

@@ -12,7 +12,7 @@ use tenure_proto::net::{Credentials, Security};
 
 use super::{Access, Options, Timing};
 use crate::Error;
-use crate::site::config::AgentConfig;
+use crate::site::config::AgentFile;
 use crate::wait::Wait;
 
 const WAIT: Wait = Wait::seconds(60).every_ms(5);
@@ -141,7 +141,7 @@ impl Admin {
     ///
     /// # Errors
     /// The cluster has no leader, or refuses the name.
-    pub async fn enrol_agent(&self, config: &AgentConfig, tables: &str) -> Result<(), Error> {
+    pub async fn enrol_agent(&self, config: &AgentFile, tables: &str) -> Result<(), Error> {
         let tables: toml::Table = tables
             .parse()
             .map_err(Error::failed("reading an agent's tables"))?;

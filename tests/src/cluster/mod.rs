@@ -38,7 +38,7 @@ pub use server::{Doing, Server};
 use crate::failover::network::Host;
 use crate::launcher::Launcher;
 use crate::process::Process;
-use crate::site::config::AgentConfig;
+use crate::site::config::AgentFile;
 use config::Layout;
 
 /// How long a group may take to elect a leader, or a server to come back, on a machine that is busy.
@@ -172,11 +172,11 @@ impl Cluster {
     ///
     /// # Errors
     /// No ports are free.
-    pub fn agent_config(&self, host: &Host, number: usize) -> Result<AgentConfig, ClusterError> {
-        Ok(AgentConfig {
+    pub fn agent_config(&self, host: &Host, number: usize) -> Result<AgentFile, ClusterError> {
+        Ok(AgentFile {
             checks: Some(host.free_address()?),
             pledges: host.free_address()?,
-            ..AgentConfig::new(number, &self.apis(), self.dir())
+            ..AgentFile::new(number, &self.apis(), self.dir())
         })
     }
 
@@ -187,7 +187,7 @@ impl Cluster {
     pub async fn start_agent(
         &self,
         host: &Host,
-        config: &AgentConfig,
+        config: &AgentFile,
         tables: &str,
     ) -> Result<Process, ClusterError> {
         self.admin.enrol_agent(config, tables).await?;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tenure_core::NodeName;
 
 /// The stores that the agents of tests can manage.
-pub const STORES: [tenure_agent::driver::Kind; 2] = [tenure_mysql::KIND, tenure_redis::KIND];
+pub const STORES: [tenure_agent::driver::DriverKind; 2] = [tenure_mysql::KIND, tenure_redis::KIND];
 
 /// The name of the cluster.
 pub const CLUSTER: &str = "test";
@@ -22,7 +22,7 @@ pub fn node_name(number: impl Display) -> NodeName {
 
 /// An agent's configuration, without its services.
 #[derive(Clone, Debug)]
-pub struct AgentConfig {
+pub struct AgentFile {
     /// The name of the cluster.
     pub cluster: String,
     /// The servers' API addresses.
@@ -39,7 +39,7 @@ pub struct AgentConfig {
     pub pledges: SocketAddr,
 }
 
-impl AgentConfig {
+impl AgentFile {
     /// The agent of the node with this number. It listens on any loopback ports and keeps its state below `dir`.
     pub fn new(number: impl Display, servers: &[SocketAddr], dir: &Path) -> Self {
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -73,9 +73,9 @@ impl AgentConfig {
 
     /// Parses [`text`](Self::text), for an agent in this process. Panics if the text is invalid.
     #[must_use]
-    pub fn parse(&self, services: &str) -> tenure_agent::Config {
+    pub fn parse(&self, services: &str) -> tenure_agent::AgentConfig {
         let text = self.text(services);
-        let config = tenure_agent::Config::parse(Path::new("agent.toml"), &text)
+        let config = tenure_agent::AgentConfig::parse(Path::new("agent.toml"), &text)
             .and_then(|it| it.with_stores(&STORES));
         config.unwrap_or_else(|error| panic!("{error}\n{text}"))
     }
@@ -100,6 +100,6 @@ mod tests {
         let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let services =
             service("one", "redis", at(4)) + LEAVE_ON_STOP + &service("other", "redis", at(5));
-        let _valid = AgentConfig::new(1, &[at(1)], Path::new("/state")).parse(&services);
+        let _valid = AgentFile::new(1, &[at(1)], Path::new("/state")).parse(&services);
     }
 }

@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::task::JoinHandle;
 
-use super::config::{self, AgentConfig};
+use super::config::{self, AgentFile};
 use super::operator;
 use crate::cluster::{Cluster, Options, Timing};
 use crate::failover::network::{Host, Network};
@@ -208,7 +208,7 @@ impl Site {
         let name = format!("store-{number}");
         let disk = self.dir().join(&name);
         let ports = [(); 2].map(|()| host.free_address().expect("a port"));
-        let config = AgentConfig {
+        let config = AgentFile {
             node: name.parse().expect("a name"),
             zone: Some(zone.to_owned()),
             ..self.cluster.agent_config(host, number).expect("ports")

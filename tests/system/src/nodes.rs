@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
-use tenure_agent::{Config, Launch};
+use tenure_agent::{AgentConfig, Launch};
 use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{LossPolicy, Millis, Policy, Presence, PrimaryPolicy, ServiceName};
 
@@ -43,7 +43,7 @@ pub fn lock(stores: &Stores) -> MutexGuard<'_, Site> {
 }
 
 /// The configuration of a node's agent.
-pub fn config(node: usize, folder: &Path) -> Config {
+pub fn config(node: usize, folder: &Path) -> AgentConfig {
     let host = host(node);
     let servers: Vec<String> = (0..SERVERS).map(|at| format!("{:?}", api(at))).collect();
     let text = format!(
@@ -52,11 +52,11 @@ pub fn config(node: usize, folder: &Path) -> Config {
          [[services]]\nname = \"store\"\ndriver = \"embedded\"\nendpoint = \"{host}:{STORE}\"\n",
         servers.join(", ")
     );
-    Config::parse(Path::new("simulated.toml"), &text).expect("a valid configuration")
+    AgentConfig::parse(Path::new("simulated.toml"), &text).expect("a valid configuration")
 }
 
 /// Runs an agent. It is an error if the agent exits by itself.
-pub async fn attend(config: Config, stores: Stores, node: usize) -> turmoil::Result {
+pub async fn attend(config: AgentConfig, stores: Stores, node: usize) -> turmoil::Result {
     let driver = Model::new(stores, node);
     let launch = Launch::new(config).with_driver(service(), Box::new(driver));
     let agent = launch.start().await?;

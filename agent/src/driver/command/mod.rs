@@ -16,11 +16,11 @@ use tokio::time::Instant;
 
 use super::pid::LocalProcess;
 use super::presence::PresenceSender;
-use super::reconcile::{Attempt, Goal, Journal, Next, Repair, Store};
+use super::reconcile::{Attempt, Journal, Next, ReconciledStore, Repair, StoreGoal};
 use super::run::{CommandSpec, run};
-use super::store::Recovery;
+use super::store::RestartRecovery;
 use super::store::Supervisor;
-use super::{ConfigError, CopyDriver, DriverError, InstanceAt, PresenceWatch};
+use super::{CopyDriver, DriverError, InstanceAt, PresenceWatch, SettingsError};
 use answer::Answer;
 use settings::Settings;
 
@@ -40,7 +40,7 @@ pub(super) struct Command {
     /// The latest observation, and its time. An action clears it.
     seen: Option<(Instant, Observation)>,
     /// Knows which run the core has heard of. The program itself says when a replica has caught up.
-    recovery: Recovery<()>,
+    recovery: RestartRecovery<()>,
     /// The program's answer to the latest verb. The next read takes it.
     answer: Option<ActionResult>,
     journal: Journal<()>,
@@ -66,9 +66,9 @@ pub(super) struct Facts {
 }
 
 /// The verb of a goal, and the environment variables that go with the verb.
-fn verb(goal: &Goal) -> (&'static str, Vec<(&'static str, String)>) {
+fn verb(goal: &StoreGoal) -> (&'static str, Vec<(&'static str, String)>) {
     match goal {
-        Goal::Primary {
+        StoreGoal::Primary {
             epoch,
             write_acks,
             strict,
@@ -80,37 +80,39 @@ fn verb(goal: &Goal) -> (&'static str, Vec<(&'static str, String)>) {
                 ("TENURE_STRICT", u8::from(*strict).to_string()),
             ],
         ),
-        Goal::Replica { epoch, primary } => (
+        StoreGoal::Replica { epoch, primary } => (
             "follow",
             vec![
                 ("TENURE_EPOCH", epoch.to_string()),
                 ("TENURE_PRIMARY", primary.to_string()),
             ],
         ),
-        Goal::Detached => ("detach", Vec::new()),
-        Goal::Paused(lasting) => (
+        StoreGoal::Detached => ("detach", Vec::new()),
+        StoreGoal::Paused(lasting) => (
             "quiesce",
             vec![("TENURE_LASTING_MS", lasting.0.to_string())],
         ),
-        Goal::Resumed => ("resume", Vec::new()),
-        Goal::Members(members) => {
+        StoreGoal::Resumed => ("resume", Vec::new()),
+        StoreGoal::Members(members) => {
             let members: Vec<String> = members
                 .iter()
                 .map(|(node, endpoint)| format!("{node}={endpoint}"))
                 .collect();
             ("permit", vec![("TENURE_MEMBERS", members.join(" "))])
         }
-        Goal::Measured => ("measure", Vec::new()),
+        StoreGoal::Measured => ("measure", Vec::new()),
     }
 }
 
 /// Whether an observed role shows that a goal is not reached.
-fn contradicts(role: Observed, goal: &Goal) -> bool {
+fn contradicts(role: Observed, goal: &StoreGoal) -> bool {
     match goal {
-        Goal::Primary { .. } => role != Observed::Writable,
-        Goal::Replica { .. } => !matches!(role, Observed::Following { .. }),
-        Goal::Detached => role == Observed::Following { linked: true },
-        Goal::Members(_) | Goal::Paused(_) | Goal::Resumed | Goal::Measured => false,
+        StoreGoal::Primary { .. } => role != Observed::Writable,
+        StoreGoal::Replica { .. } => !matches!(role, Observed::Following { .. }),
+        StoreGoal::Detached => role == Observed::Following { linked: true },
+        StoreGoal::Members(_) | StoreGoal::Paused(_) | StoreGoal::Resumed | StoreGoal::Measured => {
+            false
+        }
     }
 }
 
@@ -145,7 +147,7 @@ impl Program {
 }
 
 impl Command {
-    pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
+    pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
         let settings = Settings::parse(table)?;
         Ok(Self {
             journal: Journal::of(&instance),
@@ -154,7 +156,7 @@ impl Command {
             presence: PresenceSender::new(),
             watched: None,
             seen: None,
-            recovery: Recovery::after(0),
+            recovery: RestartRecovery::after(0),
         })
     }
 
@@ -205,24 +207,27 @@ fn unanswered(error: &DriverError) -> Observation {
     }
 }
 
-impl Store for Command {
+impl ReconciledStore for Command {
     type Facts = Facts;
     /// The program reaches each goal with one verb.
-    type Step = Goal;
+    type Step = StoreGoal;
     type Notes = ();
 
-    async fn read(&mut self, goal: &Goal) -> Result<Facts, DriverError> {
+    async fn read(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
         let answer = self.answer.take();
         let has_role = matches!(
             goal,
-            Goal::Primary { .. } | Goal::Replica { .. } | Goal::Detached
+            StoreGoal::Primary { .. } | StoreGoal::Replica { .. } | StoreGoal::Detached
         );
         // Promise 3: a store that has restarted since the last report may lack writes, and the leader does not know it yet.
         // It must not be promoted, and its position must not get into a proof.
         let must_be_reported = match goal {
-            Goal::Primary { .. } => true,
-            Goal::Detached | Goal::Measured => answer.is_some(),
-            Goal::Replica { .. } | Goal::Members(_) | Goal::Paused(_) | Goal::Resumed => false,
+            StoreGoal::Primary { .. } => true,
+            StoreGoal::Detached | StoreGoal::Measured => answer.is_some(),
+            StoreGoal::Replica { .. }
+            | StoreGoal::Members(_)
+            | StoreGoal::Paused(_)
+            | StoreGoal::Resumed => false,
         };
         if must_be_reported {
             self.seen = None;
@@ -236,7 +241,7 @@ impl Store for Command {
         Ok(Facts { answer, seen })
     }
 
-    fn next_step(facts: &Facts, goal: &Goal, _: &Attempt<Goal>) -> Next<Goal> {
+    fn next_step(facts: &Facts, goal: &StoreGoal, _: &Attempt<StoreGoal>) -> Next<StoreGoal> {
         match (&facts.answer, &facts.seen) {
             (None, _) => Next::Step(goal.clone()),
             (Some(_), Some(seen)) if contradicts(seen.role, goal) => Next::NotYet(format!(
@@ -247,22 +252,22 @@ impl Store for Command {
         }
     }
 
-    async fn run(&mut self, step: &Goal, _: &Facts) -> Result<(), DriverError> {
+    async fn run(&mut self, step: &StoreGoal, _: &Facts) -> Result<(), DriverError> {
         self.seen = None;
         let (verb, facts) = verb(step);
         let answer = self.program.ask(verb, facts).await?;
         self.answer = Some(match step {
-            Goal::Primary { .. } | Goal::Resumed => ActionResult::Done,
-            Goal::Replica { .. } => ActionResult::Follows(answer.rejoin()?),
-            Goal::Detached | Goal::Paused(_) | Goal::Measured => {
+            StoreGoal::Primary { .. } | StoreGoal::Resumed => ActionResult::Done,
+            StoreGoal::Replica { .. } => ActionResult::Follows(answer.rejoin()?),
+            StoreGoal::Detached | StoreGoal::Paused(_) | StoreGoal::Measured => {
                 ActionResult::At(answer.position()?)
             }
-            Goal::Members(_) => ActionResult::Permits(answer.position()?),
+            StoreGoal::Members(_) => ActionResult::Permits(answer.position()?),
         });
         Ok(())
     }
 
-    fn ended(&mut self, _: &Goal, _: Result<&Facts, &DriverError>) {}
+    fn ended(&mut self, _: &StoreGoal, _: Result<&Facts, &DriverError>) {}
 
     async fn fence(&mut self, orderly: bool) -> Result<Position, DriverError> {
         self.seen = None;
@@ -286,7 +291,7 @@ impl Store for Command {
         Ok(Facts { answer: None, seen })
     }
 
-    fn repairs(_: &Facts) -> Vec<Repair<Goal>> {
+    fn repairs(_: &Facts) -> Vec<Repair<StoreGoal>> {
         Vec::new()
     }
 

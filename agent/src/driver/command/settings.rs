@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use tenure_core::Period;
 
-use super::super::ConfigError;
+use super::super::SettingsError;
 use super::super::settings::{program, typed, within};
 
 /// How long each verb may take by default, in milliseconds. `follow` may have to save and to load data.
@@ -59,12 +59,12 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub(super) fn parse(table: toml::Table) -> Result<Self, ConfigError> {
+    pub(super) fn parse(table: toml::Table) -> Result<Self, SettingsError> {
         let raw: RawSettings = typed(table)?;
         for verb in raw.within.keys() {
             if !DEFAULTS.iter().any(|(known, _)| known == verb) {
                 let known: Vec<&str> = DEFAULTS.iter().map(|(known, _)| *known).collect();
-                return Err(ConfigError(format!(
+                return Err(SettingsError(format!(
                     "within.{verb} is not a verb: use {}",
                     known.join(", ")
                 )));
@@ -86,7 +86,7 @@ impl Settings {
             within: DEFAULTS
                 .into_iter()
                 .map(limit)
-                .collect::<Result<_, ConfigError>>()?,
+                .collect::<Result<_, SettingsError>>()?,
             observe_every: within("observe_every", raw.observe_every, 10, 60_000)?,
             copies: raw.copies,
         })

@@ -8,7 +8,7 @@ use tenure_core::{Attributes, Health, InstanceFacts, Millis, Note, Position, Pre
 use tokio::time::Instant;
 
 use super::presence::PresenceSender;
-use super::{ConfigError, Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch};
+use super::{Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch, SettingsError};
 use check::{Checked, Failed};
 use settings::Settings;
 
@@ -70,7 +70,7 @@ fn in_steps(load: u64) -> u64 {
 }
 
 impl Peer {
-    pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
+    pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
         Ok(Self {
             settings: Settings::parse(&instance, table)?,
             presence: PresenceSender::new(),

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use tenure_core::{Endpoint, Period};
 
 use super::super::settings::{program, typed, within};
-use super::super::{ConfigError, InstanceAt};
+use super::super::{InstanceAt, SettingsError};
 
 /// The table as the operator writes it.
 #[derive(Debug, Deserialize)]
@@ -84,11 +84,11 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub(super) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, ConfigError> {
+    pub(super) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
         let raw: RawSettings = typed(table)?;
         for (key, value) in [("rise", raw.rise), ("fall", raw.fall)] {
             if !(1..=100).contains(&value) {
-                return Err(ConfigError(format!(
+                return Err(SettingsError(format!(
                     "{key} = {value} is out of range: 1 to 100"
                 )));
             }
@@ -103,14 +103,14 @@ impl Settings {
     }
 }
 
-fn check(instance: &InstanceAt, raw: RawSettings) -> Result<Check, ConfigError> {
+fn check(instance: &InstanceAt, raw: RawSettings) -> Result<Check, SettingsError> {
     let http = [
         ("path", raw.path.is_some()),
         ("host", raw.host.is_some()),
         ("load_header", raw.load_header.is_some()),
     ];
     let only = |kind: &str, keys: &[(&str, bool)]| match keys.iter().find(|(_, set)| *set) {
-        Some((key, _)) => Err(ConfigError(format!(
+        Some((key, _)) => Err(SettingsError(format!(
             "{key} is only allowed with check = {kind:?}"
         ))),
         None => Ok(()),
@@ -121,7 +121,7 @@ fn check(instance: &InstanceAt, raw: RawSettings) -> Result<Check, ConfigError> 
             only("command", &[("program", raw.program.is_some())])?;
             let path = raw.path.unwrap_or("/".to_owned());
             if !path.starts_with('/') || path.contains(char::is_whitespace) {
-                return Err(ConfigError(format!(
+                return Err(SettingsError(format!(
                     "path = {path:?} does not begin with '/', or has a space in it"
                 )));
             }

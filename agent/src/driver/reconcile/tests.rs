@@ -31,16 +31,16 @@ fn counter(folder: &tempfile::TempDir, value: u32) -> Reconciler<Counter> {
     })
 }
 
-impl Store for Counter {
+impl ReconciledStore for Counter {
     type Facts = (u32, bool);
     type Step = u32;
     type Notes = ();
 
-    async fn read(&mut self, _: &Goal) -> Result<(u32, bool), DriverError> {
+    async fn read(&mut self, _: &StoreGoal) -> Result<(u32, bool), DriverError> {
         Ok((self.value, self.held_at == Some(self.value)))
     }
 
-    fn next_step(facts: &(u32, bool), _: &Goal, _: &Attempt<u32>) -> Next<u32> {
+    fn next_step(facts: &(u32, bool), _: &StoreGoal, _: &Attempt<u32>) -> Next<u32> {
         let (what, why) = ("a reset".to_owned(), "it is 0".to_owned());
         match *facts {
             (_, true) => Next::Held("stuck".to_owned()),
@@ -73,7 +73,7 @@ impl Store for Counter {
         Ok(())
     }
 
-    fn ended(&mut self, _: &Goal, result: Result<&(u32, bool), &DriverError>) {
+    fn ended(&mut self, _: &StoreGoal, result: Result<&(u32, bool), &DriverError>) {
         if result.is_ok() {
             self.journal.close();
         }

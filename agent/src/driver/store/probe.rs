@@ -30,7 +30,7 @@ pub const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The result of the latest write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ProbeOutcome {
     /// The store has confirmed the write.
     Written,
     /// The store refused the write, and refuses those of clients too. Another primary would do no better.
@@ -57,7 +57,7 @@ impl Wait {
 }
 
 /// How one kind of store writes.
-pub trait Writer: Send + 'static {
+pub trait ProbeWriter: Send + 'static {
     /// What a write is called in remarks, such as "a commit".
     const WRITE: &'static str;
 
@@ -74,11 +74,14 @@ pub trait Writer: Send + 'static {
         &mut self,
         conn: Self::Connection,
         epoch: Epoch,
-    ) -> impl Future<Output = (Outcome, Option<Self::Connection>)> + Send;
+    ) -> impl Future<Output = (ProbeOutcome, Option<Self::Connection>)> + Send;
 
     /// Waits until the replicas that the policy demands have the write. Most stores do that before they answer it.
-    fn confirm(&mut self, _conn: &mut Self::Connection) -> impl Future<Output = Outcome> + Send {
-        async { Outcome::Written }
+    fn confirm(
+        &mut self,
+        _conn: &mut Self::Connection,
+    ) -> impl Future<Output = ProbeOutcome> + Send {
+        async { ProbeOutcome::Written }
     }
 
     /// Connects, and writes once. Returns whether the write was confirmed. May take any time.
@@ -90,12 +93,12 @@ pub trait Writer: Send + 'static {
             let Ok(conn) = self.connect().await else {
                 return false;
             };
-            let (Outcome::Written, Some(mut conn)) = self.write(conn, epoch).await else {
+            let (ProbeOutcome::Written, Some(mut conn)) = self.write(conn, epoch).await else {
                 return false;
             };
             let outcome = self.confirm(&mut conn).await;
             Self::close(conn).await;
-            outcome == Outcome::Written
+            outcome == ProbeOutcome::Written
         }
     }
 
@@ -115,7 +118,7 @@ pub trait Writer: Send + 'static {
 struct Progress {
     /// When a write last made progress, or writing began.
     since: Instant,
-    outcome: Outcome,
+    outcome: ProbeOutcome,
     /// What the latest write that ended has shown. Forgiving a stall does not change this.
     writes: Writes,
     /// When the current write was sent.
@@ -130,7 +133,7 @@ impl Progress {
     fn begin() -> Self {
         Self {
             since: Instant::now(),
-            outcome: Outcome::Written,
+            outcome: ProbeOutcome::Written,
             writes: Writes::Unknown,
             sent: None,
             connection: None,
@@ -138,9 +141,9 @@ impl Progress {
         }
     }
 
-    fn end_write(&mut self, outcome: &Outcome) {
+    fn end_write(&mut self, outcome: &ProbeOutcome) {
         (self.sent, self.connection, self.waits) = (None, None, None);
-        if !matches!(outcome, Outcome::Stuck(_)) {
+        if !matches!(outcome, ProbeOutcome::Stuck(_)) {
             self.since = Instant::now();
         }
     }
@@ -181,17 +184,19 @@ impl Progress {
             (_, Some((wait, _))) if overdue && wait.is_excused() => {
                 status(stalled.saturating_sub(wait.excused), &wait.why)
             }
-            (Outcome::Stuck(why), _) => status(stalled, why),
-            (Outcome::Written | Outcome::HeldBack(_) | Outcome::Untested(_), Some((wait, _)))
-                if overdue =>
-            {
-                status(stalled, &wait.why)
+            (ProbeOutcome::Stuck(why), _) => status(stalled, why),
+            (
+                ProbeOutcome::Written | ProbeOutcome::HeldBack(_) | ProbeOutcome::Untested(_),
+                Some((wait, _)),
+            ) if overdue => status(stalled, &wait.why),
+            (
+                ProbeOutcome::Written | ProbeOutcome::HeldBack(_) | ProbeOutcome::Untested(_),
+                None,
+            ) if overdue => status(stalled, &format!("{write} is not answered")),
+            (ProbeOutcome::HeldBack(why) | ProbeOutcome::Untested(why), _) => {
+                status(Duration::ZERO, why)
             }
-            (Outcome::Written | Outcome::HeldBack(_) | Outcome::Untested(_), None) if overdue => {
-                status(stalled, &format!("{write} is not answered"))
-            }
-            (Outcome::HeldBack(why) | Outcome::Untested(why), _) => status(Duration::ZERO, why),
-            (Outcome::Written, _) => ProbeStatus {
+            (ProbeOutcome::Written, _) => ProbeStatus {
                 writes,
                 ..ProbeStatus::default()
             },
@@ -231,7 +236,7 @@ impl Drop for Probe {
 
 impl Probe {
     /// Makes a probe that does not write yet.
-    pub fn start<W: Writer>(writer: W, every: Duration) -> Self {
+    pub fn start<W: ProbeWriter>(writer: W, every: Duration) -> Self {
         let (mode, wanted) = watch::channel(None);
         let progress = Arc::new(Mutex::new(Progress::begin()));
         let task = Task {
@@ -272,7 +277,7 @@ impl Probe {
     pub fn forgive(&self) {
         let mut progress = lock(&self.progress);
         progress.since = Instant::now();
-        progress.outcome = Outcome::Written;
+        progress.outcome = ProbeOutcome::Written;
         progress.sent = progress.sent.map(|_| Instant::now());
         progress.waits = None;
     }
@@ -307,7 +312,7 @@ impl Probe {
     }
 }
 
-struct Task<W: Writer> {
+struct Task<W: ProbeWriter> {
     writer: W,
     every: Duration,
     wanted: watch::Receiver<Option<Epoch>>,
@@ -316,7 +321,7 @@ struct Task<W: Writer> {
     times: Histogram,
 }
 
-impl<W: Writer> Task<W> {
+impl<W: ProbeWriter> Task<W> {
     async fn run(mut self) {
         loop {
             let wanted = *self.wanted.borrow_and_update();
@@ -362,26 +367,26 @@ impl<W: Writer> Task<W> {
                         self.conn = conn;
                         outcome
                     }
-                    None => Outcome::Stuck(format!("{} is not answered", W::WRITE)),
+                    None => ProbeOutcome::Stuck(format!("{} is not answered", W::WRITE)),
                 }
             }
             // The store refused the probe, not the clients. Their writes may work.
             Err(trouble @ StoreError::Denied(_)) => {
-                Outcome::Untested(format!("{} cannot be sent: {trouble}", W::WRITE))
+                ProbeOutcome::Untested(format!("{} cannot be sent: {trouble}", W::WRITE))
             }
-            Err(trouble) => Outcome::Stuck(format!("{} cannot be sent: {trouble}", W::WRITE)),
+            Err(trouble) => ProbeOutcome::Stuck(format!("{} cannot be sent: {trouble}", W::WRITE)),
         };
         // Replicas that do not confirm are no fault of the primary. So that wait must not count as a stall.
         lock(&self.progress).end_write(&outcome);
         let outcome = match (outcome, &mut self.conn) {
-            (Outcome::Written, Some(conn)) => self.writer.confirm(conn).await,
+            (ProbeOutcome::Written, Some(conn)) => self.writer.confirm(conn).await,
             (outcome, _) => outcome,
         };
         let mut progress = lock(&self.progress);
         progress.writes = match outcome {
-            Outcome::Written => Writes::Confirmed,
-            Outcome::HeldBack(_) | Outcome::Stuck(_) => Writes::Failing,
-            Outcome::Untested(_) => Writes::Unknown,
+            ProbeOutcome::Written => Writes::Confirmed,
+            ProbeOutcome::HeldBack(_) | ProbeOutcome::Stuck(_) => Writes::Failing,
+            ProbeOutcome::Untested(_) => Writes::Unknown,
         };
         progress.outcome = outcome;
     }

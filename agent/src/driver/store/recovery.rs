@@ -20,13 +20,13 @@ enum Goal<P> {
 
 /// The recovery of one instance.
 #[derive(Debug)]
-pub struct Recovery<P> {
+pub struct RestartRecovery<P> {
     /// The run of the latest observation; 0 if there was none.
     reported: u64,
     goal: Goal<P>,
 }
 
-impl<P> Recovery<P> {
+impl<P> RestartRecovery<P> {
     /// `run` is the latest [`Self::complete_run`] of an earlier agent process, or 0. So a recovery that the restart of the
     /// agent has interrupted begins again.
     pub fn after(run: u64) -> Self {
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_replica_is_behind_only_between_a_loss_and_its_goal() {
-        let mut recovery = Recovery::after(0);
+        let mut recovery = RestartRecovery::after(0);
         recovery.report(1);
         recovery.aim_at(10);
         assert!(!recovery.is_behind(|goal| 5 >= *goal), "nothing was lost");
@@ -112,13 +112,13 @@ mod tests {
 
     #[test]
     fn a_recovery_outlasts_a_restart_of_the_agent() {
-        let mut recovery = Recovery::<u64>::after(0);
+        let mut recovery = RestartRecovery::<u64>::after(0);
         recovery.report(1);
         let saved = recovery.complete_run().unwrap();
         recovery.report(2);
         assert_eq!(recovery.complete_run(), None);
 
-        let mut restarted = Recovery::<u64>::after(saved);
+        let mut restarted = RestartRecovery::<u64>::after(saved);
         restarted.report(2);
         assert!(!restarted.is_behind(|_| true) && restarted.lacks_goal());
     }

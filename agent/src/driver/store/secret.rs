@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use ring::hmac;
 
-use super::super::ConfigError;
+use super::super::SettingsError;
 use super::super::settings::read_private;
 
 /// A password. All clones share it: when one of them reads the file again, all have the new password.
@@ -36,7 +36,7 @@ impl Secret {
     }
 
     /// Reads a password from a file that holds nothing else. `key` is the setting that names the file.
-    pub fn load(key: String, path: &Path) -> Result<Self, ConfigError> {
+    pub fn load(key: String, path: &Path) -> Result<Self, SettingsError> {
         let text = load(&key, path)?;
         Ok(Self {
             text: Arc::new(RwLock::new(text)),
@@ -74,8 +74,8 @@ impl Secret {
     /// Reads the file again. True if the password has changed.
     ///
     /// # Errors
-    /// [`ConfigError`] if the file cannot be read. The password stays as it was, and a retry is safe.
-    pub fn read_again(&self) -> Result<bool, ConfigError> {
+    /// [`SettingsError`] if the file cannot be read. The password stays as it was, and a retry is safe.
+    pub fn read_again(&self) -> Result<bool, SettingsError> {
         let Some((key, path)) = &self.file else {
             return Ok(false);
         };
@@ -92,9 +92,9 @@ pub fn read_secret(
     key: &str,
     given: Option<String>,
     file: Option<&PathBuf>,
-) -> Result<Option<Secret>, ConfigError> {
+) -> Result<Option<Secret>, SettingsError> {
     match (given, file) {
-        (Some(_), Some(path)) => Err(ConfigError(format!(
+        (Some(_), Some(path)) => Err(SettingsError(format!(
             "{key} and {key}_file = {:?} are both set: keep one",
             path.display().to_string()
         ))),
@@ -104,15 +104,15 @@ pub fn read_secret(
     }
 }
 
-fn load(key: &str, path: &Path) -> Result<String, ConfigError> {
+fn load(key: &str, path: &Path) -> Result<String, SettingsError> {
     let text = String::from_utf8(read_private(key, path)?).map_err(|_| {
         let path = path.display().to_string();
-        ConfigError(format!("{key} = {path:?} does not hold UTF-8 text"))
+        SettingsError(format!("{key} = {path:?} does not hold UTF-8 text"))
     })?;
     let text = text.trim_end_matches(['\r', '\n']);
     // A failed rotation may leave the file empty. Anybody could compute the passwords that derive from that.
     if text.is_empty() {
-        return Err(ConfigError(format!(
+        return Err(SettingsError(format!(
             "{key} = {path:?} is empty: write the password into it"
         )));
     }
@@ -121,14 +121,14 @@ fn load(key: &str, path: &Path) -> Result<String, ConfigError> {
 
 /// A user's name and password. `Name` is `Option<String>` for a store that has a default user.
 #[derive(Clone, Default)]
-pub struct Login<Name> {
+pub struct StoreLogin<Name> {
     /// The user's name.
     pub username: Name,
     /// None if the store asks for none.
     pub password: Option<Secret>,
 }
 
-impl<Name> Login<Name> {
+impl<Name> StoreLogin<Name> {
     /// The password as it was read last.
     pub fn secret(&self) -> Option<String> {
         self.password.as_ref().map(Secret::text)
@@ -148,7 +148,7 @@ impl<Name> Login<Name> {
     }
 }
 
-impl<Name: fmt::Debug> fmt::Debug for Login<Name> {
+impl<Name: fmt::Debug> fmt::Debug for StoreLogin<Name> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Login({:?})", self.username)
     }

@@ -14,7 +14,7 @@ use super::super::start::Starter;
 use super::exit::ExitWatch;
 use super::last_seen::LastSeen;
 use super::probe::Probe;
-use super::{Address, Canary, ProcessSettings, StoreError, Writer};
+use super::{Address, Canary, ProbeWriter, ProcessSettings, StoreError};
 use crate::driver::{InstanceAt, pid::LocalProcess};
 
 /// How long a process may take to exit after the agent has stopped or killed it.
@@ -63,7 +63,7 @@ impl Supervisor {
         settings: ProcessSettings,
         patience: Duration,
         canary: impl Canary,
-        writer: impl Writer + Clone + Sync,
+        writer: impl ProbeWriter + Clone + Sync,
     ) -> Self {
         let probe_every = settings.probe_every;
         Self {

@@ -12,7 +12,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use super::super::ConfigError;
+use super::super::SettingsError;
 use super::{Denial, StoreError};
 use crate::driver::settings::{read, read_private};
 use crate::lock;
@@ -63,10 +63,10 @@ impl std::fmt::Debug for Tls {
 
 impl Tls {
     /// Reads the files.
-    pub fn load(settings: TlsSettings) -> Result<Self, ConfigError> {
+    pub fn load(settings: TlsSettings) -> Result<Self, SettingsError> {
         let name = settings.server_name.clone().map(|name| {
             ServerName::try_from(name.clone()).map_err(|_| {
-                ConfigError(format!(
+                SettingsError(format!(
                     "tls.server_name = {name:?} is neither a host name nor an IP address"
                 ))
             })
@@ -102,7 +102,7 @@ impl Tls {
     }
 
     /// True if the files have changed. After an error, the agent goes on with their former contents.
-    fn read_again(&self) -> Result<bool, ConfigError> {
+    fn read_again(&self) -> Result<bool, SettingsError> {
         let pem = self.settings.read()?;
         if pem == self.pem() {
             return Ok(false);
@@ -114,7 +114,7 @@ impl Tls {
 }
 
 impl TlsSettings {
-    fn read(&self) -> Result<Pem, ConfigError> {
+    fn read(&self) -> Result<Pem, SettingsError> {
         let authorities = read("tls.ca_file", &self.ca_file)?;
         let identity = match (&self.cert_file, &self.key_file) {
             (None, None) => None,
@@ -144,12 +144,12 @@ impl TlsSettings {
         })
     }
 
-    fn refused(&self, kind: &str, why: impl std::fmt::Display) -> ConfigError {
+    fn refused(&self, kind: &str, why: impl std::fmt::Display) -> SettingsError {
         let (_, path) = self.files().find(|it| it.0 == kind).unwrap_or_default();
-        ConfigError(format!("tls.{kind}_file = {path:?} cannot be used: {why}"))
+        SettingsError(format!("tls.{kind}_file = {path:?} cannot be used: {why}"))
     }
 
-    fn connector(&self, pem: &Pem) -> Result<TlsConnector, ConfigError> {
+    fn connector(&self, pem: &Pem) -> Result<TlsConnector, SettingsError> {
         let mut roots = RootCertStore::empty();
         for certificate in certificates(&pem.authorities).map_err(|why| self.refused("ca", why))? {
             roots
@@ -175,8 +175,8 @@ impl TlsSettings {
     }
 }
 
-fn lonely(assigned: &str, missing: &str) -> ConfigError {
-    ConfigError(format!(
+fn lonely(assigned: &str, missing: &str) -> SettingsError {
+    SettingsError(format!(
         "tls.{assigned} is set without tls.{missing}: set both or neither"
     ))
 }

@@ -30,7 +30,7 @@ const AT_ONCE: usize = 64;
 pub(super) async fn all(
     context: &Context,
     server: Option<&tenure_server::Config>,
-    agent: Option<&tenure_agent::Config>,
+    agent: Option<&tenure_agent::AgentConfig>,
     found: &mut Vec<Checked>,
 ) -> State {
     // The name of each port, by its address.

@@ -53,7 +53,7 @@ fn tenure_accepts_every_file() {
     let setup = parse(&CONF.replace("auth-pass", "parallel-syncs"), None).unwrap();
     for files::File { name, text } in files::of(&setup, "site-1").files {
         if name.starts_with("agent") {
-            tenure_agent::Config::parse(Path::new(&name), &text)
+            tenure_agent::AgentConfig::parse(Path::new(&name), &text)
                 .and_then(|it| it.with_stores(&crate::agent::STORES))
                 .unwrap();
         } else if name.starts_with("server") {

@@ -165,7 +165,7 @@ fn errant(facts: &mut Facts, changes: u64, is_complete: bool) {
 /// What it shows, the change to the facts, and words of the step that must follow.
 type Case = (&'static str, fn(&mut Facts), &'static str);
 
-fn check(base: fn() -> Facts, goal: &Goal, cases: &[Case]) {
+fn check(base: fn() -> Facts, goal: &StoreGoal, cases: &[Case]) {
     for (name, change, wanted) in cases {
         let mut facts = base();
         change(&mut facts);
@@ -177,15 +177,15 @@ fn check(base: fn() -> Facts, goal: &Goal, cases: &[Case]) {
     }
 }
 
-fn follow() -> Goal {
-    Goal::Replica {
+fn follow() -> StoreGoal {
+    StoreGoal::Replica {
         epoch: Epoch(1),
         primary: endpoint("primary"),
     }
 }
 
-fn promote(write_acks: u32) -> Goal {
-    Goal::Primary {
+fn promote(write_acks: u32) -> StoreGoal {
+    StoreGoal::Primary {
         epoch: OFFICE.epoch,
         write_acks,
         strict: true,
@@ -322,7 +322,7 @@ fn towards_the_other_goals() {
             name: "x".to_owned(),
         });
     }
-    let members = Goal::Members(BTreeMap::new());
+    let members = StoreGoal::Members(BTreeMap::new());
     check(
         primary,
         &members,
@@ -334,7 +334,7 @@ fn towards_the_other_goals() {
     check(replica, &members, &[("a replica", |_| (), "Held")]);
     check(
         primary,
-        &Goal::Paused(Millis(1)),
+        &StoreGoal::Paused(Millis(1)),
         &[("none yet", |_| (), "Step(Pause")],
     );
     #[rustfmt::skip]
@@ -348,7 +348,7 @@ fn towards_the_other_goals() {
         }, "Reached(At(Unknown"),
         ("a set that has shrunk", |it| { stop_receiver(it); it.notes.doubt = Some(Doubt::Shrunk); }, "Reached(At(Unknown"),
     ];
-    check(replica, &Goal::Detached, detached);
+    check(replica, &StoreGoal::Detached, detached);
 }
 
 #[test]
@@ -392,7 +392,11 @@ fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
         id: 7,
         name: "x".to_owned(),
     });
-    let next = next_step(&facts, &Goal::Members(BTreeMap::new()), &Attempt::default());
+    let next = next_step(
+        &facts,
+        &StoreGoal::Members(BTreeMap::new()),
+        &Attempt::default(),
+    );
     assert!(matches!(next, Next::Step(Step::Pause(_))), "{next:?}");
     facts.own.values = Row::of(&[("pause", "8")]);
     let resumes = |facts: &Facts| repairs(facts).iter().any(|it| it.step == Step::Resume);

@@ -123,7 +123,7 @@ fn saved(facts: &mut Facts, changes: u64) {
 
 type Change = fn(&mut Facts);
 
-fn check(goal: &Goal, attempt: &Attempt<Step>, rows: &[(&str, Change)]) {
+fn check(goal: &StoreGoal, attempt: &Attempt<Step>, rows: &[(&str, Change)]) {
     for (row, (expected, change)) in rows.iter().enumerate() {
         let mut facts = facts();
         change(&mut facts);
@@ -132,8 +132,8 @@ fn check(goal: &Goal, attempt: &Attempt<Step>, rows: &[(&str, Change)]) {
     }
 }
 
-fn replica() -> Goal {
-    Goal::Replica {
+fn replica() -> StoreGoal {
+    StoreGoal::Replica {
         epoch: Epoch(2),
         primary: endpoint("new"),
     }
@@ -196,13 +196,13 @@ fn a_login_is_open_only_while_a_link_needs_it() {
 #[rustfmt::skip]
 fn an_answered_step_proves_nothing() {
     let after = |step| Attempt { taken: vec![step], ..Attempt::default() };
-    let primary = Goal::Primary { epoch: Epoch(2), write_acks: 1, strict: true };
+    let primary = StoreGoal::Primary { epoch: Epoch(2), write_acks: 1, strict: true };
     check(&primary, &after(Step::Promote { epoch: Epoch(2), acks: 1 }), &[
         ("Promote", |_| ()),
         ("Promote", |it| { set(it, "min-replicas-to-write", "1"); follow(it, "connected", CLOSED); }),
         ("Reached", |it| set(it, "min-replicas-to-write", "1")),
     ]);
-    check(&Goal::Detached, &after(Step::Detach), &[("Step(Detach", |it| follow(it, "connect", CLOSED)), ("Reached", |_| ())]);
+    check(&StoreGoal::Detached, &after(Step::Detach), &[("Step(Detach", |it| follow(it, "connect", CLOSED)), ("Reached", |_| ())]);
 }
 
 fn attached(facts: &mut Facts, host: &str, user: &str, users: &[&str]) {
@@ -228,7 +228,7 @@ fn attached(facts: &mut Facts, host: &str, user: &str, users: &[&str]) {
 fn only_members_stay_attached() {
     const ONE: &str = "tenure-replica@one:1/r";
     const TWO: &str = "tenure-replica@two:1/r";
-    check(&Goal::Members(Default::default()), &Attempt::default(), &[
+    check(&StoreGoal::Members(Default::default()), &Attempt::default(), &[
         ("Reached", |it| attached(it, "one", ONE, &[ONE])),
         ("missing: [\"one:1\"]", |it| attached(it, "one", ONE, &[])),
         ("stale: [\"tenure-replica@two:1/r\"], kill: [7]", |it| attached(it, "two", TWO, &[ONE, TWO])),
