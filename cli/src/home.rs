@@ -107,7 +107,7 @@ impl Home {
         // The server's login may not exist before its first start. Name the file anyway, or a command would go to
         // `tenure dev`.
         let of_server = || {
-            let config = tenure_server::Config::load(&self.server()).ok()?;
+            let config = tenure_server::ServerConfig::load(&self.server()).ok()?;
             config.is_secure().then(|| config.login_file())
         };
         let of_node = || {

@@ -56,7 +56,7 @@ fn every_command_and_option_on_the_pages_exists() {
 }
 
 fn server_error(text: &str) -> Option<String> {
-    let parsed = tenure_server::Config::parse(Path::new("server.toml"), text);
+    let parsed = tenure_server::ServerConfig::parse(Path::new("server.toml"), text);
     parsed.err().map(|error| error.to_string())
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tenure_core::Endpoint;
 use tenure_core::access::Principal;
 use tenure_proto::identity::LoginFile;
-use tenure_proto::net::Credentials;
+use tenure_proto::net::TlsIdentity;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::{JoinHandle, spawn_blocking};
 
@@ -25,7 +25,7 @@ pub struct Login(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     path: PathBuf,
-    credentials: Credentials,
+    credentials: TlsIdentity,
     /// The bytes of the file when it was last read. Locked while the file is read or written.
     loaded: Mutex<Loaded>,
     reloader: Mutex<Option<JoinHandle<()>>>,
@@ -50,7 +50,7 @@ impl Login {
     pub fn load(path: impl Into<PathBuf>) -> Result<Self, Error> {
         let path = path.into();
         let credentials = LoginFile::read(&path)
-            .and_then(Credentials::new)
+            .and_then(TlsIdentity::new)
             .map_err(local)?;
         Ok(Self(Arc::new(Inner {
             path,
@@ -113,7 +113,7 @@ impl Login {
     /// The key and the authorities, for Tenure's own ports.
     #[doc(hidden)]
     #[must_use]
-    pub fn credentials(&self) -> &Credentials {
+    pub fn credentials(&self) -> &TlsIdentity {
         &self.0.credentials
     }
 

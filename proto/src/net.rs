@@ -37,7 +37,7 @@ pub use acceptor::{Acceptor, Admission};
 pub use connection::Connection;
 pub use connections::{Connections, Remote};
 #[cfg(feature = "tls")]
-pub use tls::{Credentials, Expect, Security};
+pub use tls::{Expect, Security, TlsIdentity};
 
 /// How a connection is secured. This build has no TLS.
 #[cfg(not(feature = "tls"))]

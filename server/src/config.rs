@@ -1,4 +1,4 @@
-//! The configuration of one server. A [`Config`] is valid: everything was checked when it was read.
+//! The configuration of one server. A [`ServerConfig`] is valid: everything was checked when it was read.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ pub(crate) use access::Surface;
 
 /// Why a configuration was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum ConfigError {
+pub enum ServerConfigError {
     /// The file cannot be read.
     #[error("cannot read the configuration {}: {why}", path.display())]
     Unreadable {
@@ -69,7 +69,7 @@ pub(crate) struct Timing {
 
 /// When checkpoints are written, and how much of the log stays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Keeping {
+pub(crate) struct Retention {
     pub(crate) checkpoint_entries: u64,
     pub(crate) log_keep_entries: u64,
     pub(crate) events_max: usize,
@@ -96,7 +96,7 @@ pub(crate) struct Keeping {
 /// api = "10.0.0.1:7400"
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Config {
+pub struct ServerConfig {
     pub(crate) cluster: String,
     pub(crate) server: ServerId,
     pub(crate) data_dir: PathBuf,
@@ -108,31 +108,32 @@ pub struct Config {
     pub(crate) timing: Timing,
     pub(crate) sentinel: Option<ports::Sentinel>,
     pub(crate) dns: Option<ports::Dns>,
-    pub(crate) keeping: Keeping,
+    pub(crate) keeping: Retention,
     pub(crate) access: access::AccessConfig,
     pub(crate) backup: Option<backup::Schedule>,
     pub(crate) probe: Option<PathBuf>,
 }
 
-impl Config {
+impl ServerConfig {
     /// Reads and checks a file.
     ///
     /// # Errors
-    /// [`ConfigError`] names the file, the key, the value and what would be right.
-    pub fn load(path: &Path) -> Result<Config, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|error| ConfigError::Unreadable {
-            path: path.to_owned(),
-            why: error.to_string(),
-        })?;
-        Config::parse(path, &text)
+    /// [`ServerConfigError`] names the file, the key, the value and what would be right.
+    pub fn load(path: &Path) -> Result<ServerConfig, ServerConfigError> {
+        let text =
+            std::fs::read_to_string(path).map_err(|error| ServerConfigError::Unreadable {
+                path: path.to_owned(),
+                why: error.to_string(),
+            })?;
+        ServerConfig::parse(path, &text)
     }
 
     /// Checks the text of a configuration. Errors name `path` as its file.
     ///
     /// # Errors
-    /// [`ConfigError`] names the file, the key, the value and what would be right.
-    pub fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
-        let file: file::File = toml::from_str(text).map_err(|error| ConfigError::Syntax {
+    /// [`ServerConfigError`] names the file, the key, the value and what would be right.
+    pub fn parse(path: &Path, text: &str) -> Result<ServerConfig, ServerConfigError> {
+        let file: file::File = toml::from_str(text).map_err(|error| ServerConfigError::Syntax {
             path: path.to_owned(),
             why: tenure_proto::secret::mistake(
                 text,
@@ -146,7 +147,7 @@ impl Config {
     /// Opens the image in a separate process first, so that a corrupt image cannot crash the server.
     /// `program` gets two arguments: `probe-image` and the folder.
     #[must_use]
-    pub fn with_probe(mut self, program: PathBuf) -> Config {
+    pub fn with_probe(mut self, program: PathBuf) -> ServerConfig {
         self.probe = Some(program);
         self
     }

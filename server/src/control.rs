@@ -56,7 +56,7 @@ enum Request {
 }
 
 /// Puts a question to the controller, and sends the answer itself.
-type Query = Box<dyn FnOnce(&mut driver::Driver) + Send>;
+type Query = Box<dyn FnOnce(&mut driver::ControlDriver) + Send>;
 
 /// An answer, with the revision of the state that it is based on.
 pub(crate) type AtRevision<T> = (Revision, T);
@@ -81,7 +81,8 @@ impl Control {
             raft_lease: Millis(u64::try_from(raft_lease.as_millis()).unwrap_or(u64::MAX)),
         };
         let (requests, asked) = mpsc::channel(REQUESTS_MAX);
-        let driver = driver::Driver::new(consensus.clone(), hub.clone(), Controller::new(site));
+        let driver =
+            driver::ControlDriver::new(consensus.clone(), hub.clone(), Controller::new(site));
         let task = runtime.spawn(driver.run(asked));
         (Control { requests }, task)
     }

@@ -29,16 +29,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use access::new_authority;
 pub use api::http::{HttpCaller, Web};
-pub use config::{Config, ConfigError};
+pub use config::{ServerConfig, ServerConfigError};
 pub use consensus::{Consensus, GroupStatus, PeerStatus, ServerRole};
 pub use error::{MembershipError, Peer, ProposeError, ReadError};
 pub use process::{Running, Server, StartError};
-pub use recovery::{KeySource, Recovery};
+pub use recovery::{KeySource, RestorePlan};
 pub use tenure_proto::{identity::unseal, secret::passphrase};
 pub use tenure_storage::{Backup, Label, NewBackup};
 
 /// Tries to open and read the state's image in `folder`. A damaged image may crash the process, so run this
-/// in a separate one: see [`Config::with_probe`].
+/// in a separate one: see [`ServerConfig::with_probe`].
 ///
 /// # Errors
 /// A sentence that says what is damaged and what to do. A retry cannot help.

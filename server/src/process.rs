@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::api::{self, http::Web};
-use crate::config::Config;
+use crate::config::ServerConfig;
 use crate::consensus::Consensus;
 use crate::control::{Control, ControlError};
 use crate::error::Peer;
@@ -84,7 +84,7 @@ impl Server {
     ///
     /// # Errors
     /// [`StartError::Folder`]; a retry is safe.
-    pub fn accept_folder(config: &Config) -> Result<(), StartError> {
+    pub fn accept_folder(config: &ServerConfig) -> Result<(), StartError> {
         let identity = FolderOwner {
             cluster: config.cluster.clone(),
             server: config.server.0,
@@ -99,19 +99,19 @@ impl Server {
     ///
     /// # Errors
     /// [`StartError`] says what is wrong and what to do. The server does not run then.
-    pub fn start(config: Config) -> BoxFuture<'static, Result<Running, StartError>> {
+    pub fn start(config: ServerConfig) -> BoxFuture<'static, Result<Running, StartError>> {
         Box::pin(Server::run(config, None))
     }
 
     /// As [`Server::start`]. `web` answers the HTTP requests that the server does not know.
     pub fn start_with(
-        config: Config,
+        config: ServerConfig,
         web: Arc<dyn Web>,
     ) -> BoxFuture<'static, Result<Running, StartError>> {
         Box::pin(Server::run(config, Some(web)))
     }
 
-    async fn run(config: Config, web: Option<Arc<dyn Web>>) -> Result<Running, StartError> {
+    async fn run(config: ServerConfig, web: Option<Arc<dyn Web>>) -> Result<Running, StartError> {
         let started = crate::clock::wall();
         let opened = open(&config).await?;
         let raft_listener = listen("raft", config.raft.listen).await?;
@@ -200,7 +200,7 @@ struct Addresses {
     api: SocketAddr,
 }
 
-async fn open(config: &Config) -> Result<Opened, StartError> {
+async fn open(config: &ServerConfig) -> Result<Opened, StartError> {
     let config = config.clone();
     let opened = work::blocking(move || {
         let identity = FolderOwner {
@@ -263,7 +263,7 @@ fn bound(
     })
 }
 
-fn advertised(config: &Config, bound: Addresses) -> Peer {
+fn advertised(config: &ServerConfig, bound: Addresses) -> Peer {
     let or_bound = |configured: &Option<String>, bound: SocketAddr| {
         configured.clone().unwrap_or_else(|| bound.to_string())
     };
@@ -312,7 +312,7 @@ impl Running {
 
     /// Takes the hooks, the traces and the backups of another configuration. Returns each key that differs, with
     /// whether it is in effect now. The others need a restart.
-    pub fn reload(&mut self, config: Config) -> Vec<(&'static str, bool)> {
+    pub fn reload(&mut self, config: ServerConfig) -> Vec<(&'static str, bool)> {
         let runtime = self.api_threads.handle();
         self.in_effect.reload(config, &self.consensus, &runtime)
     }

@@ -13,7 +13,7 @@ use tenure_proto::{net::Security, secret};
 use tenure_storage::{Backup, FolderOwner, Label, types::ServerAddr};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::{Config, clock};
+use crate::{ServerConfig, clock};
 
 /// How long an old server may take to say whether it has a quorum.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ pub struct KeySource {
 
 /// A restore that was checked. Nothing is written yet.
 #[derive(Debug)]
-pub struct Recovery {
+pub struct RestorePlan {
     /// The state with which the server will start.
     pub state: State,
     /// The API addresses of the earlier servers. Agents know only these.
@@ -40,11 +40,11 @@ pub struct Recovery {
     pub aside: PathBuf,
     /// The keys of authorities to write. Empty if the server has what it needs.
     keys: Vec<PrivateKey>,
-    config: Config,
+    config: ServerConfig,
     address: ServerAddr,
 }
 
-impl Recovery {
+impl RestorePlan {
     /// What is left of a cluster that has only its topology.
     ///
     /// # Errors
@@ -67,7 +67,7 @@ impl Recovery {
     /// # Errors
     /// The backup is of another cluster, a key is missing, or an old server still has a quorum.
     pub async fn plan(
-        config: Config,
+        config: ServerConfig,
         backup: Backup,
         keys: &KeySource,
         actor: Note,
@@ -192,7 +192,7 @@ fn fingerprint(key: &PrivateKey) -> Fingerprint {
 }
 
 /// The keys with which the server would start.
-fn own_keys(config: &Config) -> io::Result<Vec<PrivateKey>> {
+fn own_keys(config: &ServerConfig) -> io::Result<Vec<PrivateKey>> {
     let given = config
         .access
         .authority_file

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use tenure_server::Config;
+use tenure_server::ServerConfig;
 
 const GOOD: &str = r#"
 cluster = "site-1"
@@ -31,8 +31,8 @@ raft = "127.0.0.1:7403"
 api = "127.0.0.1:7402"
 "#;
 
-fn parse(text: &str) -> Result<Config, String> {
-    Config::parse(Path::new("tenure.toml"), text).map_err(|error| error.to_string())
+fn parse(text: &str) -> Result<ServerConfig, String> {
+    ServerConfig::parse(Path::new("tenure.toml"), text).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -140,6 +140,6 @@ listen = "127.0.0.1:7400"
 
 #[test]
 fn a_missing_file_is_named() {
-    let refused = Config::load(Path::new("no/such.toml")).expect_err("missing");
+    let refused = ServerConfig::load(Path::new("no/such.toml")).expect_err("missing");
     assert!(refused.to_string().contains("no/such.toml"), "{refused}");
 }

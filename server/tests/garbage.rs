@@ -4,7 +4,7 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use tenure_garble::garbled_text;
-use tenure_server::Config;
+use tenure_server::ServerConfig;
 
 const RIGHT: &str = r#"
 cluster = "site-1"
@@ -43,7 +43,7 @@ api = "10.0.0.3:7400"
 
 #[test]
 fn the_configuration_is_valid_before_garbling() {
-    let taken = Config::parse(Path::new("server.toml"), RIGHT);
+    let taken = ServerConfig::parse(Path::new("server.toml"), RIGHT);
     assert_eq!(
         taken.map(|it| it.cluster().to_owned()).ok().as_deref(),
         Some("site-1")
@@ -53,7 +53,7 @@ fn the_configuration_is_valid_before_garbling() {
 proptest! {
     #[test]
     fn a_garbled_configuration_is_accepted_or_refused_with_the_file_name(text in garbled_text(Just(RIGHT.to_owned()).boxed())) {
-        if let Err(refused) = Config::parse(Path::new("server.toml"), &text) {
+        if let Err(refused) = ServerConfig::parse(Path::new("server.toml"), &text) {
             let said = refused.to_string();
             prop_assert!(said.starts_with("server.toml: "), "{}", said);
             prop_assert!(said.len() > 17, "{}", said);

@@ -151,7 +151,7 @@ async fn only_one_of_two_servers_with_the_same_id_survives() {
     let text = cluster.config_text(3, &twin, "test");
     let folder = format!("{:?}", kept.path());
     let text = text.replace(&format!("{:?}", cluster.data_dir(3)), &folder);
-    let config = tenure_server::Config::parse(Path::new("twin.toml"), &text).expect("valid");
+    let config = tenure_server::ServerConfig::parse(Path::new("twin.toml"), &text).expect("valid");
     let refused = Server::start(config.clone()).await.err().expect("a copy");
     assert!(refused.to_string().contains("is a copy"), "{refused}");
     Server::accept_folder(&config).expect("accepted");

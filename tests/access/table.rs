@@ -13,7 +13,7 @@ use tenure_core::{
     ServerId,
 };
 use tenure_proto::identity::{InviteLine, LoginFile, Signer};
-use tenure_proto::net::{Credentials, Security};
+use tenure_proto::net::{Security, TlsIdentity};
 use tenure_proto::{raft, v1};
 use testkit::cluster::{Cluster, Options};
 use tonic::Code;
@@ -270,7 +270,7 @@ fn forged_identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
 
 /// TLS settings that present this login but do not verify the server, as an attacker would.
 fn unverifying(login: &Login) -> Security {
-    let credentials = LoginFile::read(login.path()).and_then(Credentials::new);
+    let credentials = LoginFile::read(login.path()).and_then(TlsIdentity::new);
     Security::Mutual(
         credentials.expect("a login"),
         std::sync::Arc::new(|_| Ok(())),

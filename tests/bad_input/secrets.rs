@@ -44,7 +44,7 @@ fn no_mistake_in_a_file_prints_its_secret() {
     let path = Path::new("file.toml");
     assert!(
         tenure_agent::AgentConfig::parse(path, AGENT).is_ok()
-            && tenure_server::Config::parse(path, SERVER).is_ok()
+            && tenure_server::ServerConfig::parse(path, SERVER).is_ok()
     );
     // Each file also goes to the commands that expect another one.
     for text in [mistakes(AGENT), mistakes(SERVER)].concat() {
@@ -53,7 +53,7 @@ fn no_mistake_in_a_file_prints_its_secret() {
                 .and_then(|it| it.with_stores(&testkit::site::config::STORES))
                 .err()
                 .map(|it| it.to_string()),
-            tenure_server::Config::parse(path, &text)
+            tenure_server::ServerConfig::parse(path, &text)
                 .err()
                 .map(|it| it.to_string()),
             tenure_client::ops::topology::parse("file.toml", &text)

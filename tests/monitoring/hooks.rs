@@ -156,8 +156,10 @@ async fn a_new_hook_posts_new_events_only_to_a_trusted_receiver_and_logs_no_secr
 
 fn refusal(tables: &str) -> Option<String> {
     let server = "cluster = 'a'\nserver = 1\ndata_dir = 'a'\nraft.listen = '127.0.0.1:1'\napi.listen = '127.0.0.1:2'";
-    let parsed =
-        tenure_server::Config::parse(Path::new("server.toml"), &format!("{server}\n{tables}"));
+    let parsed = tenure_server::ServerConfig::parse(
+        Path::new("server.toml"),
+        &format!("{server}\n{tables}"),
+    );
     parsed.err().map(|error| error.to_string())
 }
 

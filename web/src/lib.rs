@@ -34,7 +34,7 @@ use tenure_client::{
     Options,
     ops::{Failure, FailureKind},
 };
-use tenure_server::{Config, HttpCaller, Web};
+use tenure_server::{HttpCaller, ServerConfig, Web};
 use tokio::{
     net::TcpListener,
     runtime::{Builder, Handle},
@@ -69,7 +69,7 @@ impl Front {
     ///
     /// # Errors
     /// When the system starts no thread.
-    pub fn of_server(config: &Config) -> io::Result<Self> {
+    pub fn of_server(config: &ServerConfig) -> io::Result<Self> {
         let callers = Callers::of_server(config.login_file());
         Self::start(Guard::new(config.page_hosts(), None), callers)
     }

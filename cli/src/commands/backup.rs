@@ -14,7 +14,7 @@ use std::{
 };
 use tenure_client::ops::topology;
 use tenure_core::{Era, NodeName, Note, State, Timestamp, access::Principal};
-use tenure_server::{Backup, Config, KeySource, NewBackup, Recovery};
+use tenure_server::{Backup, KeySource, NewBackup, RestorePlan, ServerConfig};
 
 /// A backup to write, or to check.
 #[derive(Debug, Args)]
@@ -153,13 +153,13 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
     let file = args.config.clone().unwrap_or_else(|| home.server());
     let config = file
         .exists()
-        .then(|| Config::load(&file))
+        .then(|| ServerConfig::load(&file))
         .transpose()
         .map_err(Failure::invalid)?;
     let source = args
         .source
         .as_deref()
-        .or(config.as_ref().map(Config::data_dir));
+        .or(config.as_ref().map(ServerConfig::data_dir));
     let source = source.ok_or_else(|| {
         Failure::invalid(format!(
             "{} does not exist: name a backup, or give --config",
@@ -168,14 +168,14 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
     })?;
     let cluster = config
         .as_ref()
-        .map(Config::cluster)
+        .map(ServerConfig::cluster)
         .or(args.cluster.as_ref().map(NodeName::as_str));
     let backup = read(source, cluster).await?;
     let keys = KeySource {
         passphrase: passphrase(args.passphrase_file.as_ref())?,
         file: source
             .is_dir()
-            .then(|| Config::authority_keys_file_in(source)),
+            .then(|| ServerConfig::authority_keys_file_in(source)),
         is_new: args.new_authority || (config.is_none() && is_topology(source)),
     };
     let mut plan = vec![format!("restores {}", Contents::of(&backup).text())];
@@ -184,7 +184,7 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
         None => {
             let text = new_config(&args, &home, &backup)?;
             (
-                Config::parse(&file, &text).map_err(Failure::invalid)?,
+                ServerConfig::parse(&file, &text).map_err(Failure::invalid)?,
                 Some(text),
             )
         }
@@ -195,7 +195,7 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
         .clone()
         .unwrap_or_else(|| Note::truncated(&std::env::var("USER").unwrap_or_default()));
     let (server, is_secure) = (config.server(), config.is_secure() || keys.is_new);
-    let recovery = Recovery::plan(config, backup, &keys, actor)
+    let recovery = RestorePlan::plan(config, backup, &keys, actor)
         .await
         .map_err(Failure::fatal)?;
     plan.push(format!("server {server} at {} becomes the only server; the earlier content of its folder stays in {}", recovery.api(), recovery.aside.display()));
@@ -236,7 +236,7 @@ async fn read(source: &Path, cluster: Option<&str>) -> Result<Backup, Failure> {
     let name = source.display().to_string();
     let text = std::fs::read_to_string(source)
         .map_err(|why| Failure::invalid(format!("{name}: {why}")))?;
-    Recovery::of_topology(cluster, &topology::parse(&name, &text)?).map_err(Failure::invalid)
+    RestorePlan::of_topology(cluster, &topology::parse(&name, &text)?).map_err(Failure::invalid)
 }
 
 /// The configuration of a server with an id that no earlier server had.
@@ -251,7 +251,7 @@ fn new_config(args: &RestoreArgs, home: &Home, backup: &Backup) -> Result<String
 }
 
 /// What the operator must know, or do afterwards.
-fn consequences(recovery: &Recovery, is_secure: bool) -> Vec<String> {
+fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
     let (state, old) = (&recovery.state, &recovery.old_servers);
     let mut all = vec![
         "each primary keeps its role, if its agent and those of its replicas answer the roll call"

@@ -101,7 +101,11 @@ pub(super) async fn run(CheckArgs {}: CheckArgs, context: &Context) -> Result<Ex
 /// Runs every check.
 pub(super) async fn all(context: &Context) -> Vec<Checked> {
     let (home, mut found) = (Home::find(), Vec::new());
-    let server = machine::config(&home.server(), tenure_server::Config::load, &mut found);
+    let server = machine::config(
+        &home.server(),
+        tenure_server::ServerConfig::load,
+        &mut found,
+    );
     let agent = machine::config(&home.agent(), crate::agent::load, &mut found);
     if found.is_empty() {
         let what = "has neither server.toml nor agent.toml: run `tenure init` or `tenure join`, or set TENURE_DIR";

@@ -78,7 +78,8 @@ pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, Failure> 
     let (raft, api) = addresses(args.address, args.port);
     let text = server_text(&home, args.cluster.as_str(), 1, (raft, api))
         + &format!("servers = [{{ id = 1, raft = \"{raft}\", api = \"{api}\" }}]\n");
-    let config = tenure_server::Config::parse(&home.server(), &text).map_err(Failure::invalid)?;
+    let config =
+        tenure_server::ServerConfig::parse(&home.server(), &text).map_err(Failure::invalid)?;
     if home.server().exists() || config.login_file().exists() {
         return Err(has_server(&home));
     }
@@ -132,7 +133,7 @@ impl Joining<'_> {
             ));
         }
         let config = self.home.server();
-        let path = tenure_server::Config::login_file_in(&self.home.data.join("server"));
+        let path = tenure_server::ServerConfig::login_file_in(&self.home.data.join("server"));
         if config.exists() {
             return if path.exists() {
                 self.unchanged(&path)

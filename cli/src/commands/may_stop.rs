@@ -52,7 +52,7 @@ pub(super) async fn run(args: MayStopArgs, context: &Context) -> Result<Exit, Fa
 fn of_this_machine() -> Result<(Option<ServerId>, Option<NodeRef>), Failure> {
     let home = Home::find();
     let there = |file: std::path::PathBuf| file.exists().then_some(file);
-    let server = there(home.server()).map(|it| tenure_server::Config::load(&it));
+    let server = there(home.server()).map(|it| tenure_server::ServerConfig::load(&it));
     let agent = there(home.agent()).map(|it| tenure_agent::AgentConfig::load(&it));
     match (
         server.transpose().map_err(Failure::invalid)?,

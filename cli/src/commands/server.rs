@@ -9,7 +9,7 @@ use crate::{
 use clap::{Args, ValueEnum};
 use rustix::fs::Mode;
 use std::path::{Path, PathBuf};
-use tenure_server::{Config, Running, Server};
+use tenure_server::{Running, Server, ServerConfig};
 use tenure_web::Front;
 
 /// The options of a server.
@@ -59,7 +59,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, Failure> {
     // The log and the image contain everything that clients stored. Other users must not read them.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let file = args.config.file(Home::find().server())?;
-    let config = Config::load(&file).map_err(Failure::invalid)?;
+    let config = ServerConfig::load(&file).map_err(Failure::invalid)?;
     if args.config.check {
         output::remark(&format!(
             "{}: keys and values are valid; the login and the data are read only at a start",
@@ -108,7 +108,7 @@ async fn serve(
             signal = stop.next() => break tracing::info!(signal, "signal received: stopping"),
             () = reload.next() => {}
         }
-        let config = Config::load(file).map_err(|why| why.to_string());
+        let config = ServerConfig::load(file).map_err(|why| why.to_string());
         daemon::reloaded(config.map(|it| running.reload(it)));
     }
     tokio::select! {

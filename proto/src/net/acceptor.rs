@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::{Stream, StreamExt};
 
 use super::connections::{Entry, network};
-use super::{Connection, Connections, Credentials, Remote, Wire};
+use super::{Connection, Connections, Remote, TlsIdentity, Wire};
 
 /// Time limit for the first byte and the handshake.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ pub enum Admission {
 /// The settings of a secure port.
 pub struct Acceptor {
     /// The identity of this end.
-    pub credentials: Credentials,
+    pub credentials: TlsIdentity,
     /// The port's connections, and their limits.
     pub connections: Arc<Connections>,
     /// Judges each connection, also one without TLS.

@@ -31,9 +31,9 @@ use crate::identity::{LoginFile, Presented, key_of};
 /// Decides whether the other end is the wanted one. The error is a sentence.
 pub type Expect = Arc<dyn Fn(&Presented) -> Result<(), String> + Send + Sync>;
 
-/// An identity that is ready for handshakes. Clones share it, and see [`Credentials::replace`].
+/// An identity that is ready for handshakes. Clones share it, and see [`TlsIdentity::replace`].
 #[derive(Clone)]
-pub struct Credentials(Arc<RwLock<Arc<Ready>>>);
+pub struct TlsIdentity(Arc<RwLock<Arc<Ready>>>);
 
 struct Ready {
     file: LoginFile,
@@ -73,7 +73,7 @@ impl Ready {
     }
 }
 
-impl Credentials {
+impl TlsIdentity {
     /// Prepares an identity.
     ///
     /// # Errors
@@ -85,7 +85,7 @@ impl Credentials {
     /// Uses another key, certificate or authority for new connections. Open connections stay.
     ///
     /// # Errors
-    /// As for [`Credentials::new`]. Nothing changes then.
+    /// As for [`TlsIdentity::new`]. Nothing changes then.
     pub fn replace(&self, file: LoginFile) -> io::Result<()> {
         let ready = Ready::new(file)?;
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = ready;
@@ -128,7 +128,7 @@ impl Credentials {
     }
 }
 
-impl std::fmt::Debug for Credentials {
+impl std::fmt::Debug for TlsIdentity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Credentials({})", self.own().principal)
     }
@@ -155,7 +155,7 @@ pub enum Security {
     #[default]
     Plain,
     /// Both ends show a certificate.
-    Mutual(Credentials, Expect),
+    Mutual(TlsIdentity, Expect),
     /// Only the server shows a certificate. The hash of its authority's key must begin with these bytes.
     Pinned([u8; 16]),
 }

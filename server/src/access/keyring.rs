@@ -9,10 +9,10 @@ use std::sync::Mutex;
 use tenure_core::access::{Authority, Fingerprint, Principal};
 use tenure_core::{Endpoint, Revision, ServerId, ServerStatus, State};
 use tenure_proto::identity::{LoginFile, PrivateKey, Signer};
-use tenure_proto::net::Credentials;
+use tenure_proto::net::TlsIdentity;
 use tenure_proto::{secret, v1};
 
-use crate::config::Config;
+use crate::config::ServerConfig;
 use crate::lock;
 
 /// Writes the key of a new authority to a file that does not exist yet.
@@ -42,7 +42,7 @@ pub(crate) fn trust(state: &State) -> v1::Trust {
 
 pub(crate) struct Keyring {
     pub(crate) id: ServerId,
-    pub(crate) credentials: Credentials,
+    pub(crate) credentials: TlsIdentity,
     cluster: String,
     /// The names in the server's certificate.
     hosts: Vec<String>,
@@ -56,7 +56,7 @@ pub(crate) struct Keyring {
 
 impl Keyring {
     /// Reads the secrets. A server that has only the authority's key makes its own login. `api` is its address.
-    pub(crate) fn open(config: &Config, api: &str) -> io::Result<Keyring> {
+    pub(crate) fn open(config: &ServerConfig, api: &str) -> io::Result<Keyring> {
         let (login_file, keys_file) = (config.login_file(), config.authority_keys_file());
         let is_new = !login_file.exists();
         let given = config.access.authority_file.as_ref().filter(|_| is_new);
@@ -87,7 +87,7 @@ impl Keyring {
             };
             file.write(&login_file)?;
         }
-        let credentials = Credentials::new(LoginFile::read(&login_file)?)?;
+        let credentials = TlsIdentity::new(LoginFile::read(&login_file)?)?;
         let found = credentials.own();
         if (&found.cluster, &found.principal) != (&cluster, &own) {
             return Err(io::Error::other(format!(

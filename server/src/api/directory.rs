@@ -24,22 +24,22 @@ const STALE_AFTER: Duration = Duration::from_secs(2);
 
 /// The listings of all services at one revision.
 #[derive(Default)]
-pub(crate) struct Catalog {
+pub(crate) struct Listings {
     pub(crate) revision: Revision,
     pub(crate) services: BTreeMap<ServiceName, Arc<Listing>>,
 }
 
-/// Keeps the [`Catalog`] current. Clones are cheap. The directory costs nothing before its first use.
+/// Keeps the [`Listings`] current. Clones are cheap. The directory costs nothing before its first use.
 #[derive(Clone)]
-pub(crate) struct Directory {
+pub(crate) struct ListingCache {
     pub(crate) consensus: Consensus,
     reads: Reads,
     progress: watch::Receiver<Progress>,
-    catalog: watch::Sender<Catalog>,
+    catalog: watch::Sender<Listings>,
     started: Arc<Once>,
 }
 
-impl Directory {
+impl ListingCache {
     pub(super) fn new(consensus: Consensus, reads: Reads) -> Self {
         Self {
             progress: consensus.reader().progress(),
@@ -51,7 +51,7 @@ impl Directory {
     }
 
     /// The catalog, with all that this server has applied. The receiver wakes when a listing changes.
-    pub(crate) fn catalog(&self) -> watch::Receiver<Catalog> {
+    pub(crate) fn catalog(&self) -> watch::Receiver<Listings> {
         self.started
             .call_once(|| drop(tokio::spawn(self.clone().follow())));
         self.update();
@@ -96,7 +96,7 @@ impl Directory {
     }
 }
 
-impl Catalog {
+impl Listings {
     /// The listing of the service with this name.
     pub(crate) fn find(&self, name: &str) -> Option<&Arc<Listing>> {
         self.services.get(&ServiceName::new(name).ok()?)

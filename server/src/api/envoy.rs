@@ -19,7 +19,7 @@ use tonic::codegen::http;
 use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::directory::{Catalog, Directory, Entry, Group, Listing};
+use super::directory::{Entry, Group, Listing, ListingCache, Listings};
 use messages::{
     Address, ClusterLoadAssignment, DiscoveryRequest, DiscoveryResponse, Endpoint, LbEndpoint,
     Locality, LocalityLbEndpoints, Resource, SocketAddress,
@@ -33,7 +33,7 @@ const NAMES_MAX: usize = 256;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
-pub(super) struct Service(pub(super) Directory);
+pub(super) struct Service(pub(super) ListingCache);
 
 impl NamedService for Service {
     const NAME: &'static str = "envoy.service.endpoint.v3.EndpointDiscoveryService";
@@ -66,7 +66,7 @@ impl tonic::codegen::Service<http::Request<Body>> for Service {
     }
 }
 
-struct StreamEndpoints(Directory);
+struct StreamEndpoints(ListingCache);
 
 impl StreamingService<DiscoveryRequest> for StreamEndpoints {
     type Response = DiscoveryResponse;
@@ -95,8 +95,8 @@ impl StreamingService<DiscoveryRequest> for StreamEndpoints {
 
 /// One stream. An answer is made only when the connection has room, so a slow Envoy costs no memory.
 struct Watcher {
-    directory: Directory,
-    catalog: watch::Receiver<Catalog>,
+    directory: ListingCache,
+    catalog: watch::Receiver<Listings>,
     requests: Streaming<DiscoveryRequest>,
     names: BTreeSet<String>,
     /// The listing behind each name in the last answer.
@@ -194,7 +194,7 @@ impl Watcher {
 }
 
 /// Looks up `SERVICE`, `SERVICE/primary` or `SERVICE/replicas`.
-fn find(catalog: &Catalog, name: &str) -> Option<(Arc<Listing>, Group)> {
+fn find(catalog: &Listings, name: &str) -> Option<(Arc<Listing>, Group)> {
     let (service, group) = match name.split_once('/') {
         Some((service, group)) => (service, Group::named(group)?),
         None => (name, Group::Default),

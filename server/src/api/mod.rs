@@ -47,7 +47,7 @@ pub async fn routes(
     hub: Arc<HeartbeatHub>,
     web: http::Mounted,
     backups: tokio::sync::watch::Receiver<Option<crate::config::backup::Schedule>>,
-) -> Result<(Routes, directory::Directory), tonic_reflection::server::Error> {
+) -> Result<(Routes, directory::ListingCache), tonic_reflection::server::Error> {
     let reads = Reads::start(consensus.clone());
     backup::start(consensus.clone(), reads.clone(), backups);
     let gate = gate::Gate::new(consensus.clone(), reads.clone());
@@ -56,7 +56,7 @@ pub async fn routes(
         consensus: consensus.clone(),
         reads: reads.clone(),
     });
-    let directory = directory::Directory::new(consensus.clone(), reads.clone());
+    let directory = directory::ListingCache::new(consensus.clone(), reads.clone());
     let verdicts = Arc::new(admin::Verdicts::new(
         consensus.clone(),
         control.clone(),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::Config;
+use super::ServerConfig;
 
 /// Something that an admin may open to callers without a login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -25,7 +25,7 @@ pub(crate) struct AccessConfig {
     pub(crate) strangers_may_see: Vec<Surface>,
 }
 
-impl Config {
+impl ServerConfig {
     /// Whether the server has an identity, or makes one at its start. This reads the data folder.
     #[must_use]
     pub fn is_secure(&self) -> bool {
@@ -37,7 +37,7 @@ impl Config {
     /// The server's own login. Its owner is an admin.
     #[must_use]
     pub fn login_file(&self) -> PathBuf {
-        Config::login_file_in(&self.data_dir)
+        ServerConfig::login_file_in(&self.data_dir)
     }
 
     /// Where a server with this data folder has its login.
@@ -49,7 +49,7 @@ impl Config {
     /// Where the server keeps the private keys of the authorities.
     #[must_use]
     pub fn authority_keys_file(&self) -> PathBuf {
-        Config::authority_keys_file_in(&self.data_dir)
+        ServerConfig::authority_keys_file_in(&self.data_dir)
     }
 
     /// Where a server with this data folder keeps the private keys of the authorities.

@@ -7,7 +7,7 @@ use std::path::Path;
 use tenure_core::{Endpoint, NodeName, Period, ServerId};
 
 use super::file::{self, File};
-use super::{Address, Config, ConfigError, Keeping, Timing};
+use super::{Address, Retention, ServerConfig, ServerConfigError, Timing};
 use crate::error::Peer;
 
 /// Reports wrong values in one file.
@@ -15,11 +15,11 @@ struct Checker<'a> {
     path: &'a Path,
 }
 
-type Checked<T> = Result<T, ConfigError>;
+type Checked<T> = Result<T, ServerConfigError>;
 
 impl Checker<'_> {
     fn wrong<T>(&self, key: &str, value: impl ToString, why: impl Into<String>) -> Checked<T> {
-        Err(ConfigError::Value {
+        Err(ServerConfigError::Value {
             path: self.path.to_owned(),
             key: key.to_owned(),
             value: value.to_string(),
@@ -35,7 +35,7 @@ impl Checker<'_> {
     }
 }
 
-pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
+pub(super) fn check(path: &Path, file: File) -> Checked<ServerConfig> {
     let checker = Checker { path };
     checker.identity(&file)?;
     checker.servers(&file)?;
@@ -76,7 +76,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<Config> {
         api: server.api,
     });
     let hooks = super::hooks::check(file.hooks, file.traces);
-    checker.ports(Config {
+    checker.ports(ServerConfig {
         cluster: file.cluster,
         server: ServerId(file.server),
         data_dir: file.data_dir,
@@ -200,7 +200,7 @@ impl Checker<'_> {
         Ok(Address { listen, advertise })
     }
 
-    fn ports(&self, config: Config) -> Checked<Config> {
+    fn ports(&self, config: ServerConfig) -> Checked<ServerConfig> {
         let sentinel = config
             .sentinel
             .as_ref()
@@ -234,7 +234,7 @@ impl Checker<'_> {
         })
     }
 
-    fn keeping(&self, storage: &file::Storage) -> Checked<Keeping> {
+    fn keeping(&self, storage: &file::Storage) -> Checked<Retention> {
         let key = "storage.checkpoint_entries";
         if !(100..=10_000_000).contains(&storage.checkpoint_entries) {
             return self.wrong(
@@ -258,7 +258,7 @@ impl Checker<'_> {
                 "it must be from 1000 to 100000000",
             );
         }
-        Ok(Keeping {
+        Ok(Retention {
             checkpoint_entries: storage.checkpoint_entries,
             log_keep_entries: storage.log_keep_entries,
             events_max,

@@ -52,7 +52,7 @@ struct Applied {
     told: Instant,
 }
 
-pub(super) struct Driver {
+pub(super) struct ControlDriver {
     consensus: Consensus,
     hub: Arc<HeartbeatHub>,
     controller: Controller,
@@ -75,13 +75,13 @@ pub(super) struct Driver {
     pending: FuturesUnordered<BoxFuture<'static, TaskResult>>,
 }
 
-impl Driver {
+impl ControlDriver {
     pub(super) fn new(
         consensus: Consensus,
         hub: Arc<HeartbeatHub>,
         controller: Controller,
-    ) -> Driver {
-        Driver {
+    ) -> ControlDriver {
+        ControlDriver {
             consensus,
             hub,
             controller,
@@ -305,7 +305,7 @@ impl Driver {
             return;
         }
         let (now, wall) = (clock::now(), clock::wall());
-        let Driver {
+        let ControlDriver {
             consensus,
             controller,
             out,

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
 use super::accept;
-use crate::api::directory::Directory;
+use crate::api::directory::ListingCache;
 use crate::config::ports::Dns;
 use zone::Zone;
 
@@ -19,11 +19,11 @@ const QUERY_BYTES_MAX: usize = 1_500;
 
 struct Port {
     config: Dns,
-    directory: Directory,
+    directory: ListingCache,
 }
 
 /// Opens the port and serves it on the current runtime, with at most `files` TCP connections.
-pub(crate) async fn start(config: Dns, directory: Directory, files: usize) -> io::Result<()> {
+pub(crate) async fn start(config: Dns, directory: ListingCache, files: usize) -> io::Result<()> {
     let udp = UdpSocket::bind(config.listen).await?;
     let tcp = accept::listen(udp.local_addr()?)?;
     let port = Arc::new(Port { config, directory });

@@ -24,7 +24,7 @@ use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::time::{Instant, sleep};
 
 use super::accept;
-use crate::api::directory::{Catalog, Directory, Listing};
+use crate::api::directory::{Listing, ListingCache, Listings};
 use crate::config::ports::Sentinel;
 use credentials::CredentialFiles;
 
@@ -45,7 +45,7 @@ type Event = (&'static str, String);
 /// The data that all connections share.
 struct Port {
     config: Sentinel,
-    directory: Directory,
+    directory: ListingCache,
     /// The events of each change of a service.
     events: broadcast::Sender<Arc<[Event]>>,
     turns: Semaphore,
@@ -57,7 +57,7 @@ struct Port {
 }
 
 /// Opens the port and serves it on the current runtime, with at most `files` connections.
-pub(crate) fn start(config: Sentinel, directory: Directory, files: usize) -> io::Result<()> {
+pub(crate) fn start(config: Sentinel, directory: ListingCache, files: usize) -> io::Result<()> {
     let mut credentials = CredentialFiles::read(config.clone()).map_err(io::Error::other)?;
     let listener = accept::listen(config.listen)?;
     let temporary = files.div_ceil(8);
@@ -119,7 +119,7 @@ impl Port {
     }
 
     /// The services that have or had a primary, under the clients' names.
-    fn listed(&self, catalog: &Catalog) -> Vec<(String, Arc<Listing>)> {
+    fn listed(&self, catalog: &Listings) -> Vec<(String, Arc<Listing>)> {
         let listed = |name: &str, service: &ServiceName| {
             let listing = catalog
                 .services

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::StartError;
 use super::limiter::{Limit, limited};
 use super::threads::Threads;
-use crate::config::Config;
+use crate::config::ServerConfig;
 use crate::consensus::{Consensus, duties, space};
 use crate::control::Control;
 use crate::error::Peer;
@@ -45,7 +45,7 @@ pub(super) struct Parts {
 }
 
 pub(super) async fn assemble(
-    config: Config,
+    config: ServerConfig,
     own: Peer,
     Opened {
         folder,
@@ -142,7 +142,7 @@ fn adopt(listener: Listener) -> Result<Listener, StartError> {
         .map_err(|error| StartError::Consensus(error.to_string()))
 }
 
-fn raft_config(config: &Config) -> Result<RaftConfig, StartError> {
+fn raft_config(config: &ServerConfig) -> Result<RaftConfig, StartError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let keeping = config.keeping;
     let heartbeat = millis(config.timing.heartbeat);

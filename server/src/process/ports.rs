@@ -3,8 +3,8 @@
 use super::StartError;
 use super::limiter::Limit;
 use super::threads::Threads;
-use crate::api::directory::Directory;
-use crate::config::Config;
+use crate::api::directory::ListingCache;
+use crate::config::ServerConfig;
 use crate::ports::{dns, sentinel};
 
 const THREADS: usize = 2;
@@ -14,8 +14,8 @@ const DNS_FILES: usize = 128;
 
 /// Returns the threads of the ports, if any port is configured. The ports take their files from `api`.
 pub(super) async fn start(
-    config: &Config,
-    directory: Directory,
+    config: &ServerConfig,
+    directory: ListingCache,
     api: &mut Limit,
 ) -> Result<Option<Threads>, StartError> {
     let dns = config.dns.clone().map(|it| (it, api.cede(DNS_FILES)));

@@ -4,19 +4,19 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::config::{Config, backup::Schedule, hooks::Hook};
+use crate::config::{ServerConfig, backup::Schedule, hooks::Hook};
 use crate::consensus::Consensus;
 
 /// The configuration that is in effect, and the tasks that depend on it.
 pub(super) struct InEffect {
-    pub(super) config: Config,
+    pub(super) config: ServerConfig,
     hooks: Vec<(Hook, JoinHandle<()>)>,
     pub(super) backups: watch::Sender<Option<Schedule>>,
 }
 
 impl InEffect {
     /// Runs no hook before [`Self::set_hooks`].
-    pub(super) fn new(config: Config) -> Self {
+    pub(super) fn new(config: ServerConfig) -> Self {
         let backups = watch::Sender::new(config.backup.clone());
         Self {
             config,
@@ -49,12 +49,12 @@ impl InEffect {
     /// Returns each key that has changed, with whether it is in effect now.
     pub(super) fn reload(
         &mut self,
-        new: Config,
+        new: ServerConfig,
         consensus: &Consensus,
         runtime: &Handle,
     ) -> Vec<(&'static str, bool)> {
         // No `..` here: a new key must be put into one of the two groups.
-        let Config {
+        let ServerConfig {
             cluster,
             server,
             data_dir,

@@ -7,11 +7,11 @@ use tenure_storage::{StateReader, work};
 use super::StartError;
 use super::limiter::Limit;
 use crate::access::{Access, Keyring};
-use crate::config::Config;
+use crate::config::ServerConfig;
 
 /// The secure side of a server whose API is reached at `api`. None for an open server.
 pub(super) async fn access(
-    config: &Config,
+    config: &ServerConfig,
     api: &str,
     reader: &StateReader,
 ) -> Result<Option<Arc<Access>>, StartError> {
@@ -40,7 +40,11 @@ pub(super) async fn access(
     Err(StartError::Access(why))
 }
 
-async fn open(config: Config, api: String, reader: StateReader) -> Result<Arc<Access>, StartError> {
+async fn open(
+    config: ServerConfig,
+    api: String,
+    reader: StateReader,
+) -> Result<Arc<Access>, StartError> {
     let surfaces = config.access.strangers_may_see.clone();
     let keyring = work::blocking(move || Keyring::open(&config, &api)).await;
     let keyring = keyring.map_err(|why| StartError::Access(why.to_string()))?;

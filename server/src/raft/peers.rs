@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Raft;
 use super::backoff::Backoff;
-use super::refusal::Refusal;
+use super::refusal::PeerRefusal;
 use super::rollback::RollbackGuard;
 use super::wire::{folder_id_to_wire, parse_folder_id};
 use crate::access::Access;
@@ -121,14 +121,14 @@ impl Peers {
         &self,
         id: u64,
         who: Option<&Presented>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PeerRefusal> {
         let Some(access) = &self.access else {
             return Ok(());
         };
         let counts = who.map_or(Err(Denied::Stranger), |who| {
             access.is_server(ServerId(id), who)
         });
-        counts.map_err(|why| Refusal::Certificate(id, why))?;
+        counts.map_err(|why| PeerRefusal::Certificate(id, why))?;
         self.check_known(id, None)
     }
 
@@ -248,11 +248,11 @@ impl Peers {
     }
 
     /// Checks a server that calls this one. Returns its id.
-    pub(crate) fn check_caller(&self, identity: Option<&pb::Identity>) -> Result<u64, Refusal> {
-        let identity = identity.ok_or(Refusal::Nameless)?;
+    pub(crate) fn check_caller(&self, identity: Option<&pb::Identity>) -> Result<u64, PeerRefusal> {
+        let identity = identity.ok_or(PeerRefusal::Nameless)?;
         let from = identity.from;
         self.check_addressed(identity)?;
-        let folder_id = parse_folder_id(&identity.folder_id).ok_or(Refusal::Nameless)?;
+        let folder_id = parse_folder_id(&identity.folder_id).ok_or(PeerRefusal::Nameless)?;
         self.check_known(from, Some(folder_id))?;
         let (reached, vouched) = (identity.reached.as_ref(), identity.vouched.as_ref());
         self.rollback.admits(from, folder_id, reached, vouched)?;
@@ -264,24 +264,24 @@ impl Peers {
 
     /// Checks only that the caller means this server of this cluster. `Hello` needs no more: a server that is
     /// refused elsewhere must be able to learn the reason.
-    pub(crate) fn check_addressed(&self, identity: &pb::Identity) -> Result<(), Refusal> {
+    pub(crate) fn check_addressed(&self, identity: &pb::Identity) -> Result<(), PeerRefusal> {
         let from = identity.from;
         if identity.cluster != self.cluster {
-            return Err(Refusal::Cluster {
+            return Err(PeerRefusal::Cluster {
                 id: from,
                 theirs: identity.cluster.clone(),
                 ours: self.cluster.clone(),
             });
         }
         if identity.to != self.id {
-            return Err(Refusal::WrongTarget {
+            return Err(PeerRefusal::WrongTarget {
                 from,
                 wanted: identity.to,
                 found: self.id,
             });
         }
         if from == self.id {
-            return Err(Refusal::SameId(from));
+            return Err(PeerRefusal::SameId(from));
         }
         self.rollback.is_seen(from, identity.seen.as_ref(), false)
     }
@@ -292,9 +292,9 @@ impl Peers {
         wanted: u64,
         cluster: &str,
         found: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PeerRefusal> {
         if cluster != self.cluster {
-            return Err(Refusal::Cluster {
+            return Err(PeerRefusal::Cluster {
                 id: found,
                 theirs: cluster.to_owned(),
                 ours: self.cluster.clone(),
@@ -302,7 +302,7 @@ impl Peers {
         }
         if found != wanted {
             let from = self.id;
-            return Err(Refusal::WrongTarget {
+            return Err(PeerRefusal::WrongTarget {
                 from,
                 wanted,
                 found,
@@ -316,9 +316,9 @@ impl Peers {
         &self,
         target: u64,
         answer: &pb::HelloResponse,
-    ) -> Result<Hello, Refusal> {
+    ) -> Result<Hello, PeerRefusal> {
         self.check_found(target, &answer.cluster, answer.server)?;
-        let folder_id = parse_folder_id(&answer.folder_id).ok_or(Refusal::Nameless)?;
+        let folder_id = parse_folder_id(&answer.folder_id).ok_or(PeerRefusal::Nameless)?;
         self.check_known(target, Some(folder_id))?;
         self.check_level(target, answer.feature_level)?;
         self.rollback.is_seen(target, answer.seen.as_ref(), true)?;
@@ -333,12 +333,12 @@ impl Peers {
         })
     }
 
-    fn check_level(&self, id: u64, theirs: u32) -> Result<(), Refusal> {
+    fn check_level(&self, id: u64, theirs: u32) -> Result<(), PeerRefusal> {
         let ours = self
             .reader
             .read_aside(|state| state.settings().feature_level);
         match theirs < ours {
-            true => Err(Refusal::TooOld { id, theirs, ours }),
+            true => Err(PeerRefusal::TooOld { id, theirs, ours }),
             false => Ok(()),
         }
     }
@@ -347,15 +347,17 @@ impl Peers {
     ///
     /// A retired server is accepted until it has left the membership. Its vote may be needed to commit the
     /// change that removes it.
-    pub(crate) fn check_known(&self, id: u64, folder_id: Option<u128>) -> Result<(), Refusal> {
+    pub(crate) fn check_known(&self, id: u64, folder_id: Option<u128>) -> Result<(), PeerRefusal> {
         let Some(record) = self.record(id) else {
             return Ok(());
         };
         if record.status == ServerStatus::Retired && self.address(id).is_none() {
-            return Err(Refusal::Retired(id));
+            return Err(PeerRefusal::Retired(id));
         }
         match (record.folder_id, folder_id) {
-            (Some(bound), Some(folder_id)) if bound != folder_id => Err(Refusal::OtherFolder(id)),
+            (Some(bound), Some(folder_id)) if bound != folder_id => {
+                Err(PeerRefusal::OtherFolder(id))
+            }
             (Some(_), Some(_)) | (Some(_), None) | (None, _) => Ok(()),
         }
     }

@@ -5,7 +5,7 @@ use thiserror::Error;
 
 /// Why a server is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(crate) enum Refusal {
+pub(crate) enum PeerRefusal {
     /// The server belongs to another cluster.
     #[error(
         "server {id} belongs to cluster {theirs:?}, this one to {ours:?}: correct the address or \

@@ -12,7 +12,7 @@ use tenure_proto::raft as pb;
 use tenure_storage::{FolderHistory, LogReader, Reached, Seen, work};
 use tokio::sync::watch;
 
-use super::refusal::Refusal;
+use super::refusal::PeerRefusal;
 use super::wire::{folder_id_to_wire, parse_folder_id};
 use crate::lock;
 
@@ -71,16 +71,16 @@ impl RollbackGuard {
     /// other at its own address. Otherwise the report cannot stop this server: it could come from a stranger.
     ///
     /// # Errors
-    /// [`Refusal::Outdated`] when this server's folder does not contain that position. With `asked` this
+    /// [`PeerRefusal::Outdated`] when this server's folder does not contain that position. With `asked` this
     /// server then stops.
     pub(super) fn is_seen(
         &self,
         by: u64,
         seen: Option<&pb::Seen>,
         asked: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PeerRefusal> {
         if let Some(why) = &*self.outdated.borrow() {
-            return Err(Refusal::Outdated(why.clone()));
+            return Err(PeerRefusal::Outdated(why.clone()));
         }
         // A position in another folder says nothing about this one.
         let seen = seen.filter(|seen| parse_folder_id(&seen.folder_id) == Some(self.folder_id));
@@ -98,20 +98,20 @@ impl RollbackGuard {
             seen.batch
         );
         if !asked {
-            return Err(Refusal::Outdated(why));
+            return Err(PeerRefusal::Outdated(why));
         }
         if let Err(error) = self.past.outdate(&why) {
             tracing::error!(%error, "the data folder could not be marked as outdated");
         }
         self.outdated.send_replace(Some(why.clone()));
-        Err(Refusal::Outdated(why))
+        Err(PeerRefusal::Outdated(why))
     }
 
     /// Checks a server that calls. After a restart the caller must confirm the last position that this server
     /// has seen of it. `vouched` is the position that the caller confirms.
     ///
     /// # Errors
-    /// [`Refusal::Unvouched`] when the caller has restarted and does not confirm that position. It must say
+    /// [`PeerRefusal::Unvouched`] when the caller has restarted and does not confirm that position. It must say
     /// hello again.
     pub(super) fn admits(
         &self,
@@ -119,14 +119,14 @@ impl RollbackGuard {
         folder_id: u128,
         now: Option<&pb::Reached>,
         vouched: Option<&pb::Reached>,
-    ) -> Result<(), Refusal> {
-        let now = reached(now.ok_or(Refusal::Nameless)?);
+    ) -> Result<(), PeerRefusal> {
+        let now = reached(now.ok_or(PeerRefusal::Nameless)?);
         let others = lock(&self.others);
         match others.get(&id).filter(|seen| seen.folder_id == folder_id) {
             Some(Seen { reached: last, .. })
                 if last.start != now.start && vouched.map(reached) != Some(*last) =>
             {
-                Err(Refusal::Unvouched(id))
+                Err(PeerRefusal::Unvouched(id))
             }
             Some(_) | None => Ok(()),
         }

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::peers::Peers;
 use super::read_index::{Unconfirmed, confirm};
-use super::refusal::Refusal;
+use super::refusal::PeerRefusal;
 use super::{APPEND_WINDOW, MESSAGE_MAX, Raft, keys, relay, snapshot, wire};
 use crate::Reply;
 use crate::caller::Caller;
@@ -84,7 +84,7 @@ impl Service {
         Ok(from)
     }
 
-    fn refuse(&self, from: u64, refusal: &Refusal) -> Status {
+    fn refuse(&self, from: u64, refusal: &PeerRefusal) -> Status {
         self.peers
             .log_trouble(from, &format!("refused a caller: {refusal}"));
         Status::permission_denied(refusal.to_string())
@@ -96,7 +96,7 @@ impl Rpc for Service {
     async fn hello(&self, request: Request<pb::HelloRequest>) -> Reply<pb::HelloResponse> {
         let caller = Caller::of(&request);
         let identity = request.into_inner().identity;
-        let identity = identity.ok_or_else(|| self.refuse(0, &Refusal::Nameless))?;
+        let identity = identity.ok_or_else(|| self.refuse(0, &PeerRefusal::Nameless))?;
         if self.peers.is_successor(&identity, caller.presented()) {
             self.hub
                 .dismissal

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tenure_core::{Command, Envelope, NodeName, Note, Outcome, ServerId, Timestamp};
 use tenure_free_ports::free_port;
-use tenure_server::{Config, Consensus, Peer, Running, Server};
+use tenure_server::{Consensus, Peer, Running, Server, ServerConfig};
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
 
@@ -81,9 +81,9 @@ impl Cluster {
         text
     }
 
-    pub fn config(&self, id: u64, me: &Peer) -> Config {
+    pub fn config(&self, id: u64, me: &Peer) -> ServerConfig {
         let text = self.config_text(id, me, "test");
-        Config::parse(Path::new("test.toml"), &text).expect("valid")
+        ServerConfig::parse(Path::new("test.toml"), &text).expect("valid")
     }
 
     /// Starts a server of the list.

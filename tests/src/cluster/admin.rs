@@ -8,7 +8,7 @@ use tenure_client::{Client, Consistency, Login};
 use tenure_core::access::AccessRole;
 use tenure_core::{Automation, ServiceName};
 use tenure_proto::identity::LoginFile;
-use tenure_proto::net::{Credentials, Security};
+use tenure_proto::net::{Security, TlsIdentity};
 
 use super::{Access, Options, Timing};
 use crate::Error;
@@ -228,7 +228,7 @@ impl Admin {
 /// # Errors
 /// The server has written none in time.
 pub async fn server_login(dir: &Path) -> Result<Login, Error> {
-    let file = tenure_server::Config::login_file_in(&dir.join("server-1"));
+    let file = tenure_server::ServerConfig::login_file_in(&dir.join("server-1"));
     let load = async || Login::load(&file).map_err(|error| error.to_string());
     WAIT.until("the login of server 1", load).await
 }
@@ -238,7 +238,7 @@ pub async fn server_login(dir: &Path) -> Result<Login, Error> {
 /// # Errors
 /// The file cannot be read.
 pub fn security_of(login: &Login) -> Result<Security, Error> {
-    let credentials = LoginFile::read(login.path()).and_then(Credentials::new);
+    let credentials = LoginFile::read(login.path()).and_then(TlsIdentity::new);
     Ok(credentials
         .map_err(Error::file("read", login.path()))?
         .to_servers())

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use tenure_server::{Backup, Config, KeySource, Recovery, Running, Server};
+use tenure_server::{Backup, KeySource, RestorePlan, Running, Server, ServerConfig};
 
 use super::config::Layout;
 use super::{Admin, Options};
@@ -17,7 +17,7 @@ pub struct Servers {
     pub apis: Vec<SocketAddr>,
     /// The cluster's administrator.
     pub admin: Admin,
-    configs: Vec<Config>,
+    configs: Vec<ServerConfig>,
 }
 
 impl Servers {
@@ -29,7 +29,7 @@ impl Servers {
         for (at, own) in layout.forming.iter().enumerate() {
             let data = dir.join(format!("server-{}", own.id));
             let text = layout.text(own, &data, &layout.forming);
-            let config = Config::parse(Path::new("server.toml"), &text);
+            let config = ServerConfig::parse(Path::new("server.toml"), &text);
             let config = config.expect("a valid configuration");
             let server = Server::start(config.clone()).await;
             running.insert(at, server.expect("the server starts"));
@@ -55,7 +55,7 @@ impl Servers {
     pub async fn restore(&mut self, at: usize, file: &Path) {
         let config = self.configs[at].clone();
         let (backup, keys) = (Backup::read(file).expect("a backup"), KeySource::default());
-        let recovery = Recovery::plan(config, backup, &keys, tenure_core::Note::default()).await;
+        let recovery = RestorePlan::plan(config, backup, &keys, tenure_core::Note::default()).await;
         recovery
             .expect("a plan")
             .carry_out()

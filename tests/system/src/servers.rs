@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tenure_core::{Note, State, invariants};
 use tenure_server::{
-    Backup, Config, Consensus, GroupStatus, KeySource, Label, Recovery, Server, ServerRole,
+    Backup, Consensus, GroupStatus, KeySource, Label, RestorePlan, Server, ServerConfig, ServerRole,
 };
 
 /// How many servers form a cluster.
@@ -38,7 +38,7 @@ pub struct Keeping {
 }
 
 /// The configuration of a server.
-pub fn config(server: usize, folder: &Path, keeping: Keeping) -> Config {
+pub fn config(server: usize, folder: &Path, keeping: Keeping) -> ServerConfig {
     let listed = (0..SERVERS).map(|at| {
         let (id, host) = (at + 1, host(at));
         format!("[[servers]]\nid = {id}\nraft = \"{host}:{RAFT}\"\napi = \"{host}:{API}\"\n")
@@ -51,7 +51,7 @@ pub fn config(server: usize, folder: &Path, keeping: Keeping) -> Config {
         server + 1,
         listed.collect::<String>()
     );
-    Config::parse(Path::new("simulated.toml"), &text).expect("a valid configuration")
+    ServerConfig::parse(Path::new("simulated.toml"), &text).expect("a valid configuration")
 }
 
 /// A server as it is seen from outside; empty while it does not run.
@@ -97,7 +97,7 @@ pub type Wanted = Rc<RefCell<Option<State>>>;
 
 /// Runs a server. It is an error if the server exits by itself, unless a restore has replaced it.
 pub async fn serve(
-    config: Config,
+    config: ServerConfig,
     probe: Probe,
     after: Duration,
     wanted: Wanted,
@@ -110,7 +110,7 @@ pub async fn serve(
             current_at: None,
             keys: Vec::new(),
         };
-        match Recovery::plan(
+        match RestorePlan::plan(
             config.clone(),
             Backup { label, state },
             &KeySource::default(),

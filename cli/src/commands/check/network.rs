@@ -29,7 +29,7 @@ const AT_ONCE: usize = 64;
 /// Runs the checks. Returns the nodes and instances that a server knows; none if no server answers.
 pub(super) async fn all(
     context: &Context,
-    server: Option<&tenure_server::Config>,
+    server: Option<&tenure_server::ServerConfig>,
     agent: Option<&tenure_agent::AgentConfig>,
     found: &mut Vec<Checked>,
 ) -> State {

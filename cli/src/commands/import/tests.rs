@@ -57,7 +57,8 @@ fn tenure_accepts_every_file() {
                 .and_then(|it| it.with_stores(&crate::agent::STORES))
                 .unwrap();
         } else if name.starts_with("server") {
-            tenure_server::Config::parse(Path::new(&name), &format!("{server}{text}")).unwrap();
+            tenure_server::ServerConfig::parse(Path::new(&name), &format!("{server}{text}"))
+                .unwrap();
         } else {
             tenure_client::ops::topology::parse(&name, &text).unwrap();
         }

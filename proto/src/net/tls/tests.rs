@@ -36,7 +36,7 @@ fn file() -> LoginFile {
 #[tokio::test]
 async fn a_certificate_is_worth_nothing_without_its_key() {
     let real = file();
-    let honest = Credentials::new(real.clone()).unwrap();
+    let honest = TlsIdentity::new(real.clone()).unwrap();
     for (key, counts) in [(parts(&real).1, true), (parts(&file()).1, false)] {
         let key = default_provider()
             .key_provider

@@ -8,7 +8,7 @@ use simple_dns::{
     CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, ResourceRecord, TYPE,
 };
 
-use crate::api::directory::{Catalog, Entry, Group, host_and_port};
+use crate::api::directory::{Entry, Group, Listings, host_and_port};
 use crate::config::ports::Dns;
 
 /// The most instances in one answer. This number always fits into a message over TCP.
@@ -16,7 +16,7 @@ const ENTRIES_MAX: usize = 100;
 
 pub(super) struct Zone<'a> {
     pub(super) config: &'a Dns,
-    pub(super) catalog: &'a Catalog,
+    pub(super) catalog: &'a Listings,
     pub(super) is_stale: bool,
 }
 

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Port;
-use super::credentials::Credentials;
+use super::credentials::SentinelLogin;
 use super::resp::{self, Reply, Unparsed};
 use super::session::Session;
 use crate::permit::Permit;
@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) async fn serve(
     port: Arc<Port>,
-    credentials: Arc<Credentials>,
+    credentials: Arc<SentinelLogin>,
     id: usize,
     stream: TcpStream,
     permit: Permit,

@@ -18,14 +18,14 @@ use crate::config::ports::{Sentinel, SentinelTls};
 
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) struct Credentials {
+pub(super) struct SentinelLogin {
     username: String,
     /// The hash of each password. Comparing the passwords themselves would allow a timing attack.
     passwords: Option<Vec<Vec<u8>>>,
     pub(super) tls: Option<TlsAcceptor>,
 }
 
-impl Credentials {
+impl SentinelLogin {
     fn read(config: &Sentinel) -> Result<Arc<Self>, String> {
         Ok(Arc::new(Self {
             username: config.username.as_deref().unwrap_or("default").to_owned(),
@@ -47,23 +47,23 @@ impl Credentials {
 
 pub(super) struct CredentialFiles {
     config: Sentinel,
-    current: Arc<Credentials>,
+    current: Arc<SentinelLogin>,
     read_at: Instant,
 }
 
 impl CredentialFiles {
     pub(super) fn read(config: Sentinel) -> Result<Self, String> {
         Ok(Self {
-            current: Credentials::read(&config)?,
+            current: SentinelLogin::read(&config)?,
             config,
             read_at: Instant::now(),
         })
     }
 
-    pub(super) fn current(&mut self) -> Arc<Credentials> {
+    pub(super) fn current(&mut self) -> Arc<SentinelLogin> {
         if self.read_at.elapsed() >= READ_EVERY {
             self.read_at = Instant::now();
-            match Credentials::read(&self.config) {
+            match SentinelLogin::read(&self.config) {
                 Ok(read) => self.current = read,
                 Err(why) => tracing::warn!("{why}; the port keeps its earlier credentials"),
             }

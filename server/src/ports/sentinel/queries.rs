@@ -10,7 +10,7 @@ use super::records::{self, Counts};
 use super::resp::{Reply, Word, text};
 use super::verb::Question;
 use super::{Port, VERSION, failover, glob};
-use crate::api::directory::{Catalog, Listing, host_and_port};
+use crate::api::directory::{Listing, Listings, host_and_port};
 
 /// The longest delay of an answer. Some clients wait only 100 ms for a Sentinel.
 const ANSWER_WITHIN: Duration = Duration::from_millis(60);
@@ -29,7 +29,7 @@ async fn settle(port: &Port, service: Option<&ServiceName>, within: Duration) {
         return sleep_until(until).await;
     }
     // A client that gets the old primary fails and sleeps. The new primary is often only milliseconds away.
-    let settled = |catalog: &Catalog| {
+    let settled = |catalog: &Listings| {
         let listing = service.and_then(|it| catalog.services.get(it));
         listing.is_none_or(|it| !it.is_changing())
     };

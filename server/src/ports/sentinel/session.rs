@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tenure_core::{Subject, access::Denied};
 
-use super::credentials::Credentials;
+use super::credentials::SentinelLogin;
 use super::resp::{Reply, Word, text};
 use super::subscriptions::Subscriptions;
 use super::verb::{self, Verb};
@@ -29,7 +29,7 @@ const NO_SETTINGS: &str = "ERR Tenure has none of Sentinel's settings; use `tenu
 
 pub(super) struct Session {
     port: Arc<Port>,
-    credentials: Arc<Credentials>,
+    credentials: Arc<SentinelLogin>,
     permit: Permit,
     _counted: Arc<()>,
     from: IpAddr,
@@ -45,7 +45,7 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn new(
         port: Arc<Port>,
-        credentials: Arc<Credentials>,
+        credentials: Arc<SentinelLogin>,
         id: usize,
         permit: Permit,
         from: IpAddr,

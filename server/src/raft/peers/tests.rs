@@ -44,7 +44,7 @@ fn a_server_below_the_feature_level_of_the_cluster_is_refused() {
         .map(|hello| hello.feature_level);
     assert_eq!(welcome, Ok(1));
     let refused = peers.check_answerer(2, &answer(0)).map(drop);
-    let too_old = Refusal::TooOld {
+    let too_old = PeerRefusal::TooOld {
         id: 2,
         theirs: 0,
         ours: 1,
