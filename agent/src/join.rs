@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use tenure_client::member::{self, InstanceSpec, JoinError, NodeSpec, Problem, Registrar};
+use tenure_client::member::{
+    self, InstanceSpec, JoinError, NodeSpec, Registrar, RegistrationProblem,
+};
 use tenure_client::{Client, Error as ClientError, Login, SessionStates};
 use tenure_core::{InstanceRole, Member, Millis, access::Principal};
 use tokio::sync::watch;
@@ -137,7 +139,7 @@ pub(crate) fn register(
     member: Member,
     session_states: SessionStates,
     tasks: &mut JoinSet<()>,
-) -> watch::Receiver<Vec<Problem>> {
+) -> watch::Receiver<Vec<RegistrationProblem>> {
     let instances = config.services.iter().map(|service| InstanceSpec {
         service: service.name.clone(),
         endpoint: service.endpoint.clone(),

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use tenure_client::{
     Error, Refusal,
-    ops::{self, FailureKind},
+    ops::{self, OpsErrorKind},
 };
 use tenure_core::Severity;
 
@@ -54,25 +54,25 @@ impl From<Severity> for Exit {
 #[error("{shown}")]
 pub struct Failure {
     /// What the command prints.
-    pub shown: ops::Failure,
+    pub shown: ops::OpsError,
     /// The exit code that the command ends with.
     pub exit: Exit,
 }
 
 impl Failure {
     /// A failure with the exit code of its kind.
-    pub fn new(kind: FailureKind, sentence: impl ToString) -> Self {
-        ops::Failure::new(kind, sentence).into()
+    pub fn new(kind: OpsErrorKind, sentence: impl ToString) -> Self {
+        ops::OpsError::new(kind, sentence).into()
     }
 
     /// The arguments, or a file that they name, are invalid.
     pub fn invalid(sentence: impl ToString) -> Self {
-        Self::new(FailureKind::Invalid, sentence)
+        Self::new(OpsErrorKind::Invalid, sentence)
     }
 
     /// Something on this machine failed.
     pub fn local(sentence: impl ToString) -> Self {
-        Self::new(FailureKind::Local, sentence)
+        Self::new(OpsErrorKind::Local, sentence)
     }
 
     /// A server or an agent could not start, or had to stop.
@@ -92,9 +92,9 @@ impl Failure {
     }
 }
 
-impl From<ops::Failure> for Failure {
-    fn from(shown: ops::Failure) -> Self {
-        use FailureKind::*;
+impl From<ops::OpsError> for Failure {
+    fn from(shown: ops::OpsError) -> Self {
+        use OpsErrorKind::*;
         let exit = match shown.kind {
             Rejected | Refused | Denied | Held | NotFound => Exit::Warning,
             Invalid | Unreachable | Deadline | OutcomeUnknown | Local => Exit::Unknown,
@@ -113,7 +113,7 @@ impl From<Error> for Failure {
                 ..
             }
         );
-        let failure = Self::from(ops::Failure::from(error));
+        let failure = Self::from(ops::OpsError::from(error));
         if has_no_login {
             failure.with_exit(Exit::Unknown)
         } else {

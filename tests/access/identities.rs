@@ -3,7 +3,7 @@
 use std::fmt::{Debug, Display};
 use std::path::PathBuf;
 
-use tenure_client::access::{Enrolled, Invitation, Place, Terms};
+use tenure_client::access::{Enrolled, Invitation, JoinDetails, TokenOptions};
 use tenure_client::{Client, Consistency, Error, Login};
 use tenure_core::access::{AccessRole, Principal};
 use tenure_core::{NodeId, Policy, Revision, ServiceKind, ServiceName};
@@ -21,8 +21,8 @@ pub async fn start(options: Options) -> Cluster {
 /// What the tests of access do to a cluster. Every failure panics, except that of `join`.
 pub trait Identities {
     async fn enrol(&self, role: AccessRole, name: &str, services: &[&str]) -> Login;
-    async fn invite(&self, terms: Terms) -> String;
-    async fn join(&self, line: &str, place: Place, file: &str) -> Result<Enrolled, Error>;
+    async fn invite(&self, terms: TokenOptions) -> String;
+    async fn join(&self, line: &str, place: JoinDetails, file: &str) -> Result<Enrolled, Error>;
     /// Joins a server that never runs, and returns its login.
     async fn enrol_server(&self) -> Login;
     async fn add_service(&self, name: &str, kind: ServiceKind);
@@ -46,7 +46,7 @@ impl Identities for Cluster {
         login.expect("it joins")
     }
 
-    async fn invite(&self, terms: Terms) -> String {
+    async fn invite(&self, terms: TokenOptions) -> String {
         self.client()
             .access()
             .invite(&terms)
@@ -54,15 +54,15 @@ impl Identities for Cluster {
             .expect("an invite")
     }
 
-    async fn join(&self, line: &str, place: Place, file: &str) -> Result<Enrolled, Error> {
+    async fn join(&self, line: &str, place: JoinDetails, file: &str) -> Result<Enrolled, Error> {
         Invitation::parse(line)?
             .join(place, &self.file(file), patient(None))
             .await
     }
 
     async fn enrol_server(&self) -> Login {
-        let line = self.invite(Terms::new(AccessRole::Server, "")).await;
-        let place = Place::Server {
+        let line = self.invite(TokenOptions::new(AccessRole::Server, "")).await;
+        let place = JoinDetails::Server {
             raft: endpoint("127.0.0.1:1"),
             api: endpoint("127.0.0.1:2"),
         };

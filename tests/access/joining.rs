@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use tenure_client::access::{Invitation, Place, Terms};
+use tenure_client::access::{Invitation, JoinDetails, TokenOptions};
 use tenure_client::{Client, Consistency, Login, Target};
 use tenure_core::access::AccessRole;
 use tenure_proto::identity::{InviteLine, LoginFile};
@@ -17,9 +17,11 @@ use super::identities::{
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invite_admits_one_key() {
     let cluster = start(Options::servers(1)).await;
-    let line = cluster.invite(Terms::new(AccessRole::Reader, "ann")).await;
+    let line = cluster
+        .invite(TokenOptions::new(AccessRole::Reader, "ann"))
+        .await;
     let parsed = InviteLine::parse(&line).expect("a line");
-    let join = async |line: &str, file: &str| cluster.join(line, Place::Invited, file).await;
+    let join = async |line: &str, file: &str| cluster.join(line, JoinDetails::Invited, file).await;
     let applied = async || {
         let status = cluster
             .client()
@@ -54,7 +56,7 @@ async fn an_invite_admits_one_key() {
     let short = patient(None).with_deadline(Duration::from_secs(2));
     refused(
         elsewhere
-            .join(Place::Invited, &cluster.file("x"), short)
+            .join(JoinDetails::Invited, &cluster.file("x"), short)
             .await,
         "has another authority",
     );
@@ -93,11 +95,11 @@ async fn an_invite_admits_one_key() {
 async fn an_expired_invite_admits_no_key() {
     let cluster = start(Options::servers(1)).await;
     let late = cluster
-        .invite(Terms::new(AccessRole::Reader, "late").with_valid(Duration::from_millis(1)))
+        .invite(TokenOptions::new(AccessRole::Reader, "late").with_valid(Duration::from_millis(1)))
         .await;
     findings(cluster.client()).await.expect("a status");
     refused(
-        cluster.join(&late, Place::Invited, "late").await,
+        cluster.join(&late, JoinDetails::Invited, "late").await,
         "it expired at",
     );
 }
@@ -141,11 +143,11 @@ async fn a_renewal_that_fails_or_is_cut_off_locks_nobody_out() {
 async fn a_server_that_has_missed_a_key_still_serves_its_reads() {
     let mut cluster = start(Options::servers(3)).await;
     let line = cluster
-        .invite(Terms::new(AccessRole::Operator, "ann"))
+        .invite(TokenOptions::new(AccessRole::Operator, "ann"))
         .await;
     cluster.kill(2).expect("killed");
     let ann = cluster
-        .join(&line, Place::Invited, "ann")
+        .join(&line, JoinDetails::Invited, "ann")
         .await
         .expect("it joins")
         .login;

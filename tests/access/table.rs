@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use prost::Message;
-use tenure_client::access::{Place, Terms};
+use tenure_client::access::{JoinDetails, TokenOptions};
 use tenure_client::{Consistency, Login, pledge};
 use tenure_core::access::AccessRole;
 use tenure_core::{
@@ -187,9 +187,10 @@ async fn identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
         .revoke("login/revoked", false)
         .await
         .expect("revoked");
-    let short = Terms::new(AccessRole::Admin, "ended").with_lasts(Some(Duration::from_millis(1)));
+    let short =
+        TokenOptions::new(AccessRole::Admin, "ended").with_lasts(Some(Duration::from_millis(1)));
     let ended = cluster
-        .join(&cluster.invite(short).await, Place::Invited, "ended")
+        .join(&cluster.invite(short).await, JoinDetails::Invited, "ended")
         .await;
     let replaced = cluster.copy(
         &cluster.enrol(AccessRole::Admin, "admin", &[]).await,
@@ -302,8 +303,12 @@ async fn outcome(channel: tonic::transport::Channel, method: &str) -> char {
 async fn every_call_with_every_identity() {
     let cluster = start(Options::servers(1)).await;
     let logins = identities(&cluster).await;
-    let line = InviteLine::parse(&cluster.invite(Terms::new(AccessRole::Reader, "x")).await)
-        .expect("a line");
+    let line = InviteLine::parse(
+        &cluster
+            .invite(TokenOptions::new(AccessRole::Reader, "x"))
+            .await,
+    )
+    .expect("a line");
     let mut callers = vec![
         ("stranger", Security::Plain),
         ("stranger with TLS", Security::Pinned(line.pin)),

@@ -1,7 +1,7 @@
 //! What stolen keys can do, and how revocation and renewal stop them.
 
 use prost::Message;
-use tenure_client::access::Terms;
+use tenure_client::access::TokenOptions;
 use tenure_client::pledge::{self, PledgeSender};
 use tenure_client::{Consistency, FailoverOptions, Login};
 use tenure_core::access::AccessRole;
@@ -68,7 +68,7 @@ async fn the_key_of_a_node_speaks_for_that_node_until_it_is_revoked() {
     refused(
         thief
             .access()
-            .invite(&Terms::new(AccessRole::Node, "db-9"))
+            .invite(&TokenOptions::new(AccessRole::Node, "db-9"))
             .await,
         "needs the role admin",
     );

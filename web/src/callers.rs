@@ -14,7 +14,7 @@ use std::{
 };
 use tenure_client::{
     Client, Error, Login, Options,
-    ops::{Failure, Ops},
+    ops::{Ops, OpsError},
 };
 use tenure_core::access::{Fingerprint, Principal};
 use tenure_server::HttpCaller;
@@ -131,7 +131,7 @@ impl Caller {
         &self,
         lane: Lane,
         operation: impl FnOnce(Ops) -> F,
-    ) -> Result<T, Failure>
+    ) -> Result<T, OpsError>
     where
         F: Future<Output = Result<T, Error>>,
     {
@@ -149,7 +149,7 @@ impl Caller {
     }
 
     /// The feed that all streams of this caller's identity share.
-    pub(crate) async fn feed(&self, content: Content) -> Result<Feed, Failure> {
+    pub(crate) async fn feed(&self, content: Content) -> Result<Feed, OpsError> {
         let client = self.client().await?;
         let key = (self.sender.as_ref().and_then(|it| it.key.clone()), content);
         let mut feeds = lock(&self.all.feeds);
@@ -162,7 +162,7 @@ impl Caller {
     }
 
     /// Tells the page which buttons to show. The servers check each action anyway.
-    pub(crate) async fn about(&self) -> Result<Value, Failure> {
+    pub(crate) async fn about(&self) -> Result<Value, OpsError> {
         let client = self.client().await?;
         let name = match &self.sender {
             Some(sender) => sender.name.clone(),

@@ -16,7 +16,7 @@ use std::{
 };
 use tenure_client::{
     WatchEvent,
-    ops::{Failure, FailureKind, NamedRecord, Ops},
+    ops::{NamedRecord, Ops, OpsError, OpsErrorKind},
 };
 use tenure_core::{Event, Filter, Key, Record, RecordKind, ServiceName, State};
 use tokio::{
@@ -57,7 +57,7 @@ impl Feed {
         };
         let own = feed.clone();
         tokio::spawn(async move {
-            let idle = Failure::new(FailureKind::Unreachable, "the watch has ended");
+            let idle = OpsError::new(OpsErrorKind::Unreachable, "the watch has ended");
             let why = tokio::select! {
                 Err(why) = own.follow(&ops, content) => why,
                 () = own.unused(content) => idle,
@@ -90,7 +90,7 @@ impl Feed {
         }
     }
 
-    async fn follow(&self, ops: &Ops, content: Content) -> Result<Infallible, Failure> {
+    async fn follow(&self, ops: &Ops, content: Content) -> Result<Infallible, OpsError> {
         let mut filter = Filter::default();
         if content == Content::Page {
             filter.kinds = RecordKind::ALL.into();
@@ -143,12 +143,12 @@ impl Feed {
         &self,
         services: BTreeSet<ServiceName>,
         after: Option<u64>,
-    ) -> Result<Response, Failure> {
+    ) -> Result<Response, OpsError> {
         let mut rows = self.rows.subscribe();
         let begun = timeout(SNAPSHOT_WITHIN, rows.wait_for(|it| it.revision.is_some()));
         if begun.await.is_err() {
-            return Err(Failure::new(
-                FailureKind::Unreachable,
+            return Err(OpsError::new(
+                OpsErrorKind::Unreachable,
                 "no server has sent its state",
             ));
         }

@@ -32,7 +32,7 @@ use std::{
 };
 use tenure_client::{
     Options,
-    ops::{Failure, FailureKind},
+    ops::{OpsError, OpsErrorKind},
 };
 use tenure_server::{HttpCaller, ServerConfig, Web};
 use tokio::{
@@ -137,7 +137,7 @@ impl Front {
         &self,
         sender: Option<HttpCaller>,
         request: Request,
-    ) -> Result<Response, Failure> {
+    ) -> Result<Response, OpsError> {
         let (head, body) = request.into_parts();
         let is_read = [Method::GET, Method::HEAD].contains(&head.method);
         let file = files::find(head.uri.path()).filter(|_| is_read);
@@ -164,7 +164,7 @@ impl Front {
             let (Ok(answer), _place) = (routes.call(request).await, place);
             answer
         });
-        let ended = |_| Failure::new(FailureKind::OutcomeUnknown, "the request got no answer");
+        let ended = |_| OpsError::new(OpsErrorKind::OutcomeUnknown, "the request got no answer");
         answered.await.map_err(ended)
     }
 }
@@ -172,11 +172,11 @@ impl Front {
 impl Web for Front {
     fn refuse(&self, request: &Request, why: &str, for_now: bool) -> Response {
         let kind = if for_now {
-            FailureKind::Unreachable
+            OpsErrorKind::Unreachable
         } else {
-            FailureKind::Denied
+            OpsErrorKind::Denied
         };
-        let refusal = guard::harden(failed(Failure::new(kind, why)));
+        let refusal = guard::harden(failed(OpsError::new(kind, why)));
         match login::is_wanted(request) {
             true => login::page(refusal, why, for_now),
             false => refusal,
@@ -189,30 +189,30 @@ impl Web for Front {
 }
 
 /// A failure, with the HTTP status of its kind.
-fn failed(failure: Failure) -> Response {
+fn failed(failure: OpsError) -> Response {
     let status = match failure.kind {
-        FailureKind::Invalid => StatusCode::BAD_REQUEST,
-        FailureKind::Denied => StatusCode::FORBIDDEN,
-        FailureKind::NotFound => StatusCode::NOT_FOUND,
-        FailureKind::Rejected | FailureKind::Refused | FailureKind::Held => StatusCode::CONFLICT,
-        FailureKind::Unreachable | FailureKind::Deadline => StatusCode::SERVICE_UNAVAILABLE,
-        FailureKind::OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
-        FailureKind::Local => StatusCode::INTERNAL_SERVER_ERROR,
+        OpsErrorKind::Invalid => StatusCode::BAD_REQUEST,
+        OpsErrorKind::Denied => StatusCode::FORBIDDEN,
+        OpsErrorKind::NotFound => StatusCode::NOT_FOUND,
+        OpsErrorKind::Rejected | OpsErrorKind::Refused | OpsErrorKind::Held => StatusCode::CONFLICT,
+        OpsErrorKind::Unreachable | OpsErrorKind::Deadline => StatusCode::SERVICE_UNAVAILABLE,
+        OpsErrorKind::OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
+        OpsErrorKind::Local => StatusCode::INTERNAL_SERVER_ERROR,
     };
     (status, Json(failure)).into_response()
 }
 
 /// The answer to a request that no route takes.
 fn refused(status: StatusCode, why: String) -> Response {
-    (status, Json(Failure::new(FailureKind::Refused, why))).into_response()
+    (status, Json(OpsError::new(OpsErrorKind::Refused, why))).into_response()
 }
 
-fn invalid(why: impl ToString) -> Failure {
-    Failure::new(FailureKind::Invalid, why)
+fn invalid(why: impl ToString) -> OpsError {
+    OpsError::new(OpsErrorKind::Invalid, why)
 }
 
-fn busy() -> Failure {
-    Failure::new(FailureKind::Deadline, "too many HTTP requests are waiting")
+fn busy() -> OpsError {
+    OpsError::new(OpsErrorKind::Deadline, "too many HTTP requests are waiting")
 }
 
 /// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.

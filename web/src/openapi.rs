@@ -20,7 +20,7 @@ use serde_json::{Map, Value, json};
 use std::sync::Arc;
 use tenure_client::{
     Error,
-    ops::{Failure, Ops, WatchLine},
+    ops::{Ops, OpsError, WatchLine},
 };
 
 /// The parameters of a request, including those of its path.
@@ -31,7 +31,7 @@ enum Given {
 }
 
 impl Given {
-    fn parse<P: DeserializeOwned>(&self) -> Result<P, Failure> {
+    fn parse<P: DeserializeOwned>(&self) -> Result<P, OpsError> {
         match self {
             Self::Query(uri) => Ok(Query::try_from_uri(uri).map_err(invalid)?.0),
             Self::Object(text) => Ok(Json::from_bytes(text).map_err(invalid)?.0),
@@ -42,7 +42,7 @@ impl Given {
 /// An operation with its parameters, ready to run with a caller's rights.
 type Prepared = Box<dyn FnOnce(Ops) -> BoxFuture<'static, Result<Response, Error>> + Send>;
 /// Checks the parameters of one route.
-type Prepare = Arc<dyn Fn(Given) -> Result<Prepared, Failure> + Send + Sync>;
+type Prepare = Arc<dyn Fn(Given) -> Result<Prepared, OpsError> + Send + Sync>;
 
 pub(crate) struct Api {
     router: Router,
@@ -78,7 +78,7 @@ impl Api {
     {
         // Only this closure depends on the operation's types. With one handler type for each route, the compiler
         // would build axum's extractors and `Caller::run` once for each of them.
-        let prepare = move |given: Given| -> Result<Prepared, Failure> {
+        let prepare = move |given: Given| -> Result<Prepared, OpsError> {
             let parameters = given.parse()?;
             Ok(Box::new(move |ops| {
                 let answer = operation(ops, parameters);
@@ -163,7 +163,7 @@ impl Api {
             "200": { "description": what, "content": { kind: { "schema": schema } } },
             "default": {
                 "description": "Why the request failed, and what to do",
-                "content": { "application/json": { "schema": self.answers.subschema_for::<Failure>() } },
+                "content": { "application/json": { "schema": self.answers.subschema_for::<OpsError>() } },
             },
         })
     }
@@ -206,7 +206,7 @@ impl Api {
 type InPath = Result<RawPathParams, RawPathParamsRejection>;
 
 /// An address whose query also has the parameters of the path.
-fn query(in_path: InPath, uri: &Uri) -> Result<Uri, Failure> {
+fn query(in_path: InPath, uri: &Uri) -> Result<Uri, OpsError> {
     let mut all = format!("/?{}", uri.query().unwrap_or_default());
     for (name, value) in &in_path.map_err(invalid)? {
         all += &format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
@@ -215,7 +215,7 @@ fn query(in_path: InPath, uri: &Uri) -> Result<Uri, Failure> {
 }
 
 /// The JSON object of a body, with the parameters of the path.
-fn object(in_path: InPath, uri: &Uri, body: &[u8]) -> Result<Vec<u8>, Failure> {
+fn object(in_path: InPath, uri: &Uri, body: &[u8]) -> Result<Vec<u8>, OpsError> {
     if uri.query().is_some() {
         return Err(invalid(
             "a POST takes its parameters as a JSON object, not in the address",

@@ -10,7 +10,7 @@ use std::{
 };
 use tenure_client::{
     Error,
-    ops::{Failure, ForecastView, Ops, ReceiptView, node_name},
+    ops::{ForecastView, Ops, OpsError, ReceiptView, node_name},
 };
 use tenure_core::{
     Epoch, Health, NodeRef, Receipt, Record, Service, ServiceKind, ServiceName, State,
@@ -56,7 +56,7 @@ pub(super) async fn keep(ops: &Ops, rows: &watch::Sender<Rows>, news: &watch::Se
             overview.tell(
                 "failed",
                 "overview",
-                &json!(failed.map(|it| Failure::from(it).message)),
+                &json!(failed.map(|it| OpsError::from(it).message)),
             );
         }
     };

@@ -20,7 +20,7 @@ use serde::{Deserialize, Deserializer};
 use std::{collections::BTreeSet, fmt::Display, num::NonZeroU32, str::FromStr};
 use tenure_client::{
     Error,
-    ops::{End, Failure, FailureKind, Ops, Scoped, Selection, topology},
+    ops::{End, Ops, OpsError, OpsErrorKind, Scoped, Selection, topology},
 };
 use tenure_core::{
     Epoch, NodeRef, Note, Period, Revision, ServiceName, Timestamp, Zone, copies::ItemName,
@@ -245,11 +245,11 @@ pub(crate) fn router() -> Router {
                 "there is no route {}; /v1/openapi.json lists all routes",
                 uri.path()
             );
-            failed(Failure::new(FailureKind::NotFound, why))
+            failed(OpsError::new(OpsErrorKind::NotFound, why))
         })
 }
 
-async fn watch(caller: Caller, uri: Uri, headers: HeaderMap) -> Result<Response, Failure> {
+async fn watch(caller: Caller, uri: Uri, headers: HeaderMap) -> Result<Response, OpsError> {
     let Query(mut given) = Query::<Vec<(String, String)>>::try_from_uri(&uri).map_err(invalid)?;
     if let Some(id) = headers.get("last-event-id").filter(|it| !it.is_empty()) {
         given.push(("after".to_owned(), id.to_str().unwrap_or("?").to_owned()));

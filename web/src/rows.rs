@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Instant,
 };
-use tenure_client::ops::Failure;
+use tenure_client::ops::OpsError;
 use tenure_core::ServiceName;
 
 /// How many removals are kept for readers that are behind.
@@ -52,7 +52,7 @@ pub(super) struct Rows {
     /// When the rows were last known to be current.
     pub(super) current_at: Option<Instant>,
     /// Why no more rows will come.
-    pub(super) ended: Option<Failure>,
+    pub(super) ended: Option<OpsError>,
 }
 
 impl Rows {

@@ -20,7 +20,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tenure_client::{SessionStates, member::Problem};
+use tenure_client::{SessionStates, member::RegistrationProblem};
 use tenure_core::{Member, Millis};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -64,7 +64,7 @@ pub(crate) struct Joined {
     pub(crate) member: Member,
     pub(crate) shared: Arc<SharedState>,
     pub(crate) session_states: SessionStates,
-    pub(crate) problems: watch::Receiver<Vec<Problem>>,
+    pub(crate) problems: watch::Receiver<Vec<RegistrationProblem>>,
     pub(crate) pace: watch::Receiver<Millis>,
 }
 
@@ -255,7 +255,7 @@ impl CheckContext {
             .problems
             .borrow()
             .iter()
-            .map(Problem::to_string)
+            .map(RegistrationProblem::to_string)
             .collect();
         let servers = joined.session_states.now().into_iter();
         status.servers = servers.map(Server::from).collect();

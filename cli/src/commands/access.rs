@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use std::{path::PathBuf, time::Duration};
 use tenure_client::{
-    access::{Entry, Terms},
+    access::{Entry, TokenOptions},
     ops::{DoneView, values},
 };
 use tenure_core::access::AccessRole;
@@ -150,7 +150,7 @@ fn role(text: &str) -> Result<AccessRole, String> {
 }
 
 pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, Failure> {
-    let terms = |role, name: &str| Terms::new(role, name).with_valid(args.valid);
+    let terms = |role, name: &str| TokenOptions::new(role, name).with_valid(args.valid);
     let all = match args.whom {
         Whom::Server { uses } => vec![terms(AccessRole::Server, "").with_uses(uses)],
         Whom::Node {
@@ -184,7 +184,7 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
     let access = context.ops().await?.client().access();
     for terms in all {
         let line = access.invite(&terms).await?;
-        let Terms {
+        let TokenOptions {
             role, name, uses, ..
         } = terms;
         if !context.out.json {

@@ -13,7 +13,7 @@ use std::{
     io::{self, IsTerminal},
     path::PathBuf,
 };
-use tenure_client::ops::{FailureKind, PlanView, topology, values};
+use tenure_client::ops::{OpsErrorKind, PlanView, topology, values};
 
 /// The commands of `cluster`.
 #[derive(Debug, Subcommand)]
@@ -216,7 +216,7 @@ async fn apply(wanted: &Wanted, yes: bool, context: &Context) -> Result<Exit, Fa
         return Err(match plan.revision {
             Some(_) => why
                 .and("the first steps were carried out; `tenure cluster plan` shows what is left"),
-            None if why.shown.kind == FailureKind::OutcomeUnknown => why,
+            None if why.shown.kind == OpsErrorKind::OutcomeUnknown => why,
             None => why.and("none of the steps was carried out"),
         });
     }

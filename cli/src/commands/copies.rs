@@ -11,8 +11,8 @@ use crate::{
 };
 use clap::{Args, Subcommand};
 use tenure_client::{
-    copies::{Obstacles, RebalanceAction, VerifyStatus},
-    ops::{FailureKind, ItemView, Selection},
+    copies::{ObstacleReport, RebalanceAction, VerifyStatus},
+    ops::{ItemView, OpsErrorKind, Selection},
 };
 use tenure_core::{ServiceName, Severity, Zone, copies::ItemName, wording::join};
 
@@ -246,7 +246,7 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, Failure> {
             let found = ops.items(Some(service.clone()), which).await?;
             if let Some(name) = found.missing.first() {
                 return Err(Failure::new(
-                    FailureKind::NotFound,
+                    OpsErrorKind::NotFound,
                     format!("there is no item {name}"),
                 ));
             }
@@ -376,7 +376,7 @@ pub(super) enum Step {
 
 impl Step {
     /// How many items prevent this step, some of their names, and why they do.
-    pub(super) fn of(self, all: &Obstacles) -> (u64, &[String], &'static str) {
+    pub(super) fn of(self, all: &ObstacleReport) -> (u64, &[String], &'static str) {
         match self {
             Self::Drain => (
                 all.drain,
@@ -393,7 +393,7 @@ impl Step {
 }
 
 /// One line for each service.
-pub(super) fn told(all: &[Obstacles], step: Step) -> String {
+pub(super) fn told(all: &[ObstacleReport], step: Step) -> String {
     lines(all.iter().map(|of| match step.of(of) {
         (0, ..) => format!(
             "  {}: no obstacle; the node has copies of {} items",

@@ -8,7 +8,7 @@ use crate::{
 };
 use clap::{Args, Subcommand};
 use std::sync::Arc;
-use tenure_client::ops::{FailureKind, InstanceView, find_node, values};
+use tenure_client::ops::{InstanceView, OpsErrorKind, find_node, values};
 use tenure_core::{Command, Endpoint, Instance, NodeRef, Position, ServiceName, TopologyInstance};
 
 /// The commands of `service instance`.
@@ -142,7 +142,7 @@ async fn read(
     );
     found
         .cloned()
-        .ok_or_else(|| Failure::new(FailureKind::NotFound, why))
+        .ok_or_else(|| Failure::new(OpsErrorKind::NotFound, why))
 }
 
 /// The instances as a table.

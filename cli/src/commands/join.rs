@@ -14,7 +14,7 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
-use tenure_client::access::{Enrolled, Invitation, Place};
+use tenure_client::access::{Enrolled, Invitation, JoinDetails};
 use tenure_client::{Login, Options};
 use tenure_core::access::{AccessRole, Principal};
 use tenure_core::{Endpoint, NodeName};
@@ -148,7 +148,7 @@ impl Joining<'_> {
         let login = if path.exists() {
             Login::load(&path)?
         } else {
-            let place = Place::Server {
+            let place = JoinDetails::Server {
                 raft: endpoint(raft)?,
                 api: endpoint(api)?,
             };
@@ -204,11 +204,11 @@ impl Joining<'_> {
                 .as_ref()
                 .and_then(tenure_agent::AgentConfig::joined_as)
             {
-                Some(id) => Place::Returning(name.clone(), id),
-                None => Place::Node(name.clone()),
+                Some(id) => JoinDetails::Returning(name.clone(), id),
+                None => JoinDetails::Node(name.clone()),
             },
-            None if self.invitation.is_named() => Place::Invited,
-            None => Place::Node(host_name()?),
+            None if self.invitation.is_named() => JoinDetails::Invited,
+            None => JoinDetails::Node(host_name()?),
         };
         let pledges = SocketAddr::new(self.address()?, self.args.port.unwrap_or(PLEDGE_PORT));
         if is_agent && config.is_none() {
@@ -247,7 +247,7 @@ impl Joining<'_> {
         if path.exists() && !self.args.again {
             return self.unchanged(&path);
         }
-        let Enrolled { login, name, .. } = self.enrol(Place::Invited, &path).await?;
+        let Enrolled { login, name, .. } = self.enrol(JoinDetails::Invited, &path).await?;
         let next = match self.args.out {
             Some(_) => format!("use it: TENURE_LOGIN={}", path.display()),
             None => "try it: tenure status".to_owned(),
@@ -260,7 +260,7 @@ impl Joining<'_> {
         )
     }
 
-    async fn enrol(&self, place: Place, path: &Path) -> Result<Enrolled, Failure> {
+    async fn enrol(&self, place: JoinDetails, path: &Path) -> Result<Enrolled, Failure> {
         let options = Options::default().with_deadline(self.context.global.deadline());
         Ok(self.invitation.join(place, path, options).await?)
     }

@@ -9,7 +9,7 @@ use crate::{
 use clap::Args;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_client::ops::{AssignmentView, DoneView, ExplanationView, FailureKind, Ops};
+use tenure_client::ops::{AssignmentView, DoneView, ExplanationView, Ops, OpsErrorKind};
 use tenure_core::{
     Command, Done, Lifecycle, NodeRecord, RecordKind, ServiceKind, ServiceName, State,
     controller::{Explanation, Hold},
@@ -257,7 +257,7 @@ impl<'a> Changing<'a> {
 
     /// Adds the items that prevent the drain or removal to a rejection, if there are any.
     async fn explained(&self, refused: Failure, step: copies::Step) -> Failure {
-        if refused.shown.kind != FailureKind::Rejected {
+        if refused.shown.kind != OpsErrorKind::Rejected {
             return refused;
         }
         let mut all = self
@@ -287,7 +287,7 @@ impl<'a> Changing<'a> {
                 &self.node.name,
             );
             return Err(match (why.shown.kind, self.node.lifecycle) {
-                (FailureKind::Rejected, Lifecycle::Joining) => why.and(&format!(
+                (OpsErrorKind::Rejected, Lifecycle::Joining) => why.and(&format!(
                     "node {name} is joining, so its copies do not move to other nodes: run `tenure node activate \
                      {name}`, then remove it again"
                 )),
@@ -383,7 +383,7 @@ pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, 
             let why = format!(
                 "node {name} is draining and not removed yet: {left}; run the same command again to continue"
             );
-            return Err(Failure::new(FailureKind::Held, why));
+            return Err(Failure::new(OpsErrorKind::Held, why));
         }
     }
     for service in &it.holding {

@@ -10,7 +10,7 @@ use crate::{
     output::{Out, dash, lines},
 };
 use clap::{Subcommand, builder::PossibleValuesParser};
-use tenure_client::ops::{FailureKind, NodeDetail, NodeView, find_node, values};
+use tenure_client::ops::{NodeDetail, NodeView, OpsErrorKind, find_node, values};
 use tenure_core::{
     Command, NodeName, NodeRecord, NodeRef, PinKind, RecordKind, Revision, TopologyNode, wording,
 };
@@ -145,7 +145,7 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
             let (now, pinned) = read(&of.node, context).await?;
             let none = || {
                 Failure::new(
-                    FailureKind::NotFound,
+                    OpsErrorKind::NotFound,
                     format!("node {} has no pin", now.name),
                 )
             };

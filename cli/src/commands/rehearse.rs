@@ -14,7 +14,7 @@ use tenure_agent::{
 };
 use tenure_client::{
     PrimaryWatcher,
-    ops::{FailureKind, Ops, find_service},
+    ops::{Ops, OpsErrorKind, find_service},
 };
 use tenure_core::{Epoch, Policy, ServiceName};
 use tokio::{
@@ -140,7 +140,7 @@ impl Prober {
                 )))
             }
             Ok(Some(false)) | Err(_) => Err(Failure::new(
-                FailureKind::Refused,
+                OpsErrorKind::Refused,
                 format!(
                     "no rehearsal, and nothing has moved: a test write at {} is not confirmed; see `tenure status` and `tenure check`",
                     now.endpoint

@@ -11,7 +11,7 @@ use clap::Args;
 use std::collections::BTreeSet;
 use tenure_client::{
     WatchEvent,
-    ops::{Happened, NamedRecord, WatchLine},
+    ops::{ChangeKind, NamedRecord, WatchLine},
 };
 use tenure_core::{Event, Filter, Key, Record, RecordKind, Revision, ServiceName, State};
 
@@ -49,7 +49,7 @@ pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, Fail
             WatchEvent::Snapshot { revision, records } => picture.replace(revision, records)?,
             WatchEvent::Changes { revision, events } => {
                 let changes = events.into_iter().map(|Event { key, after }| (key, after));
-                picture.change(revision, Happened::Changed, changes.collect())?;
+                picture.change(revision, ChangeKind::Changed, changes.collect())?;
             }
             WatchEvent::Progress { .. } => {}
             WatchEvent::Compacted { oldest } => {
@@ -87,8 +87,8 @@ impl WatchedState {
     /// Prints the differences between the old state and a new snapshot.
     fn replace(&mut self, revision: Revision, records: Vec<Record>) -> Result<(), Failure> {
         let what = match std::mem::take(&mut self.is_first) {
-            true => Happened::Present,
-            false => Happened::Changed,
+            true => ChangeKind::Present,
+            false => ChangeKind::Changed,
         };
         let present: BTreeSet<Key> = records.iter().map(Record::key).collect();
         let gone = self.state.records().map(|record| record.key());
@@ -107,7 +107,7 @@ impl WatchedState {
     fn change(
         &mut self,
         revision: Revision,
-        what: Happened,
+        what: ChangeKind,
         changes: Vec<(Key, Option<Record>)>,
     ) -> Result<(), Failure> {
         let mut told = Vec::new();
@@ -132,7 +132,7 @@ impl WatchedState {
             let what = if after.is_some() {
                 what
             } else {
-                Happened::Removed
+                ChangeKind::Removed
             };
             if after.is_none() {
                 named.key = name;
@@ -151,10 +151,10 @@ impl WatchedState {
     /// Whether a change is printed. With named services, changes of nodes are left out, but every pause is
     /// printed because it may concern them. The first snapshot is long, so people see only its primaries and
     /// pauses.
-    fn is_told(&self, what: Happened, key: &Key) -> bool {
+    fn is_told(&self, what: ChangeKind, key: &Key) -> bool {
         let is_pause = matches!(key, Key::Pause(_));
         let is_asked = self.services.is_empty() || key.service().is_some() || is_pause;
-        let is_beginning = what == Happened::Present && !self.out.json;
+        let is_beginning = what == ChangeKind::Present && !self.out.json;
         is_asked && (!is_beginning || is_pause || matches!(key, Key::Assignment(_)))
     }
 }

@@ -23,7 +23,7 @@ pub struct Invitation(InviteLine);
 /// The details that the cluster needs about the joining server, node or login.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Place {
+pub enum JoinDetails {
     /// No details are needed, because the invite names the node or login.
     Invited,
     /// The name of a node.
@@ -84,7 +84,7 @@ impl Invitation {
     /// saved beside `path`, and the cluster accepts the same key again.
     pub async fn join(
         &self,
-        place: Place,
+        place: JoinDetails,
         path: &Path,
         options: Options,
     ) -> Result<Enrolled, Error> {
@@ -100,10 +100,12 @@ impl Invitation {
             ..v1::EnrolRequest::default()
         };
         match place {
-            Place::Invited => {}
-            Place::Node(name) => request.node = name.into(),
-            Place::Returning(name, was) => (request.node, request.was) = (name.into(), was.0),
-            Place::Server { raft, api } => (request.raft, request.api) = (raft.into(), api.into()),
+            JoinDetails::Invited => {}
+            JoinDetails::Node(name) => request.node = name.into(),
+            JoinDetails::Returning(name, was) => (request.node, request.was) = (name.into(), was.0),
+            JoinDetails::Server { raft, api } => {
+                (request.raft, request.api) = (raft.into(), api.into())
+            }
         }
         let shared = Arc::new(Shared::secured(
             &self.0.servers,

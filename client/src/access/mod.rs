@@ -6,7 +6,7 @@ mod join;
 mod renew;
 
 #[cfg(feature = "tls")]
-pub use join::{Enrolled, Invitation, Place};
+pub use join::{Enrolled, Invitation, JoinDetails};
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub struct Access {
 /// What an invite allows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Terms {
+pub struct TokenOptions {
     /// The role of the new identity.
     pub role: AccessRole,
     /// The name of the node or login. Empty for servers, and for nodes that name themselves.
@@ -49,7 +49,7 @@ pub struct Terms {
     pub lasts: Option<Duration>,
 }
 
-impl Terms {
+impl TokenOptions {
     /// A single-use invite, valid for an hour.
     #[must_use]
     pub fn new(role: AccessRole, name: &str) -> Self {
@@ -102,7 +102,7 @@ impl Access {
     ///
     /// # Errors
     /// A retry is safe: if the answer was lost, nobody has that invite's secret.
-    pub async fn invite(&self, terms: &Terms) -> Result<String, Error> {
+    pub async fn invite(&self, terms: &TokenOptions) -> Result<String, Error> {
         let ms = |time: Duration| u64::try_from(time.as_millis().max(1)).unwrap_or(u64::MAX);
         let request = v1::InviteRequest {
             role: terms.role.to_string(),
@@ -232,7 +232,7 @@ fn done(changed: v1::AccessChanged) -> Done {
     }
 }
 
-setters!(Terms {
+setters!(TokenOptions {
     with_services => services: Vec<ServiceName>,
     with_uses => uses: u32,
     with_valid => valid: Duration,

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     Consistency, Error, Refusal,
     call::{self, Plan, Repeat, Route},
-    copies::Obstacles,
+    copies::ObstacleReport,
     discovery::{all_parsed, read_plan},
     servers::Server,
 };
@@ -225,7 +225,11 @@ impl Admin {
     /// # Errors
     /// [`Error::Refused`] with `NotFound` when the node does not exist; otherwise as for any read. A retry is
     /// safe.
-    pub async fn obstacles(&self, node: &NodeRef, limit: u32) -> Result<Vec<Obstacles>, Error> {
+    pub async fn obstacles(
+        &self,
+        node: &NodeRef,
+        limit: u32,
+    ) -> Result<Vec<ObstacleReport>, Error> {
         let shared = &self.shared;
         let request = v1::ObstaclesRequest {
             node: Some(node.into()),
@@ -238,8 +242,8 @@ impl Admin {
     }
 }
 
-fn obstacles(wire: v1::obstacles_response::OfService) -> Obstacles {
-    Obstacles {
+fn obstacles(wire: v1::obstacles_response::OfService) -> ObstacleReport {
+    ObstacleReport {
         service: wire.service,
         items: wire.items,
         drain: wire.drain,

@@ -6,7 +6,7 @@ mod status;
 mod types;
 mod wire;
 
-pub use operate::{Balanced, BalancedNode, Obstacles, RebalanceAction};
+pub use operate::{Balanced, BalancedNode, ObstacleReport, RebalanceAction};
 pub use status::{
     CopiesStatus, Differing, HolderSummary, RebalanceStatus, RepairStatus, VerifyStatus,
 };

@@ -66,7 +66,7 @@ pub struct BalancedNode {
 /// The items of one service that prevent the drain or the removal of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
-pub struct Obstacles {
+pub struct ObstacleReport {
     /// The name of the service.
     pub service: String,
     /// Number of items with a copy on the node.

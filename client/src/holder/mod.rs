@@ -8,7 +8,7 @@ mod run;
 pub use book::OrderBook;
 pub use order::Order;
 
-use crate::member::{self, InstanceSpec, JoinError, NodeSpec, Problem, Registrar};
+use crate::member::{self, InstanceSpec, JoinError, NodeSpec, Registrar, RegistrationProblem};
 use crate::{Client, Error, SessionStates, Sessions};
 use run::Runner;
 use std::{
@@ -245,15 +245,17 @@ async fn join(client: &Client, options: &HolderOptions) -> Result<Member, Holder
 }
 
 /// Returns `Break` when the process is no longer a member.
-fn end_of_membership(problems: &[Problem]) -> ControlFlow<HolderError> {
+fn end_of_membership(problems: &[RegistrationProblem]) -> ControlFlow<HolderError> {
     match problems {
-        [Problem::Removed(node)] => ControlFlow::Break(HolderError::Removed {
+        [RegistrationProblem::Removed(node)] => ControlFlow::Break(HolderError::Removed {
             node: node.name.clone(),
             reason: node.reason.clone(),
         }),
-        [Problem::Displaced { node, .. }] => ControlFlow::Break(HolderError::Displaced {
-            node: node.name.clone(),
-        }),
+        [RegistrationProblem::Displaced { node, .. }] => {
+            ControlFlow::Break(HolderError::Displaced {
+                node: node.name.clone(),
+            })
+        }
         _ => ControlFlow::Continue(()),
     }
 }

@@ -6,4 +6,4 @@ mod register;
 
 pub use join::{JoinError, Joined, NodeSpec, join};
 pub(crate) use join::{is_denied, join_alone};
-pub use register::{InstanceSpec, Problem, Registrar};
+pub use register::{InstanceSpec, Registrar, RegistrationProblem};

@@ -30,7 +30,7 @@ pub struct InstanceSpec {
 
 /// Why the registration is not complete.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
+pub enum RegistrationProblem {
     /// An operator has removed the node.
     #[error("node {} was removed from the cluster ({})", .0.name, .0.reason)]
     Removed(Arc<NodeRecord>),
@@ -59,7 +59,7 @@ pub enum Problem {
     Watch(Error),
 }
 
-impl Problem {
+impl RegistrationProblem {
     /// Whether to retry before any record has changed. Each attempt adds an entry to the log, so a rejected
     /// command waits for a change.
     fn is_transient(&self) -> bool {
@@ -108,7 +108,10 @@ pub struct Registrar {
 impl Registrar {
     /// Passes all present problems to `report` after each check, and logs the new ones. Runs until `report`
     /// breaks, and returns that value.
-    pub async fn run<T>(self, mut report: impl FnMut(&[Problem]) -> ControlFlow<T>) -> T {
+    pub async fn run<T>(
+        self,
+        mut report: impl FnMut(&[RegistrationProblem]) -> ControlFlow<T>,
+    ) -> T {
         let filter = Filter {
             kinds: [RecordKind::Node, RecordKind::Service, RecordKind::Instance].into(),
             services: self.instances.iter().map(|it| it.service.clone()).collect(),
@@ -116,7 +119,7 @@ impl Registrar {
         let (mut watch, mut cache) = (self.client.watch(&filter), Cache::default());
         let mut problems = Vec::new();
         loop {
-            let retry = problems.iter().any(Problem::is_transient);
+            let retry = problems.iter().any(RegistrationProblem::is_transient);
             let found = match self.catch_up(&mut watch, &mut cache, retry).await {
                 Ok(true) => match self.register(&mut cache).await {
                     Some(found) => found,
@@ -126,7 +129,7 @@ impl Registrar {
                     }
                 },
                 Ok(false) => continue,
-                Err(error) => vec![Problem::Watch(error)],
+                Err(error) => vec![RegistrationProblem::Watch(error)],
             };
             if let ControlFlow::Break(end) = report(&found) {
                 return end;
@@ -135,7 +138,7 @@ impl Registrar {
                 tracing::warn!("{problem}");
             }
             problems = found;
-            if matches!(problems[..], [Problem::Watch(_)]) {
+            if matches!(problems[..], [RegistrationProblem::Watch(_)]) {
                 tokio::time::sleep(AGAIN_AFTER).await;
                 (watch, cache) = (self.client.watch(&filter), Cache::default());
             }
@@ -236,7 +239,7 @@ impl Registrar {
     }
 
     /// Sends the commands that are missing. Returns the problems, or None while the records do not show the join.
-    async fn register(&self, cache: &mut Cache) -> Option<Vec<Problem>> {
+    async fn register(&self, cache: &mut Cache) -> Option<Vec<RegistrationProblem>> {
         // The leader accepts no session of a removed node. Without this check, the wait below would never end.
         if let Some(problem) = self.displaced(cache) {
             return Some(vec![problem]);
@@ -258,7 +261,7 @@ impl Registrar {
         for spec in &self.instances {
             let name = &spec.service;
             let Some(instance) = cache.services.get(name) else {
-                problems.push(Problem::NoService(name.clone()));
+                problems.push(RegistrationProblem::NoService(name.clone()));
                 continue;
             };
             if instance.is_none() && is_closed && self.waits_for_placement {
@@ -286,7 +289,7 @@ impl Registrar {
     }
 
     /// Tells a restored cluster of this member. Any other cluster only lags behind the join.
-    async fn come_back(&self, revision: Revision) -> Option<Problem> {
+    async fn come_back(&self, revision: Revision) -> Option<RegistrationProblem> {
         let (member, name) = (self.member, self.name.clone());
         if revision.era() == Era(0) || member.incarnation.0 >= revision.era().ceiling() {
             return None;
@@ -296,16 +299,16 @@ impl Registrar {
             .admin()
             .execute(Command::ReturnNode { member, name })
             .await;
-        returned.err().map(Problem::Forgotten)
+        returned.err().map(RegistrationProblem::Forgotten)
     }
 
     /// Why this process may no longer act for its node. None if it may.
-    fn displaced(&self, cache: &Cache) -> Option<Problem> {
+    fn displaced(&self, cache: &Cache) -> Option<RegistrationProblem> {
         let (node, own) = (cache.node.clone()?, self.member.incarnation);
         if node.lifecycle == Lifecycle::Removed {
-            return Some(Problem::Removed(node));
+            return Some(RegistrationProblem::Removed(node));
         }
-        (node.incarnation > own).then_some(Problem::Displaced { node, own })
+        (node.incarnation > own).then_some(RegistrationProblem::Displaced { node, own })
     }
 
     /// The command that registers the instance as it is configured. None if nothing has to change.
@@ -338,7 +341,7 @@ fn note_result(
     cache: &mut Cache,
     service: ServiceName,
     result: Result<Done, Error>,
-) -> Option<Problem> {
+) -> Option<RegistrationProblem> {
     match result {
         Ok(done) => {
             tracing::info!(%service, "registered");
@@ -351,6 +354,6 @@ fn note_result(
             cache.done.insert(service, next);
             None
         }
-        Err(error) => Some(Problem::Command(service, error)),
+        Err(error) => Some(RegistrationProblem::Command(service, error)),
     }
 }

@@ -1,7 +1,7 @@
 //! What a program says about itself before it joins.
 
-use super::join::{Wanted, Wishes, live};
-use super::program::{Program, Seat};
+use super::join::{NodeConfig, Wanted, live};
+use super::program::{Program, RoleSlot};
 use super::{Node, NodeError, Store};
 use crate::Client;
 use crate::member::NodeSpec;
@@ -109,7 +109,7 @@ impl NodeBuilder {
             .iter()
             .filter_map(|(service, it)| Some((service.clone(), it.seat.clone()?)))
             .collect();
-        let wishes = Wishes {
+        let wishes = NodeConfig {
             spec: NodeSpec {
                 cluster: String::new(),
                 name,
@@ -156,7 +156,7 @@ fn checked(named: Vec<Named>) -> Result<BTreeMap<ServiceName, Wanted>, NodeError
         let endpoint = endpoint
             .map(|it| Endpoint::new(&it).map_err(invalid("endpoint", &it)))
             .transpose()?;
-        let seat = store.is_none().then(watch::Sender::<Seat>::default);
+        let seat = store.is_none().then(watch::Sender::<RoleSlot>::default);
         let store =
             store.unwrap_or_else(|| Box::new(Program::new(seat.clone().unwrap_or_default())));
         instances.insert(

@@ -1,6 +1,6 @@
 //! Why a program cannot be a node.
 
-use crate::member::{JoinError, Problem};
+use crate::member::{JoinError, RegistrationProblem};
 use crate::{Error, Refusal};
 use tenure_core::{NodeName, Note, RejectCode, ServiceName, access::Denied};
 
@@ -82,14 +82,18 @@ impl NodeError {
 
     /// The end that a problem of the registration means. None if the node goes on. A node that has joined must not
     /// lose its role over an instance that is slow to be registered again.
-    pub(super) fn of_problem(problem: &Problem, node: &NodeName, has_joined: bool) -> Option<Self> {
+    pub(super) fn of_problem(
+        problem: &RegistrationProblem,
+        node: &NodeName,
+        has_joined: bool,
+    ) -> Option<Self> {
         match problem {
-            Problem::Removed(it) => Some(Self::Removed {
+            RegistrationProblem::Removed(it) => Some(Self::Removed {
                 node: node.clone(),
                 reason: it.reason.clone(),
             }),
             // The removal also ends the node's right to watch, and that may come before the record that says so.
-            Problem::Watch(Error::Refused { detail, .. })
+            RegistrationProblem::Watch(Error::Refused { detail, .. })
                 if detail.ends_with(&Denied::Removed.to_string()) =>
             {
                 Some(Self::Removed {
@@ -97,10 +101,10 @@ impl NodeError {
                     reason: Note::truncated("`tenure history` has the reason"),
                 })
             }
-            Problem::Displaced { .. } => Some(Self::Taken(node.clone())),
-            Problem::NoService(service) => Some(Self::NoService(service.clone())),
-            Problem::Command(..) if has_joined => None,
-            Problem::Command(
+            RegistrationProblem::Displaced { .. } => Some(Self::Taken(node.clone())),
+            RegistrationProblem::NoService(service) => Some(Self::NoService(service.clone())),
+            RegistrationProblem::Command(..) if has_joined => None,
+            RegistrationProblem::Command(
                 service,
                 Error::Refused {
                     reason: Refusal::NotAllowed,
@@ -110,9 +114,17 @@ impl NodeError {
                 "node {node} may not run {service}: an admin allows it with `tenure access set node {node} allow={service}`"
             ))),
             // The node's first heartbeat changes the record too. The registrar then tries again.
-            Problem::Command(_, Error::Rejected(it)) if it.code == RejectCode::Changed => None,
-            Problem::Command(_, error @ Error::Rejected(_)) => Some(Self::Refused(error.clone())),
-            Problem::Command(..) | Problem::Forgotten(_) | Problem::Watch(_) => None,
+            RegistrationProblem::Command(_, Error::Rejected(it))
+                if it.code == RejectCode::Changed =>
+            {
+                None
+            }
+            RegistrationProblem::Command(_, error @ Error::Rejected(_)) => {
+                Some(Self::Refused(error.clone()))
+            }
+            RegistrationProblem::Command(..)
+            | RegistrationProblem::Forgotten(_)
+            | RegistrationProblem::Watch(_) => None,
         }
     }
 }

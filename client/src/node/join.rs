@@ -1,7 +1,7 @@
 //! The life of a node's thread: it checks the program's wishes, joins, serves, and leaves.
 
-use super::{NodeError, instance::Instance, program::Seat, run::Runner, store::AnyStore};
-use crate::member::{self, InstanceSpec, NodeSpec, Problem, Registrar};
+use super::{NodeError, instance::Instance, program::RoleSlot, run::Runner, store::AnyStore};
+use crate::member::{self, InstanceSpec, NodeSpec, Registrar, RegistrationProblem};
 use crate::pledge::{self, PledgeListener, PledgeSender};
 use crate::{Client, Consistency, Error, Sessions, clock};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -22,10 +22,10 @@ pub(super) struct Wanted {
     pub endpoint: Option<Endpoint>,
     pub store: Box<dyn AnyStore>,
     /// None if the instance has data.
-    pub seat: Option<watch::Sender<Seat>>,
+    pub seat: Option<watch::Sender<RoleSlot>>,
 }
 
-pub(super) struct Wishes {
+pub(super) struct NodeConfig {
     pub spec: NodeSpec,
     pub preference: Option<u32>,
     pub pledges: Option<SocketAddr>,
@@ -37,7 +37,7 @@ pub(super) struct Wishes {
 /// The node has a runtime and connections of its own. On the program's runtime, a busy task would cost the lease.
 pub(super) fn live(
     client: &Client,
-    wishes: Wishes,
+    wishes: NodeConfig,
     joined: oneshot::Sender<()>,
     left: oneshot::Receiver<()>,
     end: &watch::Sender<Option<NodeError>>,
@@ -60,7 +60,7 @@ pub(super) fn live(
 
 async fn serve(
     client: &Client,
-    wishes: Wishes,
+    wishes: NodeConfig,
     joined: oneshot::Sender<()>,
     mut left: oneshot::Receiver<()>,
     fail: impl Fn(NodeError),
@@ -75,7 +75,7 @@ async fn serve(
         _ = &mut left => return,
     };
     let (name, mut joined) = (registrar.name.clone(), Some(joined));
-    let registering = registrar.run(|problems: &[Problem]| {
+    let registering = registrar.run(|problems: &[RegistrationProblem]| {
         let _gone = joined
             .take_if(|_| problems.is_empty())
             .map(|it| it.send(()));
@@ -97,7 +97,7 @@ async fn serve(
     runner.end().await;
 }
 
-async fn begin(client: &Client, wishes: Wishes) -> Result<(Runner, Registrar), NodeError> {
+async fn begin(client: &Client, wishes: NodeConfig) -> Result<(Runner, Registrar), NodeError> {
     let client = client.with_own_connections().map_err(NodeError::Refused)?;
     #[cfg(feature = "tls")]
     tokio::spawn(client.access().keep_login());
@@ -125,7 +125,7 @@ async fn begin(client: &Client, wishes: Wishes) -> Result<(Runner, Registrar), N
         wanted
             .seat
             .filter(|_| is_peer)
-            .inspect(|it| it.send_modify(Seat::make_peer));
+            .inspect(|it| it.send_modify(RoleSlot::make_peer));
         let begun = Instance::begin(service.clone(), wanted.store, is_peer, tell.clone()).await;
         instances.push(begun.map_err(|why| {
             NodeError::Stopped(format!("its store of {service} is not idle: {why}"))
@@ -189,7 +189,7 @@ async fn read(client: &Client) -> Result<Vec<Record>, Error> {
 }
 
 #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
-fn check_name(client: &Client, wishes: &Wishes, records: &[Record]) -> Result<(), NodeError> {
+fn check_name(client: &Client, wishes: &NodeConfig, records: &[Record]) -> Result<(), NodeError> {
     let name = &wishes.spec.name;
     let mut nodes = records.iter().filter_map(|it| {
         if let Record::Node(node) = it {

@@ -15,7 +15,7 @@ pub use lease::Validity;
 pub use program::{Lease, Role};
 pub use store::{Facts, Goal, Mode, Store};
 
-use program::Seat;
+use program::RoleSlot;
 use std::sync::{Mutex, mpsc};
 use std::{collections::BTreeMap, time::Duration};
 use tenure_core::ServiceName;
@@ -33,7 +33,7 @@ const DROPPED_WITHIN: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 #[must_use = "dropping a node makes it leave"]
 pub struct Node {
-    seats: BTreeMap<ServiceName, watch::Sender<Seat>>,
+    seats: BTreeMap<ServiceName, watch::Sender<RoleSlot>>,
     /// The thread closes this when it has ended.
     ended: watch::Receiver<Option<NodeError>>,
     leave: Option<oneshot::Sender<()>>,
@@ -98,12 +98,12 @@ impl Node {
 
     fn begin_to_leave(&mut self) {
         for seat in self.seats.values().filter(|_| self.leave.is_some()) {
-            seat.send_modify(Seat::resign);
+            seat.send_modify(RoleSlot::resign);
         }
         self.leave = None;
     }
 
-    fn seat(&self, service: &str) -> Result<&watch::Sender<Seat>, NodeError> {
+    fn seat(&self, service: &str) -> Result<&watch::Sender<RoleSlot>, NodeError> {
         let found = self.seats.iter().find(|(name, _)| name.as_str() == service);
         found.map(|(_, seat)| seat).ok_or_else(|| {
             NodeError::Invalid(format!(

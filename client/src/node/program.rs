@@ -37,7 +37,7 @@ pub enum Role {
 #[must_use = "dropping a lease hands the role over"]
 pub struct Lease {
     validity: Validity,
-    seat: watch::Sender<Seat>,
+    seat: watch::Sender<RoleSlot>,
 }
 
 impl Lease {
@@ -59,14 +59,14 @@ impl Deref for Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         let next = if self.is_valid() {
-            Grip::Withdrawn
+            LeaseState::Withdrawn
         } else {
-            Grip::Free
+            LeaseState::Free
         };
         self.seat.send_modify(|seat| {
             self.validity.revoke();
-            if matches!(&seat.grip, Grip::Holds(it) if it.epoch() == self.epoch()) {
-                if matches!(next, Grip::Withdrawn) {
+            if matches!(&seat.grip, LeaseState::Holds(it) if it.epoch() == self.epoch()) {
+                if matches!(next, LeaseState::Withdrawn) {
                     seat.resign();
                 }
                 seat.grip = next;
@@ -77,11 +77,11 @@ impl Drop for Lease {
 
 /// What the node and the program tell each other about one instance.
 #[derive(Debug, Default)]
-pub(super) struct Seat {
+pub(super) struct RoleSlot {
     offer: Offer,
     /// Whether the program has received `offer`.
     is_taken: bool,
-    grip: Grip,
+    grip: LeaseState,
     pub(super) trouble: Option<String>,
     /// Whether the program has ended its latest lease on purpose, and without trouble.
     has_resigned: bool,
@@ -98,7 +98,7 @@ enum Offer {
 
 /// What the program has done with its latest lease.
 #[derive(Debug, Default)]
-enum Grip {
+enum LeaseState {
     #[default]
     Free,
     Holds(Validity),
@@ -107,12 +107,12 @@ enum Grip {
 }
 
 /// Waits for an offer that the program has not received yet.
-pub(super) async fn next_role(seat: &watch::Sender<Seat>) -> Role {
+pub(super) async fn next_role(seat: &watch::Sender<RoleSlot>) -> Role {
     let mut changes = seat.subscribe();
     seat.send_if_modified(|it| {
-        let is_back = matches!(it.grip, Grip::Withdrawn);
+        let is_back = matches!(it.grip, LeaseState::Withdrawn);
         if is_back {
-            it.grip = Grip::Free;
+            it.grip = LeaseState::Free;
         }
         is_back
     });
@@ -130,14 +130,14 @@ pub(super) async fn next_role(seat: &watch::Sender<Seat>) -> Role {
     }
 }
 
-impl Seat {
+impl RoleSlot {
     fn take(&mut self, seat: &watch::Sender<Self>) -> Option<Role> {
         if std::mem::replace(&mut self.is_taken, true) {
             return None;
         }
         Some(match &self.offer {
             Offer::Primary(validity) if validity.is_valid() => {
-                self.grip = Grip::Holds(validity.clone());
+                self.grip = LeaseState::Holds(validity.clone());
                 let (validity, seat) = (validity.clone(), seat.clone());
                 Role::Primary(Lease { validity, seat })
             }
@@ -158,16 +158,16 @@ impl Seat {
     }
 }
 
-/// The node's end of a [`Seat`].
+/// The node's end of a [`RoleSlot`].
 pub(super) struct Program {
-    seat: watch::Sender<Seat>,
-    changes: watch::Receiver<Seat>,
+    seat: watch::Sender<RoleSlot>,
+    changes: watch::Receiver<RoleSlot>,
     /// Each lease is a run of its own. So the leader gives the next lease a new epoch, also on this node.
     run: u64,
 }
 
 impl Program {
-    pub(super) fn new(seat: watch::Sender<Seat>) -> Self {
+    pub(super) fn new(seat: watch::Sender<RoleSlot>) -> Self {
         Self {
             changes: seat.subscribe(),
             seat,
@@ -179,8 +179,8 @@ impl Program {
     async fn until_released(&mut self) {
         loop {
             let left = match &self.changes.borrow_and_update().grip {
-                Grip::Holds(lease) => lease.remaining(),
-                Grip::Free | Grip::Withdrawn => Duration::ZERO,
+                LeaseState::Holds(lease) => lease.remaining(),
+                LeaseState::Free | LeaseState::Withdrawn => Duration::ZERO,
             };
             if left.is_zero() {
                 return;
@@ -195,7 +195,7 @@ impl Store for Program {
         let seat = self.changes.borrow_and_update();
         let mut trouble = seat.trouble.as_deref();
         let mode = match (&seat.offer, &seat.grip) {
-            (_, Grip::Withdrawn) => {
+            (_, LeaseState::Withdrawn) => {
                 trouble = trouble.or(Some("the program has given up the role"));
                 Mode::Gone
             }

@@ -201,7 +201,7 @@ impl Ops {
                 match self.client.admin().failover(service, options).await {
                     Ok(_) => {}
                     Err(why) if may_pass(&why) && Instant::now() < until => {
-                        waiting(super::Failure::from(why).message)
+                        waiting(super::OpsError::from(why).message)
                     }
                     Err(why) => return Err(why),
                 }

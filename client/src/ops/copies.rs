@@ -6,7 +6,7 @@
 
 use super::{Ops, find_node, not_found};
 use crate::copies::{
-    Balanced, CopyOf, HolderSummary, ItemCopies, Items, Obstacles, RebalanceAction,
+    Balanced, CopyOf, HolderSummary, ItemCopies, Items, ObstacleReport, RebalanceAction,
     RebalanceStatus, RepairStatus, VerifyStatus,
 };
 use crate::{Consistency, Copies, Error};
@@ -266,7 +266,11 @@ impl Ops {
     }
 
     /// The items that prevent the drain or the removal of a node; at most `limit` of each service.
-    pub async fn obstacles(&self, node: &NodeRef, limit: u32) -> Result<Vec<Obstacles>, Error> {
+    pub async fn obstacles(
+        &self,
+        node: &NodeRef,
+        limit: u32,
+    ) -> Result<Vec<ObstacleReport>, Error> {
         let node = find_node(&self.names(None).await?, node)?.id;
         self.client.admin().obstacles(&node.into(), limit).await
     }

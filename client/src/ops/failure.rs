@@ -10,7 +10,7 @@ use tenure_core::wording::Worded;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
-pub enum FailureKind {
+pub enum OpsErrorKind {
     /// The request, or a file that it names, is invalid. The cluster received no command.
     Invalid,
     /// The cluster committed the command and rejected it. Nothing changed.
@@ -33,7 +33,7 @@ pub enum FailureKind {
     Local,
 }
 
-impl FailureKind {
+impl OpsErrorKind {
     fn advice(self) -> &'static str {
         match self {
             Self::Invalid => "Nothing happened. Correct the request.",
@@ -77,10 +77,10 @@ impl FailureKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, thiserror::Error)]
 #[error("{message}")]
 #[non_exhaustive]
-pub struct Failure {
+pub struct OpsError {
     /// The kind of the failure.
     #[serde(rename = "error")]
-    pub kind: FailureKind,
+    pub kind: OpsErrorKind,
     /// One sentence for people.
     pub message: String,
     /// What to do about this kind of failure.
@@ -90,9 +90,9 @@ pub struct Failure {
     pub reason: Option<serde_json::Value>,
 }
 
-impl Failure {
+impl OpsError {
     /// A failure without a reason of the cluster.
-    pub fn new(kind: FailureKind, message: impl ToString) -> Self {
+    pub fn new(kind: OpsErrorKind, message: impl ToString) -> Self {
         let (message, advice) = (message.to_string(), kind.advice());
         Self {
             kind,
@@ -108,30 +108,30 @@ impl Failure {
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for OpsError {
     fn from(error: Error) -> Self {
         if let Some(held) = error.held() {
             let kind = held
                 .code
                 .map(|code| format!("{code}: "))
                 .unwrap_or_default();
-            return Self::new(FailureKind::Held, format!("held: {kind}{}", held.why))
+            return Self::new(OpsErrorKind::Held, format!("held: {kind}{}", held.why))
                 .because(held.hold);
         }
         match &error {
             Error::Rejected(reject) => {
-                Self::new(FailureKind::Rejected, &error).because(Some(reject))
+                Self::new(OpsErrorKind::Rejected, &error).because(Some(reject))
             }
-            Error::Refused { reason, detail, .. } => match FailureKind::of(*reason) {
-                kind if kind == FailureKind::NotFound || kind == FailureKind::Denied => {
+            Error::Refused { reason, detail, .. } => match OpsErrorKind::of(*reason) {
+                kind if kind == OpsErrorKind::NotFound || kind == OpsErrorKind::Denied => {
                     Self::new(kind, detail)
                 }
                 kind => Self::new(kind, &error),
             },
-            Error::Unreachable { .. } => Self::new(FailureKind::Unreachable, &error),
-            Error::Deadline { .. } => Self::new(FailureKind::Deadline, &error),
-            Error::OutcomeUnknown { .. } => Self::new(FailureKind::OutcomeUnknown, &error),
-            Error::Invalid(why) => Self::new(FailureKind::Invalid, why),
+            Error::Unreachable { .. } => Self::new(OpsErrorKind::Unreachable, &error),
+            Error::Deadline { .. } => Self::new(OpsErrorKind::Deadline, &error),
+            Error::OutcomeUnknown { .. } => Self::new(OpsErrorKind::OutcomeUnknown, &error),
+            Error::Invalid(why) => Self::new(OpsErrorKind::Invalid, why),
         }
     }
 }
@@ -146,7 +146,7 @@ mod tests {
         let hold = Hold::NoPrimary {
             service: "db".parse().unwrap(),
         };
-        let held = Failure::from(Error::Refused {
+        let held = OpsError::from(Error::Refused {
             reason: Refusal::Held {
                 code: hold.kind().number(),
             },
@@ -154,7 +154,7 @@ mod tests {
             leader: None,
             hold: Some(Box::new(hold)),
         });
-        assert_eq!(held.kind, FailureKind::Held);
+        assert_eq!(held.kind, OpsErrorKind::Held);
         assert_eq!(held.message, "held: no primary was ever chosen: choose one");
         let reason = held.reason.unwrap();
         assert_eq!(reason["code"], "no_primary");

@@ -31,12 +31,12 @@ pub mod values;
 pub use balance::{BalanceView, LoadView, MoveView};
 pub use changes::{AckView, DoneView, End, PlanView, Scoped, StartView};
 pub use copies::{CopiesView, CopyView, DryRunView, ItemView, ItemsView, LocationView, Selection};
-pub use failure::{Failure, FailureKind};
+pub use failure::{OpsError, OpsErrorKind};
 pub use leader::*;
 pub use records::*;
 pub use rehearsal::RehearsalView;
 pub use spread::{ItemsAtRisk, SpreadView};
-pub use status::{DigestView, FindingView, Judged, ServerView, StatusView};
+pub use status::{DigestView, FindingView, ServerView, StatusView, WithHealth};
 pub use stopping::StopView;
 pub use upgrade::{VersionView, VersionsView};
 
@@ -179,11 +179,14 @@ impl Ops {
     }
 
     /// The assignment of a service, and whether its primary serves. `NotFound` also for a kind of service that has no primary.
-    pub async fn primary(&self, service: &ServiceName) -> Result<Judged<AssignmentView>, Error> {
+    pub async fn primary(
+        &self,
+        service: &ServiceName,
+    ) -> Result<WithHealth<AssignmentView>, Error> {
         let now = self.assignment(service).await?;
         if self.consistency != Consistency::Linearizable {
             let blind = Problem::Incomplete.of(service.into(), Severity::Unknown);
-            return Ok(Judged::new(now, vec![blind]));
+            return Ok(WithHealth::new(now, vec![blind]));
         }
         let mut findings = self.client.admin().findings(service).await?;
         // Otherwise a failover between the two reads would give a dead primary the verdict on its successor.
@@ -191,7 +194,7 @@ impl Ops {
         if after.epoch != now.epoch {
             findings.insert(0, Problem::Incomplete.of(service.into(), Severity::Unknown));
         }
-        Ok(Judged::new(after, findings))
+        Ok(WithHealth::new(after, findings))
     }
 
     async fn assignment(&self, service: &ServiceName) -> Result<AssignmentView, Error> {
@@ -204,7 +207,10 @@ impl Ops {
     }
 
     /// What the leader does about a service, or why it does nothing.
-    pub async fn explain(&self, service: &ServiceName) -> Result<Judged<ExplanationView>, Error> {
+    pub async fn explain(
+        &self,
+        service: &ServiceName,
+    ) -> Result<WithHealth<ExplanationView>, Error> {
         self.service_state(service).await?;
         let admin = self.client.admin();
         let ((_, explained), findings) =
@@ -213,7 +219,7 @@ impl Ops {
         if let Some((_, spread)) = spread::spreads(self, Some(service), None).await?.pop() {
             (view.hold, view.spread) = (None, Some(spread));
         }
-        Ok(Judged::new(view, findings))
+        Ok(WithHealth::new(view, findings))
     }
 
     /// What the leader would decide for each primary on a node, if that node were lost now. The node's services without a

@@ -319,7 +319,7 @@ pub struct ClusterView {
 #[expect(clippy::exhaustive_structs, reason = "callers build it")]
 pub struct WatchLine {
     pub revision: Revision,
-    pub what: Happened,
+    pub what: ChangeKind,
     #[serde(flatten)]
     pub named: NamedRecord,
 }
@@ -328,7 +328,7 @@ pub struct WatchLine {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
-pub enum Happened {
+pub enum ChangeKind {
     /// The record is part of the first snapshot.
     Present,
     Changed,

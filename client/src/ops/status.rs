@@ -34,7 +34,7 @@ pub struct StatusView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "Judged{T}")]
 #[non_exhaustive]
-pub struct Judged<T> {
+pub struct WithHealth<T> {
     #[serde(flatten)]
     pub answer: T,
     /// Whether the service is seen to serve now. False also if that is unknown.
@@ -45,7 +45,7 @@ pub struct Judged<T> {
     pub findings: Vec<FindingView>,
 }
 
-impl<T> Judged<T> {
+impl<T> WithHealth<T> {
     pub(super) fn new(answer: T, findings: Vec<Finding>) -> Self {
         Self {
             answer,

@@ -63,7 +63,7 @@ pub fn parse(file: &str, text: &str) -> Result<Topology, Error> {
         Ok(it) => Ok((name, it)),
         Err(why) => Err(wrong(format!(
             "services.{name}: {}",
-            super::Failure::from(why)
+            super::OpsError::from(why)
         ))),
     });
     Ok(Topology {

@@ -79,17 +79,17 @@ impl From<serde_json::Error> for Error {
 
 impl From<tenure_client::Error> for Error {
     fn from(why: tenure_client::Error) -> Self {
-        use tenure_client::ops::{Failure, FailureKind};
-        match Failure::from(why.clone()).kind {
-            FailureKind::Denied => Cause::Denied.of(why),
-            FailureKind::Invalid | FailureKind::NotFound => Cause::Invalid.of(why),
-            FailureKind::Rejected
-            | FailureKind::Refused
-            | FailureKind::Held
-            | FailureKind::Unreachable
-            | FailureKind::Deadline
-            | FailureKind::OutcomeUnknown
-            | FailureKind::Local => Cause::Unavailable.of(why),
+        use tenure_client::ops::{OpsError, OpsErrorKind};
+        match OpsError::from(why.clone()).kind {
+            OpsErrorKind::Denied => Cause::Denied.of(why),
+            OpsErrorKind::Invalid | OpsErrorKind::NotFound => Cause::Invalid.of(why),
+            OpsErrorKind::Rejected
+            | OpsErrorKind::Refused
+            | OpsErrorKind::Held
+            | OpsErrorKind::Unreachable
+            | OpsErrorKind::Deadline
+            | OpsErrorKind::OutcomeUnknown
+            | OpsErrorKind::Local => Cause::Unavailable.of(why),
         }
     }
 }

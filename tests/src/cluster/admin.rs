@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use tenure_client::access::{Invitation, Place, Terms};
+use tenure_client::access::{Invitation, JoinDetails, TokenOptions};
 use tenure_client::{Client, Consistency, Login};
 use tenure_core::access::AccessRole;
 use tenure_core::{Automation, ServiceName};
@@ -184,14 +184,14 @@ impl Admin {
     ) -> Result<Login, Error> {
         let services: Result<_, _> = services.iter().map(|name| ServiceName::new(name)).collect();
         let services = services.map_err(Error::failed("naming a service"))?;
-        let terms = Terms::new(role, name).with_services(services);
+        let terms = TokenOptions::new(role, name).with_services(services);
         let invite = async || {
             let line = self.client.access().invite(&terms).await;
             line.map_err(|error| error.to_string())
         };
         let line = WAIT.until(format!("an invite for {name}"), invite).await?;
         let invitation = Invitation::parse(&line).map_err(Error::failed("reading the invite"))?;
-        let joined = invitation.join(Place::Invited, file, Timing::Relaxed.client_options());
+        let joined = invitation.join(JoinDetails::Invited, file, Timing::Relaxed.client_options());
         Ok(joined.await.map_err(Error::failed("joining"))?.login)
     }
 

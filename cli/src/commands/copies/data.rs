@@ -17,7 +17,7 @@ use std::{
     },
     time::Duration,
 };
-use tenure_client::ops::FailureKind;
+use tenure_client::ops::OpsErrorKind;
 use tenure_copies::{Cause, Condition, Error, Front, Kind, Written};
 use tenure_core::{NodeName, ServiceName, copies::ItemName, wording::join};
 
@@ -131,12 +131,12 @@ Example:
 impl From<Error> for Failure {
     fn from(why: Error) -> Self {
         let kind = match why.cause {
-            Cause::Invalid => FailureKind::Invalid,
-            Cause::Denied => FailureKind::Denied,
-            Cause::Absent => FailureKind::NotFound,
-            Cause::Raced | Cause::Unexpected | Cause::Full => FailureKind::Refused,
-            Cause::Unavailable => FailureKind::OutcomeUnknown,
-            Cause::Damaged => FailureKind::Local,
+            Cause::Invalid => OpsErrorKind::Invalid,
+            Cause::Denied => OpsErrorKind::Denied,
+            Cause::Absent => OpsErrorKind::NotFound,
+            Cause::Raced | Cause::Unexpected | Cause::Full => OpsErrorKind::Refused,
+            Cause::Unavailable => OpsErrorKind::OutcomeUnknown,
+            Cause::Damaged => OpsErrorKind::Local,
         };
         Self::new(kind, why)
     }
