@@ -2,7 +2,7 @@
 
 use crate::daemon::{self, DaemonArgs};
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::{ConfigArgs, Home},
     signals,
 };
@@ -58,10 +58,10 @@ pub fn load(file: &Path) -> Result<AgentConfig, AgentConfigError> {
     AgentConfig::load(file)?.with_stores(&STORES)
 }
 
-pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, Failure> {
+pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, CommandError> {
     args.daemon.take_up(json);
     let file = args.config.file(Home::find().agent())?;
-    let config = load(&file).map_err(Failure::invalid)?;
+    let config = load(&file).map_err(CommandError::invalid)?;
     if args.config.check {
         crate::output::remark(&format!(
             "{}: keys and values are valid; the login and the data are read only at a start",
@@ -113,7 +113,7 @@ async fn serve(
     mut stop: signals::Stop,
     mut upgrade: signals::Upgrade,
     mut reload: signals::Reload,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CommandError> {
     let mut rested = Instant::now();
     let ending = loop {
         let is_alive = async || handle.is_alive().await;
@@ -153,12 +153,12 @@ async fn serve(
     }
 }
 
-fn at_once(why: &str) -> Failure {
+fn at_once(why: &str) -> CommandError {
     tracing::warn!(why, "the agent ended at once");
     let sentence = format!("the agent ended at once: {why}; every instance stays as it is");
-    Failure::fatal(sentence)
+    CommandError::fatal(sentence)
 }
 
-fn failure(why: Error) -> Failure {
-    Failure::fatal(why)
+fn failure(why: Error) -> CommandError {
+    CommandError::fatal(why)
 }

@@ -77,7 +77,7 @@ impl Expected {
 
 /// An optional reason.
 #[derive(Debug, Clone, Args)]
-pub struct Because {
+pub struct ReasonArgs {
     /// Reason, shown to other operators
     #[arg(long, value_parser = Note::new, default_value = "", hide_default_value = true)]
     pub reason: Note,
@@ -85,7 +85,7 @@ pub struct Because {
 
 /// The reason for a pause or a pin, and its end.
 #[derive(Debug, Args)]
-pub struct Lasting {
+pub struct ExpiryArgs {
     /// Reason, shown to other operators
     #[arg(long, value_parser = Note::new)]
     pub reason: Note,
@@ -97,7 +97,7 @@ pub struct Lasting {
     until: Option<Timestamp>,
 }
 
-impl Lasting {
+impl ExpiryArgs {
     /// The end that the options name.
     pub fn end(&self) -> Result<End, Error> {
         End::of(self.length, self.until)

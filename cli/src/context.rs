@@ -2,7 +2,7 @@
 
 use crate::{
     args::Global,
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::{Home, Reach},
     output::{self, Out, escape},
 };
@@ -45,7 +45,7 @@ impl Context {
     }
 
     /// The options of a client. The author of a change is `--actor`, or else `$USER`.
-    pub fn options(&self, reach: &Reach) -> Result<Options, Failure> {
+    pub fn options(&self, reach: &Reach) -> Result<Options, CommandError> {
         let user = || Note::new(&std::env::var("USER").ok()?).ok();
         Ok(Options::default()
             .with_deadline(self.global.deadline())
@@ -65,13 +65,13 @@ impl Context {
     ///
     /// # Errors
     /// When no server answers; a retry is safe.
-    pub async fn ops(&self) -> Result<Ops, Failure> {
+    pub async fn ops(&self) -> Result<Ops, CommandError> {
         let connect = async || {
             let reach = Reach::find(&self.global).await?;
             match self.connect(&reach).await? {
                 Ok(client) => Ok((client, reach)),
                 Err(why @ Error::Unreachable { .. }) if reach.login.is_none() && self.global.server.is_empty() => {
-                    Err(Failure::from(why).and(&format!(
+                    Err(CommandError::from(why).and(&format!(
                         "these are the addresses of `tenure dev`, because {} has no login: set TENURE_DIR, or give \
                          --login or --server",
                         Home::find().config.display()
@@ -104,7 +104,7 @@ impl Context {
     }
 
     /// A server writes its login before it answers. A command that follows `tenure server &` would fail in between.
-    async fn connect(&self, reach: &Reach) -> Result<Result<Client, Error>, Failure> {
+    async fn connect(&self, reach: &Reach) -> Result<Result<Client, Error>, CommandError> {
         let is_named = self.global.login.is_some() || !self.global.server.is_empty();
         let is_own = reach.login.is_some() && !is_named;
         loop {
@@ -121,7 +121,11 @@ impl Context {
     ///
     /// # Errors
     /// Rejected, refused, unreachable, or of unknown outcome.
-    pub async fn execute(&self, what: impl ToString, command: Command) -> Result<Exit, Failure> {
+    pub async fn execute(
+        &self,
+        what: impl ToString,
+        command: Command,
+    ) -> Result<Exit, CommandError> {
         self.done(&self.ops().await?.execute(what, command).await?)
     }
 
@@ -129,7 +133,7 @@ impl Context {
     ///
     /// # Errors
     /// When stdout cannot be written to.
-    pub fn done(&self, done: &DoneView) -> Result<Exit, Failure> {
+    pub fn done(&self, done: &DoneView) -> Result<Exit, CommandError> {
         let text = || format!("{} (revision {})", escape(&done.what), done.revision);
         self.out.show(done, text).map(|()| Exit::Ok)
     }
@@ -138,7 +142,7 @@ impl Context {
     ///
     /// # Errors
     /// When stdout cannot be written to.
-    pub fn say(&self, what: &str) -> Result<Exit, Failure> {
+    pub fn say(&self, what: &str) -> Result<Exit, CommandError> {
         let shape = serde_json::json!({ "what": what });
         self.out.show(&shape, || escape(what)).map(|()| Exit::Ok)
     }

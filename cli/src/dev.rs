@@ -2,19 +2,21 @@
 
 use crate::{
     context::Context,
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
 };
 pub use tenure_demo::{Options as DevArgs, Part as DevPart};
 
-pub async fn run(args: DevArgs, context: &Context) -> Result<Exit, Failure> {
+pub async fn run(args: DevArgs, context: &Context) -> Result<Exit, CommandError> {
     if context.out.json {
-        return Err(Failure::invalid("`dev` prints no JSON: leave --json out"));
+        return Err(CommandError::invalid(
+            "`dev` prints no JSON: leave --json out",
+        ));
     }
-    tenure_demo::run(args).await.map_err(Failure::local)?;
+    tenure_demo::run(args).await.map_err(CommandError::local)?;
     Ok(Exit::Ok)
 }
 
-pub async fn part(part: DevPart) -> Result<Exit, Failure> {
-    part.run().await.map_err(Failure::local)?;
+pub async fn part(part: DevPart) -> Result<Exit, CommandError> {
+    part.run().await.map_err(CommandError::local)?;
     Ok(Exit::Ok)
 }

@@ -52,14 +52,14 @@ impl From<Severity> for Exit {
 /// Why a command failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{shown}")]
-pub struct Failure {
+pub struct CommandError {
     /// What the command prints.
     pub shown: ops::OpsError,
     /// The exit code that the command ends with.
     pub exit: Exit,
 }
 
-impl Failure {
+impl CommandError {
     /// A failure with the exit code of its kind.
     pub fn new(kind: OpsErrorKind, sentence: impl ToString) -> Self {
         ops::OpsError::new(kind, sentence).into()
@@ -92,7 +92,7 @@ impl Failure {
     }
 }
 
-impl From<ops::OpsError> for Failure {
+impl From<ops::OpsError> for CommandError {
     fn from(shown: ops::OpsError) -> Self {
         use OpsErrorKind::*;
         let exit = match shown.kind {
@@ -103,7 +103,7 @@ impl From<ops::OpsError> for Failure {
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CommandError {
     fn from(error: Error) -> Self {
         // A monitoring check without a valid login cannot tell the cluster's health.
         let has_no_login = matches!(
@@ -150,7 +150,11 @@ mod tests {
             (refused(Refusal::Held { code: 5 }), 1),
         ];
         for (error, code) in table {
-            assert_eq!(Failure::from(error.clone()).exit.code(), code, "{error:?}");
+            assert_eq!(
+                CommandError::from(error.clone()).exit.code(),
+                code,
+                "{error:?}"
+            );
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Where this machine keeps the files of Tenure, and which login a command uses.
 
-use crate::{args::Global, exit::Failure};
+use crate::{args::Global, exit::CommandError};
 use std::{os::unix::fs::MetadataExt, path::PathBuf, time::Duration};
 use tenure_client::Login;
 use tenure_core::Endpoint;
@@ -74,7 +74,7 @@ impl Home {
     ///
     /// # Errors
     /// When `chown` fails; a retry is safe.
-    pub fn hand_over(&self) -> Result<(), Failure> {
+    pub fn hand_over(&self) -> Result<(), CommandError> {
         if !self.is_of_units() {
             return Ok(());
         }
@@ -94,7 +94,7 @@ impl Home {
             .args([&self.data, &self.data]);
         match chown.args(files.filter(is_ours)).status() {
             Ok(status) if status.success() => Ok(()),
-            ended => Err(Failure::local(format!(
+            ended => Err(CommandError::local(format!(
                 "the files are written, but still belong to root ({ended:?}): give them to the owner of {}",
                 self.data.display()
             ))),
@@ -135,13 +135,13 @@ impl Reach {
     ///
     /// # Errors
     /// When this machine's server has not started within the deadline.
-    pub async fn find(global: &Global) -> Result<Self, Failure> {
+    pub async fn find(global: &Global) -> Result<Self, CommandError> {
         let login = global.login.clone().or_else(|| Home::find().any_login());
         let until = Instant::now() + global.deadline();
         let is_own = global.login.is_none() && global.server.is_empty();
         while let Some(path) = login.as_ref().filter(|it| is_own && !it.exists()) {
             if Instant::now() >= until {
-                return Err(Failure::local(format!(
+                return Err(CommandError::local(format!(
                     "the server of this machine has never run, so {} is missing: start `tenure server`",
                     path.display()
                 )));
@@ -177,7 +177,7 @@ impl Reach {
     ///
     /// # Errors
     /// When the file is missing, damaged, or open to other users.
-    pub fn login(&self) -> Result<Option<Login>, Failure> {
+    pub fn login(&self) -> Result<Option<Login>, CommandError> {
         Ok(self.login.as_ref().map(Login::load).transpose()?)
     }
 }
@@ -198,11 +198,11 @@ impl ConfigArgs {
     ///
     /// # Errors
     /// When no file was named, and the usual one does not exist.
-    pub fn file(&self, usual: PathBuf) -> Result<PathBuf, Failure> {
+    pub fn file(&self, usual: PathBuf) -> Result<PathBuf, CommandError> {
         match &self.config {
             Some(named) => Ok(named.clone()),
             None if usual.exists() => Ok(usual),
-            None => Err(Failure::invalid(format!(
+            None => Err(CommandError::invalid(format!(
                 "{} does not exist: run `tenure init` or `tenure join`, set TENURE_DIR as you did then, or give --config",
                 usual.display()
             ))),

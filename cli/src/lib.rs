@@ -19,7 +19,7 @@ mod signals;
 use clap::FromArgMatches;
 use commands::Cli;
 use context::Context;
-use exit::{Exit, Failure};
+use exit::{CommandError, Exit};
 use std::process::ExitCode;
 
 /// Runs the command that the process's arguments name, and returns its exit code.
@@ -47,17 +47,17 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+fn runtime() -> Result<tokio::runtime::Runtime, CommandError> {
     let built = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
-    built.map_err(|why| Failure::local(format!("cannot start the async runtime: {why}")))
+    built.map_err(|why| CommandError::local(format!("cannot start the async runtime: {why}")))
 }
 
 /// Prints help, the version, or a usage error. Only a usage error is a failure.
 fn usage(why: &clap::Error) -> ExitCode {
     if why.use_stderr() && std::env::args_os().any(|it| it == "--json") {
-        output::Out::new(true).failure(&Failure::invalid(why.render()));
+        output::Out::new(true).failure(&CommandError::invalid(why.render()));
         return Exit::Unknown.into();
     }
     // If neither stdout nor stderr is writable, the exit code alone reports the result.

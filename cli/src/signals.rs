@@ -1,6 +1,6 @@
 //! The signals that stop a process, for good or for an upgrade, and the one that reloads it.
 
-use crate::exit::Failure;
+use crate::exit::CommandError;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Receives SIGINT, SIGTERM and SIGHUP. No signal is missed after [`Stop::new`].
@@ -17,7 +17,7 @@ impl Stop {
     ///
     /// # Errors
     /// When the system refuses; a retry cannot help.
-    pub fn new(stops_at_hangup: bool) -> Result<Self, Failure> {
+    pub fn new(stops_at_hangup: bool) -> Result<Self, CommandError> {
         Ok(Self {
             interrupt: take(SignalKind::interrupt())?,
             terminate: take(SignalKind::terminate())?,
@@ -48,7 +48,7 @@ impl Upgrade {
     ///
     /// # Errors
     /// When the system refuses; a retry cannot help.
-    pub fn new() -> Result<Self, Failure> {
+    pub fn new() -> Result<Self, CommandError> {
         take(SignalKind::user_defined2()).map(Self)
     }
 
@@ -67,7 +67,7 @@ impl Reload {
     ///
     /// # Errors
     /// When the system refuses; a retry cannot help.
-    pub fn new() -> Result<Self, Failure> {
+    pub fn new() -> Result<Self, CommandError> {
         take(SignalKind::hangup()).map(Self)
     }
 
@@ -77,6 +77,6 @@ impl Reload {
     }
 }
 
-fn take(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|why| Failure::local(format!("cannot handle signals: {why}")))
+fn take(kind: SignalKind) -> Result<Signal, CommandError> {
+    signal(kind).map_err(|why| CommandError::local(format!("cannot handle signals: {why}")))
 }

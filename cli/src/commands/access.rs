@@ -3,7 +3,7 @@
 use super::Context;
 use crate::{
     args::{self, Values},
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::Reach,
     output::{self, Out, dash},
 };
@@ -21,14 +21,14 @@ use tenure_core::{LoginName, NodeName, ServiceName};
 #[derive(Debug, Args)]
 pub struct InviteArgs {
     #[command(subcommand)]
-    whom: Whom,
+    whom: Invitee,
     /// How long the invite is valid, at most 168h
     #[arg(long = "for", global = true, value_name = "TIME", default_value = "1h", value_parser = args::duration)]
     valid: Duration,
 }
 
 #[derive(Debug, Subcommand)]
-enum Whom {
+enum Invitee {
     /// Invite servers; each becomes a voter once it runs
     #[command(after_help = "Example:\n  tenure invite server --uses 2")]
     Server {
@@ -75,7 +75,7 @@ Example:
 
 /// The commands of `access`.
 #[derive(Debug, Subcommand)]
-pub enum AccessCommand {
+pub enum AccessSubcommand {
     /// List servers, nodes, logins and open invites
     #[command(after_help = "Example:\n  tenure access who")]
     Who,
@@ -149,11 +149,11 @@ fn role(text: &str) -> Result<AccessRole, String> {
     role.ok_or_else(|| "it must be reader, service, operator or admin".to_owned())
 }
 
-pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, CommandError> {
     let terms = |role, name: &str| TokenOptions::new(role, name).with_valid(args.valid);
     let all = match args.whom {
-        Whom::Server { uses } => vec![terms(AccessRole::Server, "").with_uses(uses)],
-        Whom::Node {
+        Invitee::Server { uses } => vec![terms(AccessRole::Server, "").with_uses(uses)],
+        Invitee::Node {
             names,
             services,
             uses,
@@ -162,7 +162,7 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
                 .with_services(services)
                 .with_uses(uses),
         ],
-        Whom::Node {
+        Invitee::Node {
             names, services, ..
         } => {
             let one = |name: &NodeName| {
@@ -170,7 +170,7 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
             };
             names.iter().map(one).collect()
         }
-        Whom::Login {
+        Invitee::Login {
             name,
             role,
             services,
@@ -203,24 +203,27 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
     Ok(Exit::Ok)
 }
 
-pub(super) async fn access(command: AccessCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn access(
+    command: AccessSubcommand,
+    context: &Context,
+) -> Result<Exit, CommandError> {
     let access = async || context.ops().await.map(|it| it.client().access());
     match command {
-        AccessCommand::Who => {
+        AccessSubcommand::Who => {
             let entries = context.ops().await?.who().await?;
             context
                 .out
                 .show(&entries, || table(context.out, &entries))
                 .map(|()| Exit::Ok)
         }
-        AccessCommand::Revoke { kind, name, now } => {
+        AccessSubcommand::Revoke { kind, name, now } => {
             let done = access()
                 .await?
                 .revoke(&format!("{kind}/{name}"), now)
                 .await?;
             context.done(&DoneView::new(format!("{kind} {name} revoked"), done))
         }
-        AccessCommand::Set { kind, name, rights } => {
+        AccessSubcommand::Set { kind, name, rights } => {
             let ((role, [allow, deny]), whom) =
                 (parse_rights(&rights.values)?, format!("{kind}/{name}"));
             let done = access()
@@ -229,20 +232,21 @@ pub(super) async fn access(command: AccessCommand, context: &Context) -> Result<
                 .await?;
             context.done(&DoneView::new(format!("rights of {kind} {name} set"), done))
         }
-        AccessCommand::Renew => {
+        AccessSubcommand::Renew => {
             access().await?.renew(true).await?;
             context.say("the key was replaced")
         }
-        AccessCommand::Authority(AuthorityCommand::New { file }) => {
-            tenure_server::new_authority(&file).map_err(Failure::local)?;
+        AccessSubcommand::Authority(AuthorityCommand::New { file }) => {
+            tenure_server::new_authority(&file).map_err(CommandError::local)?;
             context.say(&format!(
                 "{} has the key; give it to the servers alone",
                 file.display()
             ))
         }
-        AccessCommand::Authority(AuthorityCommand::Show) => {
-            let none =
-                || Failure::invalid("there is no login here: run `tenure join`, or give --login");
+        AccessSubcommand::Authority(AuthorityCommand::Show) => {
+            let none = || {
+                CommandError::invalid("there is no login here: run `tenure join`, or give --login")
+            };
             let login = Reach::find(&context.global).await?.login()?;
             let pem = login.ok_or_else(none)?.authorities_pem();
             context
@@ -250,14 +254,14 @@ pub(super) async fn access(command: AccessCommand, context: &Context) -> Result<
                 .show(&json!({ "pem": pem }), || pem)
                 .map(|()| Exit::Ok)
         }
-        AccessCommand::Authority(AuthorityCommand::Rotate { finish: false, .. }) => {
+        AccessSubcommand::Authority(AuthorityCommand::Rotate { finish: false, .. }) => {
             let what = "the new authority signs now; run this again with --finish in some seconds";
             context.done(&DoneView::new(
                 what,
                 access().await?.rotate_authority().await?,
             ))
         }
-        AccessCommand::Authority(AuthorityCommand::Rotate { force, .. }) => {
+        AccessSubcommand::Authority(AuthorityCommand::Rotate { force, .. }) => {
             let done = access().await?.finish_rotation(force).await?;
             context.done(&DoneView::new("the old authority is retired", done))
         }
@@ -267,10 +271,10 @@ pub(super) async fn access(command: AccessCommand, context: &Context) -> Result<
 /// The new role, the services to allow, and those to deny.
 fn parse_rights(
     given: &[values::Pair],
-) -> Result<(Option<AccessRole>, [Vec<ServiceName>; 2]), Failure> {
+) -> Result<(Option<AccessRole>, [Vec<ServiceName>; 2]), CommandError> {
     let (mut new_role, [mut allow, mut deny]) = (None, [vec![], vec![]]);
     for (key, value) in given {
-        let wrong = |why: String| Failure::invalid(format!("{key}={value}: {why}"));
+        let wrong = |why: String| CommandError::invalid(format!("{key}={value}: {why}"));
         let names = value
             .split(',')
             .map(ServiceName::new)

@@ -4,7 +4,7 @@
 
 use super::{Context, check::Checked};
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::Home,
     output::lines,
 };
@@ -69,11 +69,11 @@ struct Adoption {
     next: Vec<String>,
 }
 
-pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, CommandError> {
     let home = Home::find();
     if !home.agent().exists() {
         let file = home.agent();
-        return Err(Failure::invalid(format!(
+        return Err(CommandError::invalid(format!(
             "{} does not exist: run `tenure join` with an invite for a node first",
             file.display()
         )));
@@ -91,15 +91,17 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Fail
         .map(|it| it.ip())
         .filter(|it| !it.is_unspecified());
     let ip = ip.ok_or_else(|| {
-        Failure::invalid("agent.toml does not tell this machine's address: set pledge.listen there")
+        CommandError::invalid(
+            "agent.toml does not tell this machine's address: set pledge.listen there",
+        )
     })?;
     let stores = match args.driver.as_deref().zip(args.port) {
         Some((driver, port)) => vec![(driver, SocketAddr::new(ip, port))],
         None => stores(ip, args.port)?,
     };
     for (driver, address) in stores {
-        let endpoint = Endpoint::new(&address.to_string()).map_err(Failure::invalid)?;
-        let usual = || ServiceName::new(&format!("{driver}-server")).map_err(Failure::invalid);
+        let endpoint = Endpoint::new(&address.to_string()).map_err(CommandError::invalid)?;
+        let usual = || ServiceName::new(&format!("{driver}-server")).map_err(CommandError::invalid);
         adoption
             .adopt(
                 driver,
@@ -134,9 +136,9 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Fail
     Ok(Exit::ok_if(is_done))
 }
 
-fn password_in(file: &Path) -> Result<String, Failure> {
+fn password_in(file: &Path) -> Result<String, CommandError> {
     let wrong = |why: &dyn std::fmt::Display| {
-        Failure::invalid(format!(
+        CommandError::invalid(format!(
             "{}: {why}; name a file with one password",
             file.display()
         ))
@@ -149,7 +151,7 @@ fn password_in(file: &Path) -> Result<String, Failure> {
 }
 
 /// The driver and the address of each store that listens at `ip`.
-fn stores(ip: IpAddr, port: Option<u16>) -> Result<Vec<(&'static str, SocketAddr)>, Failure> {
+fn stores(ip: IpAddr, port: Option<u16>) -> Result<Vec<(&'static str, SocketAddr)>, CommandError> {
     let (mut found, mut hidden) = (Vec::new(), String::new());
     for process in pid::listeners() {
         let Some((_, driver)) = PROGRAMS.iter().find(|it| it.0 == process.program) else {
@@ -179,7 +181,7 @@ fn stores(ip: IpAddr, port: Option<u16>) -> Result<Vec<(&'static str, SocketAddr
     // A store that saves its data has a child with the same socket.
     found.dedup();
     match found.is_empty() {
-        true => Err(Failure::invalid(format!(
+        true => Err(CommandError::invalid(format!(
             "no Redis, Valkey, MariaDB or MySQL is seen to listen at {ip}; start it and run this as root, or give --driver and --port{hidden}"
         ))),
         false => Ok(found),
@@ -187,8 +189,8 @@ fn stores(ip: IpAddr, port: Option<u16>) -> Result<Vec<(&'static str, SocketAddr
 }
 
 impl Adoption {
-    fn config(&self) -> Result<AgentConfig, Failure> {
-        crate::agent::load(&self.home.agent()).map_err(Failure::invalid)
+    fn config(&self) -> Result<AgentConfig, CommandError> {
+        crate::agent::load(&self.home.agent()).map_err(CommandError::invalid)
     }
 
     async fn adopt(
@@ -196,7 +198,7 @@ impl Adoption {
         driver: &str,
         service: ServiceName,
         endpoint: Endpoint,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandError> {
         let config = self.config()?;
         let listed = config.service_at(&endpoint);
         let service = listed.cloned().unwrap_or(service);
@@ -205,7 +207,7 @@ impl Adoption {
         let (found, password) = if listed.is_some() {
             let own = Launch::new(config.clone())
                 .drivers()
-                .map_err(Failure::invalid)?
+                .map_err(CommandError::invalid)?
                 .remove(&service);
             (inspect(own).await, None)
         } else if config.services().any(|it| *it.0 == service) {
@@ -313,10 +315,10 @@ impl Adoption {
         driver: &str,
         endpoint: &Endpoint,
         password: Option<&PathBuf>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandError> {
         let file = self.home.agent();
         let failed =
-            |why| Failure::local(format!("cannot add {service} to {}: {why}", file.display()));
+            |why| CommandError::local(format!("cannot add {service} to {}: {why}", file.display()));
         let mut more = format!(
             "\n[[services]]\nname = \"{service}\"\ndriver = \"{driver}\"\nendpoint = \"{endpoint}\"\n"
         );
@@ -324,7 +326,7 @@ impl Adoption {
             password.map(|it| format!("settings.password_file = {}\n", super::join::quoted(it))),
         );
         AgentConfig::parse(&file, &(fs::read_to_string(&file).map_err(failed)? + &more))
-            .map_err(Failure::invalid)?;
+            .map_err(CommandError::invalid)?;
         let mut open = fs::OpenOptions::new()
             .append(true)
             .open(&file)

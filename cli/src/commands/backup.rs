@@ -2,7 +2,7 @@
 
 use super::{Context, cluster::agreed, join};
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::Home,
     output::{self, lines},
 };
@@ -114,27 +114,27 @@ impl Contents {
     }
 }
 
-fn passphrase(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
+fn passphrase(file: Option<&PathBuf>) -> Result<Option<String>, CommandError> {
     file.map(|it| tenure_server::passphrase(it))
         .transpose()
-        .map_err(Failure::invalid)
+        .map_err(CommandError::invalid)
 }
 
-pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, CommandError> {
     let passphrase = passphrase(args.passphrase_file.as_ref())?;
     if !args.check {
-        let mut new = NewBackup::create(&args.file).map_err(Failure::local)?;
+        let mut new = NewBackup::create(&args.file).map_err(CommandError::local)?;
         let admin = context.ops().await?.client().admin();
         admin
             .backup(passphrase.as_deref(), |bytes| {
-                new.write(bytes).map_err(Failure::local)
+                new.write(bytes).map_err(CommandError::local)
             })
             .await?;
-        new.finish(drop).map_err(Failure::local)?;
+        new.finish(drop).map_err(CommandError::local)?;
     }
-    let backup = Backup::read(&args.file).map_err(Failure::fatal)?;
+    let backup = Backup::read(&args.file).map_err(CommandError::fatal)?;
     if let Some(passphrase) = passphrase.filter(|_| !backup.label.keys.is_empty()) {
-        tenure_server::unseal(&backup.label.keys, &passphrase).map_err(Failure::fatal)?;
+        tenure_server::unseal(&backup.label.keys, &passphrase).map_err(CommandError::fatal)?;
     }
     let contents = Contents::of(&backup);
     context.out.show(&contents, || {
@@ -148,20 +148,20 @@ pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, 
     Ok(Exit::Ok)
 }
 
-pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit, CommandError> {
     let home = Home::find();
     let file = args.config.clone().unwrap_or_else(|| home.server());
     let config = file
         .exists()
         .then(|| ServerConfig::load(&file))
         .transpose()
-        .map_err(Failure::invalid)?;
+        .map_err(CommandError::invalid)?;
     let source = args
         .source
         .as_deref()
         .or(config.as_ref().map(ServerConfig::data_dir));
     let source = source.ok_or_else(|| {
-        Failure::invalid(format!(
+        CommandError::invalid(format!(
             "{} does not exist: name a backup, or give --config",
             file.display()
         ))
@@ -184,7 +184,7 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
         None => {
             let text = new_config(&args, &home, &backup)?;
             (
-                ServerConfig::parse(&file, &text).map_err(Failure::invalid)?,
+                ServerConfig::parse(&file, &text).map_err(CommandError::invalid)?,
                 Some(text),
             )
         }
@@ -197,7 +197,7 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
     let (server, is_secure) = (config.server(), config.is_secure() || keys.is_new);
     let recovery = RestorePlan::plan(config, backup, &keys, actor)
         .await
-        .map_err(Failure::fatal)?;
+        .map_err(CommandError::fatal)?;
     plan.push(format!("server {server} at {} becomes the only server; the earlier content of its folder stays in {}", recovery.api(), recovery.aside.display()));
     plan.extend(consequences(&recovery, is_secure));
     plan.iter().for_each(|it| output::remark(it));
@@ -205,7 +205,7 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
         output::remark("nothing was changed");
         return Ok(Exit::Warning);
     }
-    recovery.carry_out().await.map_err(Failure::fatal)?;
+    recovery.carry_out().await.map_err(CommandError::fatal)?;
     text.map(|it| join::create(&file, &it)).transpose()?;
     let shape = serde_json::json!({ "server": server, "revision": recovery.state.revision(), "plan": plan });
     let next = [
@@ -223,27 +223,28 @@ fn is_topology(source: &Path) -> bool {
     source.extension().is_some_and(|it| it == "toml")
 }
 
-async fn read(source: &Path, cluster: Option<&str>) -> Result<Backup, Failure> {
+async fn read(source: &Path, cluster: Option<&str>) -> Result<Backup, CommandError> {
     if source.is_dir() {
-        return Backup::of_folder(source).await.map_err(Failure::fatal);
+        return Backup::of_folder(source).await.map_err(CommandError::fatal);
     }
     if !is_topology(source) {
-        return Backup::read(source).map_err(Failure::fatal);
+        return Backup::read(source).map_err(CommandError::fatal);
     }
     let cluster = cluster.ok_or_else(|| {
-        Failure::invalid("a topology file does not name its cluster: give --cluster")
+        CommandError::invalid("a topology file does not name its cluster: give --cluster")
     })?;
     let name = source.display().to_string();
     let text = std::fs::read_to_string(source)
-        .map_err(|why| Failure::invalid(format!("{name}: {why}")))?;
-    RestorePlan::of_topology(cluster, &topology::parse(&name, &text)?).map_err(Failure::invalid)
+        .map_err(|why| CommandError::invalid(format!("{name}: {why}")))?;
+    RestorePlan::of_topology(cluster, &topology::parse(&name, &text)?)
+        .map_err(CommandError::invalid)
 }
 
 /// The configuration of a server with an id that no earlier server had.
-fn new_config(args: &RestoreArgs, home: &Home, backup: &Backup) -> Result<String, Failure> {
+fn new_config(args: &RestoreArgs, home: &Home, backup: &Backup) -> Result<String, CommandError> {
     let address = args
         .address
-        .ok_or_else(|| Failure::invalid("this machine has no server yet: give --address"))?;
+        .ok_or_else(|| CommandError::invalid("this machine has no server yet: give --address"))?;
     let (raft, api) = join::addresses(address, args.port);
     join::check_free(&[raft, api])?;
     let id = Era(backup.state.era().0 + 1).first_server();

@@ -2,7 +2,7 @@
 
 use super::Context;
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::{self, Out, lines},
 };
 use clap::Args;
@@ -24,7 +24,7 @@ pub struct BalanceArgs {
     yes: bool,
 }
 
-pub(super) async fn run(args: BalanceArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(args: BalanceArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let mut view = ops.balance().await?;
     if args.yes {

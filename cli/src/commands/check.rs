@@ -5,7 +5,7 @@ mod network;
 
 use super::Context;
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::Home,
     output::lines,
 };
@@ -90,7 +90,7 @@ impl Checked {
     }
 }
 
-pub(super) async fn run(CheckArgs {}: CheckArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(CheckArgs {}: CheckArgs, context: &Context) -> Result<Exit, CommandError> {
     let checks = all(context).await;
     let status = Checked::worst(&checks);
     let shape = serde_json::json!({ "status": status, "checks": checks });

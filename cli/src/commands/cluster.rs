@@ -3,7 +3,7 @@
 use super::{Context, balance, import, may_stop, watch};
 use crate::{
     args::{Expected, Values},
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::{self, dash, lines},
 };
 use clap::{Args, Subcommand};
@@ -38,7 +38,7 @@ Example:
     #[command(
         after_help = "Exit code 0 when the two are equal, 1 when not.\n\nExample:\n  tenure cluster plan topology.toml"
     )]
-    Plan(Wanted),
+    Plan(TopologyArgs),
     /// Carry out the steps that bring the cluster to a topology file
     #[command(after_help = "\
 Up to 4096 steps are one change: all of them take effect, or none. More steps are applied in several changes.
@@ -49,7 +49,7 @@ Example:
   tenure cluster apply topology.toml --yes")]
     Apply {
         #[command(flatten)]
-        wanted: Wanted,
+        wanted: TopologyArgs,
         /// Apply without asking
         #[arg(short, long)]
         yes: bool,
@@ -81,7 +81,7 @@ Example:
 
 /// A topology file, and whether to remove what it does not name.
 #[derive(Debug, Args)]
-pub struct Wanted {
+pub struct TopologyArgs {
     /// Topology file
     file: PathBuf,
     /// Also remove what the file does not name
@@ -89,7 +89,7 @@ pub struct Wanted {
     remove: bool,
 }
 
-pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Exit, CommandError> {
     match command {
         ClusterCommand::Show => {
             let shown = context.ops().await?.cluster().await?;
@@ -130,7 +130,7 @@ pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Ex
     }
 }
 
-async fn versions(context: &Context) -> Result<Exit, Failure> {
+async fn versions(context: &Context) -> Result<Exit, CommandError> {
     let now = context.ops().await?.versions().await?;
     let text = || {
         let table = context.out.table(
@@ -171,11 +171,12 @@ pub(super) fn keys<T: Serialize + JsonSchema>(value: &T) -> String {
     lines(described(value).into_iter().map(line))
 }
 
-async fn plan(wanted: &Wanted, context: &Context) -> Result<PlanView, Failure> {
+async fn plan(wanted: &TopologyArgs, context: &Context) -> Result<PlanView, CommandError> {
     let file = wanted.file.display().to_string();
     let text = std::fs::read_to_string(&wanted.file);
-    let text = text
-        .map_err(|why| Failure::invalid(format!("{file}: {why}; name a readable topology file")))?;
+    let text = text.map_err(|why| {
+        CommandError::invalid(format!("{file}: {why}; name a readable topology file"))
+    })?;
     let topology = topology::parse(&file, &text)?;
     Ok(context.ops().await?.plan(&topology, wanted.remove).await?)
 }
@@ -196,7 +197,7 @@ fn describe(plan: &PlanView) -> String {
     lines(steps.chain(holds).chain(done))
 }
 
-async fn apply(wanted: &Wanted, yes: bool, context: &Context) -> Result<Exit, Failure> {
+async fn apply(wanted: &TopologyArgs, yes: bool, context: &Context) -> Result<Exit, CommandError> {
     let mut plan = plan(wanted, context).await?;
     let asks = !plan.steps.is_empty() && !yes;
     if asks {
@@ -211,7 +212,7 @@ async fn apply(wanted: &Wanted, yes: bool, context: &Context) -> Result<Exit, Fa
         .await?
         .apply(&mut plan)
         .await
-        .map_err(Failure::from)
+        .map_err(CommandError::from)
     {
         return Err(match plan.revision {
             Some(_) => why
@@ -225,14 +226,16 @@ async fn apply(wanted: &Wanted, yes: bool, context: &Context) -> Result<Exit, Fa
 }
 
 /// Asks the operator at the terminal.
-pub(super) fn agreed(what: &str) -> Result<bool, Failure> {
+pub(super) fn agreed(what: &str) -> Result<bool, CommandError> {
     if !io::stdin().is_terminal() {
-        return Err(Failure::invalid(format!(
+        return Err(CommandError::invalid(format!(
             "cannot ask for confirmation of {what}, because stdin is no terminal: repeat with --yes"
         )));
     }
     output::remark(&format!("Carry out {what}? Type yes:"));
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(Failure::local)?;
+    io::stdin()
+        .read_line(&mut answer)
+        .map_err(CommandError::local)?;
     Ok(matches!(answer.trim(), "yes" | "y"))
 }

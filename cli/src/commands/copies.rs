@@ -6,7 +6,7 @@ mod status;
 use super::Context;
 use crate::{
     args::OfNode,
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::{Bar, Out, amount, lines, remark},
 };
 use clap::{Args, Subcommand};
@@ -18,7 +18,7 @@ use tenure_core::{ServiceName, Severity, Zone, copies::ItemName, wording::join};
 
 /// The commands of `copies`.
 #[derive(Debug, Subcommand)]
-pub enum CopiesCommand {
+pub enum CopiesSubcommand {
     #[command(flatten)]
     Data(data::DataCommand),
     /// Show how many items lack copies, how much each node holds, and the progress of the repair
@@ -154,21 +154,24 @@ pub struct RebalanceArgs {
     cancel: bool,
 }
 
-pub(super) async fn run(command: CopiesCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(
+    command: CopiesSubcommand,
+    context: &Context,
+) -> Result<Exit, CommandError> {
     match command {
-        CopiesCommand::Data(command) => data::run(command, context).await,
-        CopiesCommand::Status { service, wait } => status::run(service, wait, context).await,
-        CopiesCommand::List(args) => list(args, context).await,
-        CopiesCommand::Locate { item, of, zone } => {
+        CopiesSubcommand::Data(command) => data::run(command, context).await,
+        CopiesSubcommand::Status { service, wait } => status::run(service, wait, context).await,
+        CopiesSubcommand::List(args) => list(args, context).await,
+        CopiesSubcommand::Locate { item, of, zone } => {
             let found = context.ops().await?.locate(of.service, item, zone).await?;
             let (read, write) = (join(&found.read, " "), join(&found.write, " "));
             let text = || format!("version {}\nread {read}\nwrite {write}", found.version);
             context.out.show(&found, text).map(|()| Exit::Ok)
         }
-        CopiesCommand::Verify(args) => verify(args, context).await,
-        CopiesCommand::Rebalance(args) if args.dry_run => dry_run(args.of, context).await,
-        CopiesCommand::Rebalance(args) => rebalance(args, context).await,
-        CopiesCommand::Obstacles { of, limit } => {
+        CopiesSubcommand::Verify(args) => verify(args, context).await,
+        CopiesSubcommand::Rebalance(args) if args.dry_run => dry_run(args.of, context).await,
+        CopiesSubcommand::Rebalance(args) => rebalance(args, context).await,
+        CopiesSubcommand::Obstacles { of, limit } => {
             let all = context.ops().await?.obstacles(&of.node, limit).await?;
             context.out.show(&all, || match all.is_empty() {
                 true => format!("{} holds no copies of items", of.node),
@@ -185,7 +188,7 @@ pub(super) async fn run(command: CopiesCommand, context: &Context) -> Result<Exi
     }
 }
 
-async fn list(args: ListArgs, context: &Context) -> Result<Exit, Failure> {
+async fn list(args: ListArgs, context: &Context) -> Result<Exit, CommandError> {
     let ListArgs { after, limit, .. } = args;
     let which = match (args.items.is_empty(), args.under_replicated) {
         (false, _) => Selection::Named(args.items),
@@ -228,7 +231,7 @@ fn items(out: Out, all: &[ItemView]) -> String {
     })
 }
 
-async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, Failure> {
+async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let copies = ops.copies_of(args.of.service).await?;
     if args.cancel {
@@ -245,7 +248,7 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, Failure> {
         false => {
             let found = ops.items(Some(service.clone()), which).await?;
             if let Some(name) = found.missing.first() {
-                return Err(Failure::new(
+                return Err(CommandError::new(
                     OpsErrorKind::NotFound,
                     format!("there is no item {name}"),
                 ));
@@ -257,7 +260,9 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, Failure> {
     let mut bar = Bar::new(context.out.json || args.no_wait);
     let now = loop {
         let ended = || {
-            Failure::local("the leader changed, which ended the comparison: run the command again")
+            CommandError::local(
+                "the leader changed, which ended the comparison: run the command again",
+            )
         };
         let now = ops
             .copies(copies.service().clone())
@@ -299,7 +304,7 @@ fn verification(it: &VerifyStatus) -> String {
     )
 }
 
-async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Failure> {
+async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let copies = ops.copies_of(args.of.service).await?;
     let (action, told) = match (args.pause, args.cancel, args.resume) {
@@ -337,7 +342,7 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Failu
     Ok(Exit::ok_if(has_ended || !waits))
 }
 
-async fn dry_run(of: OfService, context: &Context) -> Result<Exit, Failure> {
+async fn dry_run(of: OfService, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let shown = ops.rebalance_dry_run(of.service).await?;
     let (it, holders) = (

@@ -8,7 +8,7 @@ mod tests;
 
 use crate::{
     context::Context,
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
 };
 use clap::Subcommand;
 use std::path::PathBuf;
@@ -37,7 +37,7 @@ Example:
     },
 }
 
-pub(super) async fn run(command: &ImportCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(command: &ImportCommand, context: &Context) -> Result<Exit, CommandError> {
     let ImportCommand::Sentinel {
         file,
         host,
@@ -47,8 +47,11 @@ pub(super) async fn run(command: &ImportCommand, context: &Context) -> Result<Ex
     let bytes = std::fs::read(file).map_err(|why| why.to_string());
     let setup =
         bytes.and_then(|it| sentinel::parse(&String::from_utf8_lossy(&it), host.as_deref()));
-    let mut setup = setup.map_err(|why| Failure::invalid(format!("{}: {why}", file.display())))?;
-    let notes = live::correct(&mut setup).await.map_err(Failure::fatal)?;
+    let mut setup =
+        setup.map_err(|why| CommandError::invalid(format!("{}: {why}", file.display())))?;
+    let notes = live::correct(&mut setup)
+        .await
+        .map_err(CommandError::fatal)?;
     let mut imported = files::of(&setup, cluster.as_str());
     imported.notes.splice(..0, notes);
     context.out.show(&imported, || {

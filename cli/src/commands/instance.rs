@@ -3,7 +3,7 @@
 use super::Context;
 use crate::{
     args::{self, Expected, Values},
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::{Out, dash},
 };
 use clap::{Args, Subcommand};
@@ -20,7 +20,7 @@ pub enum InstanceCommand {
     )]
     Add {
         #[command(flatten)]
-        place: Place,
+        place: InstanceArgs,
         /// Address of the instance
         #[arg(value_name = "HOST:PORT", value_parser = Endpoint::new)]
         endpoint: Endpoint,
@@ -36,7 +36,7 @@ Example:
   tenure service instance set redis-server db-4 preference=50")]
     Set {
         #[command(flatten)]
-        place: Place,
+        place: InstanceArgs,
         #[command(flatten)]
         wanted: Values,
         #[command(flatten)]
@@ -46,7 +46,7 @@ Example:
     #[command(after_help = "Example:\n  tenure service instance remove redis-server db-4")]
     Remove {
         #[command(flatten)]
-        place: Place,
+        place: InstanceArgs,
         #[command(flatten)]
         expected: Expected,
     },
@@ -54,17 +54,17 @@ Example:
 
 /// Names one instance by its service and node.
 #[derive(Debug, Args)]
-pub struct Place {
+pub struct InstanceArgs {
     /// Name of the service
     pub(super) service: ServiceName,
     /// Name of the node, or its number as id:7
     pub(super) node: NodeRef,
 }
 
-pub(super) async fn run(command: InstanceCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(command: InstanceCommand, context: &Context) -> Result<Exit, CommandError> {
     match command {
         InstanceCommand::Add {
-            place: Place { service, node },
+            place: InstanceArgs { service, node },
             endpoint,
             values,
         } => {
@@ -130,9 +130,9 @@ pub(super) async fn run(command: InstanceCommand, context: &Context) -> Result<E
 }
 
 async fn read(
-    Place { service, node }: &Place,
+    InstanceArgs { service, node }: &InstanceArgs,
     context: &Context,
-) -> Result<Arc<Instance>, Failure> {
+) -> Result<Arc<Instance>, CommandError> {
     let state = context.ops().await?.service_state(service).await?;
     let found = find_node(&state, node)
         .ok()
@@ -142,7 +142,7 @@ async fn read(
     );
     found
         .cloned()
-        .ok_or_else(|| Failure::new(OpsErrorKind::NotFound, why))
+        .ok_or_else(|| CommandError::new(OpsErrorKind::NotFound, why))
 }
 
 /// The instances as a table.

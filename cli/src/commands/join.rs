@@ -2,7 +2,7 @@
 
 use super::Context;
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::Home,
 };
 use clap::Args;
@@ -73,20 +73,20 @@ pub struct JoinArgs {
     again: bool,
 }
 
-pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandError> {
     let home = Home::find();
     let (raft, api) = addresses(args.address, args.port);
     let text = server_text(&home, args.cluster.as_str(), 1, (raft, api))
         + &format!("servers = [{{ id = 1, raft = \"{raft}\", api = \"{api}\" }}]\n");
     let config =
-        tenure_server::ServerConfig::parse(&home.server(), &text).map_err(Failure::invalid)?;
+        tenure_server::ServerConfig::parse(&home.server(), &text).map_err(CommandError::invalid)?;
     if home.server().exists() || config.login_file().exists() {
         return Err(has_server(&home));
     }
     check_free(&[raft, api])?;
     // An interrupted run may have left the key.
     if !config.authority_keys_file().exists() {
-        tenure_server::new_authority(&config.authority_keys_file()).map_err(Failure::local)?;
+        tenure_server::new_authority(&config.authority_keys_file()).map_err(CommandError::local)?;
     }
     create(&home.server(), &text)?;
     let next = &format!(
@@ -101,7 +101,7 @@ pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, Failure> 
     )
 }
 
-pub(super) async fn join(args: JoinArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn join(args: JoinArgs, context: &Context) -> Result<Exit, CommandError> {
     let invitation = Invitation::parse(&args.line)?;
     let joining = Joining {
         args,
@@ -126,9 +126,9 @@ struct Joining<'a> {
 }
 
 impl Joining<'_> {
-    async fn server(&self) -> Result<Exit, Failure> {
+    async fn server(&self) -> Result<Exit, CommandError> {
         if self.args.out.is_some() || self.args.again {
-            return Err(Failure::invalid(
+            return Err(CommandError::invalid(
                 "--out and --again are not for servers: a server joins with an empty folder",
             ));
         }
@@ -143,7 +143,8 @@ impl Joining<'_> {
         }
         let (raft, api) = addresses(self.address()?, self.args.port.unwrap_or(API_PORT));
         check_free(&[raft, api])?;
-        let endpoint = |it: SocketAddr| Endpoint::new(&it.to_string()).map_err(Failure::invalid);
+        let endpoint =
+            |it: SocketAddr| Endpoint::new(&it.to_string()).map_err(CommandError::invalid);
         // An interrupted run may have left the identity.
         let login = if path.exists() {
             Login::load(&path)?
@@ -155,7 +156,7 @@ impl Joining<'_> {
             self.enrol(place, &path).await?.login
         };
         let Principal::Server(id) = login.principal() else {
-            return Err(Failure::invalid(format!(
+            return Err(CommandError::invalid(format!(
                 "{} is not a server's identity",
                 path.display()
             )));
@@ -173,11 +174,11 @@ impl Joining<'_> {
         )
     }
 
-    async fn node(&self) -> Result<Exit, Failure> {
+    async fn node(&self) -> Result<Exit, CommandError> {
         let (file, state) = (self.home.agent(), self.home.data.join("agent"));
         let is_agent = self.args.out.is_none();
         let config = (is_agent && file.exists()).then(|| tenure_agent::AgentConfig::load(&file));
-        let config = config.transpose().map_err(Failure::invalid)?;
+        let config = config.transpose().map_err(CommandError::invalid)?;
         let path = self
             .args
             .out
@@ -187,7 +188,7 @@ impl Joining<'_> {
         if path.exists() && !self.args.again {
             // An interrupted run may have written only the identity.
             if is_agent && config.is_none() {
-                return Err(Failure::local(format!(
+                return Err(CommandError::local(format!(
                     "this node has joined, but {} is missing: restore it, or run `tenure join --again` with a new \
                      invite for this node",
                     file.display()
@@ -242,7 +243,7 @@ impl Joining<'_> {
         )
     }
 
-    async fn login(&self) -> Result<Exit, Failure> {
+    async fn login(&self) -> Result<Exit, CommandError> {
         let path = self.args.out.clone().unwrap_or_else(|| self.home.login());
         if path.exists() && !self.args.again {
             return self.unchanged(&path);
@@ -260,12 +261,12 @@ impl Joining<'_> {
         )
     }
 
-    async fn enrol(&self, place: JoinDetails, path: &Path) -> Result<Enrolled, Failure> {
+    async fn enrol(&self, place: JoinDetails, path: &Path) -> Result<Enrolled, CommandError> {
         let options = Options::default().with_deadline(self.context.global.deadline());
         Ok(self.invitation.join(place, path, options).await?)
     }
 
-    fn unchanged(&self, path: &Path) -> Result<Exit, Failure> {
+    fn unchanged(&self, path: &Path) -> Result<Exit, CommandError> {
         let login = Login::load(path)?;
         tell(
             self.context,
@@ -276,7 +277,7 @@ impl Joining<'_> {
     }
 
     /// The address of this machine. Connecting a UDP socket selects the route and sends nothing.
-    fn address(&self) -> Result<IpAddr, Failure> {
+    fn address(&self) -> Result<IpAddr, CommandError> {
         let towards = |server: &Endpoint| {
             let server = server.as_str().to_socket_addrs().ok()?.next()?;
             let socket = UdpSocket::bind(if server.is_ipv4() {
@@ -293,13 +294,20 @@ impl Joining<'_> {
             .address
             .or_else(|| self.invitation.servers().iter().find_map(towards));
         found.ok_or_else(|| {
-            Failure::local("no route leads to the servers: check the network, or give --address")
+            CommandError::local(
+                "no route leads to the servers: check the network, or give --address",
+            )
         })
     }
 }
 
 /// Prints this machine's identity. `next` is the operator's next step, or None if nothing was changed.
-fn tell(context: &Context, who: &str, file: &Path, next: Option<&str>) -> Result<Exit, Failure> {
+fn tell(
+    context: &Context,
+    who: &str,
+    file: &Path,
+    next: Option<&str>,
+) -> Result<Exit, CommandError> {
     let (who, file) = (crate::output::escape(who), file.display().to_string());
     let shape = json!({ "identity": who, "file": file, "changed": next.is_some() });
     context.out.show(&shape, || match next {
@@ -310,10 +318,10 @@ fn tell(context: &Context, who: &str, file: &Path, next: Option<&str>) -> Result
 }
 
 /// Refuses an address at which this machine cannot listen. The cluster would record it, and use up the invite.
-pub(super) fn check_free(addresses: &[SocketAddr]) -> Result<(), Failure> {
+pub(super) fn check_free(addresses: &[SocketAddr]) -> Result<(), CommandError> {
     addresses.iter().try_for_each(|address| {
         TcpListener::bind(address).map(drop).map_err(|why| {
-            Failure::invalid(format!(
+            CommandError::invalid(format!(
                 "this machine cannot listen at {address}: {why}; give one of its own addresses with --address, and a \
                  free --port"
             ))
@@ -338,15 +346,15 @@ pub(super) fn server_text(
     )
 }
 
-fn has_server(home: &Home) -> Failure {
-    Failure::invalid(format!(
+fn has_server(home: &Home) -> CommandError {
+    CommandError::invalid(format!(
         "this machine has a server already: to start over, remove {} and its data folder",
         home.server().display()
     ))
 }
 
 /// The first label of this machine's name.
-pub fn host_name() -> Result<NodeName, Failure> {
+pub fn host_name() -> Result<NodeName, CommandError> {
     let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let name = name
         .trim()
@@ -355,7 +363,7 @@ pub fn host_name() -> Result<NodeName, Failure> {
         .unwrap_or_default()
         .to_lowercase();
     NodeName::new(&name).map_err(|why| {
-        Failure::invalid(format!(
+        CommandError::invalid(format!(
             "the host's name {name:?} is not a valid node name, so give --name: {why}"
         ))
     })
@@ -366,7 +374,7 @@ pub(super) fn quoted(path: &Path) -> toml::Value {
 }
 
 /// Writes a new configuration. Only its owner may read it, because people add passwords to it.
-pub(super) fn create(path: &Path, text: &str) -> Result<(), Failure> {
+pub(super) fn create(path: &Path, text: &str) -> Result<(), CommandError> {
     let write = || {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         let mut file = fs::OpenOptions::new()
@@ -377,5 +385,5 @@ pub(super) fn create(path: &Path, text: &str) -> Result<(), Failure> {
         file.write_all(text.as_bytes())?;
         file.sync_all()
     };
-    write().map_err(|why| Failure::local(format!("cannot write {}: {why}", path.display())))
+    write().map_err(|why| CommandError::local(format!("cannot write {}: {why}", path.display())))
 }

@@ -2,8 +2,8 @@
 
 use super::{Context, copies, node};
 use crate::{
-    args::{Because, Expected, OfNode},
-    exit::{Exit, Failure},
+    args::{Expected, OfNode, ReasonArgs},
+    exit::{CommandError, Exit},
     output::{Bar, lines, remark},
 };
 use clap::Args;
@@ -24,7 +24,7 @@ pub struct LifecycleArgs {
     #[command(flatten)]
     of: OfNode,
     #[command(flatten)]
-    why: Because,
+    why: ReasonArgs,
     #[command(flatten)]
     expected: Expected,
 }
@@ -90,7 +90,7 @@ struct Changing<'a> {
 }
 
 impl<'a> Changing<'a> {
-    async fn read(args: LifecycleArgs, context: &'a Context) -> Result<Self, Failure> {
+    async fn read(args: LifecycleArgs, context: &'a Context) -> Result<Self, CommandError> {
         let (ops, (node, _)) = (
             context.ops().await?,
             node::read(&args.of.node, context).await?,
@@ -122,7 +122,7 @@ impl<'a> Changing<'a> {
     }
 
     /// Sets the lifecycle. A rejected drain names the items that prevent it.
-    async fn set(&mut self, to: Lifecycle, accept_loss: bool) -> Result<Done, Failure> {
+    async fn set(&mut self, to: Lifecycle, accept_loss: bool) -> Result<Done, CommandError> {
         let command = Command::SetLifecycle {
             node: self.node.id.into(),
             expected: self.args.expected.or(self.node.modified),
@@ -144,7 +144,7 @@ impl<'a> Changing<'a> {
     }
 
     /// Starts a drain. The cluster would reject a second one, but a command must be able to wait again.
-    async fn drain(&mut self, accept_loss: bool) -> Result<Done, Failure> {
+    async fn drain(&mut self, accept_loss: bool) -> Result<Done, CommandError> {
         if self.node.lifecycle == Lifecycle::Draining
             && self.args.expected.or(self.node.modified) == self.node.modified
         {
@@ -156,7 +156,7 @@ impl<'a> Changing<'a> {
         self.set(Lifecycle::Draining, accept_loss).await
     }
 
-    async fn look(&mut self) -> Result<Progress, Failure> {
+    async fn look(&mut self) -> Result<Progress, CommandError> {
         let kinds = [
             RecordKind::Node,
             RecordKind::Service,
@@ -199,7 +199,7 @@ impl<'a> Changing<'a> {
     }
 
     /// Prints each move and each hold, until `is_done` or the deadline.
-    async fn wait(&mut self, is_done: fn(&Progress) -> bool) -> Result<Progress, Failure> {
+    async fn wait(&mut self, is_done: fn(&Progress) -> bool) -> Result<Progress, CommandError> {
         let (mut told, mut total, mut bar) = (BTreeSet::new(), 0, Bar::new(self.context.out.json));
         loop {
             let progress = self.look().await?;
@@ -241,7 +241,7 @@ impl<'a> Changing<'a> {
         }
     }
 
-    fn tell(&self, what: &str, done: Done, progress: &Progress) -> Result<(), Failure> {
+    fn tell(&self, what: &str, done: Done, progress: &Progress) -> Result<(), CommandError> {
         #[derive(Serialize)]
         struct Shape<'a> {
             #[serde(flatten)]
@@ -256,7 +256,7 @@ impl<'a> Changing<'a> {
     }
 
     /// Adds the items that prevent the drain or removal to a rejection, if there are any.
-    async fn explained(&self, refused: Failure, step: copies::Step) -> Failure {
+    async fn explained(&self, refused: CommandError, step: copies::Step) -> CommandError {
         if refused.shown.kind != OpsErrorKind::Rejected {
             return refused;
         }
@@ -275,7 +275,11 @@ impl<'a> Changing<'a> {
     }
 
     /// Removes the node's instance from a service of the kind `copies`, and the node's copies from the ledger.
-    async fn take_away(&self, service: &ServiceName, accept_loss: bool) -> Result<(), Failure> {
+    async fn take_away(
+        &self,
+        service: &ServiceName,
+        accept_loss: bool,
+    ) -> Result<(), CommandError> {
         let (client, node) = (self.ops.client(), self.node.id.into());
         if let Err(why) = client
             .copies(service.clone())
@@ -325,7 +329,7 @@ fn primaries_on<'a>(
     state.services().keys().filter(is_here).cloned()
 }
 
-pub(super) async fn activate(args: LifecycleArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn activate(args: LifecycleArgs, context: &Context) -> Result<Exit, CommandError> {
     let mut it = Changing::read(args, context).await?;
     let done = it.set(Lifecycle::Active, false).await?;
     context.done(&DoneView::new(
@@ -334,7 +338,7 @@ pub(super) async fn activate(args: LifecycleArgs, context: &Context) -> Result<E
     ))
 }
 
-pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, CommandError> {
     let mut it = Changing::read(args.change, context).await?;
     let what = match it.node.lifecycle == Lifecycle::Draining {
         true => "was draining already; nothing was changed",
@@ -351,7 +355,10 @@ pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, Fa
 
 /// A silent node under maintenance raises no alarm, so the loss of a primary there would go unnoticed. A node
 /// with primaries is therefore drained first.
-pub(super) async fn maintenance(args: LifecycleArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn maintenance(
+    args: LifecycleArgs,
+    context: &Context,
+) -> Result<Exit, CommandError> {
     let (mut it, mut progress) = (Changing::read(args, context).await?, Progress::default());
     // Copies stay on a node under maintenance.
     it.holding.clear();
@@ -368,7 +375,7 @@ pub(super) async fn maintenance(args: LifecycleArgs, context: &Context) -> Resul
         .map(|()| Exit::Ok)
 }
 
-pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, CommandError> {
     let mut it = Changing::read(args.change, context).await?;
     // An active node would get new copies, and would register the instances again that are removed below.
     // Draining prevents both. A joining node cannot drain, and does neither: it never had an agent.
@@ -383,7 +390,7 @@ pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, 
             let why = format!(
                 "node {name} is draining and not removed yet: {left}; run the same command again to continue"
             );
-            return Err(Failure::new(OpsErrorKind::Held, why));
+            return Err(CommandError::new(OpsErrorKind::Held, why));
         }
     }
     for service in &it.holding {

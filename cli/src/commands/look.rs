@@ -3,7 +3,7 @@
 use super::Context;
 use crate::{
     args::OfNode,
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::{Out, dash, escape, lines, remark},
 };
 use clap::{Args, Subcommand};
@@ -20,7 +20,7 @@ pub struct PrimaryArgs {
     service: ServiceName,
 }
 
-pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit, CommandError> {
     let judged = context.ops().await?.primary(&args.service).await?;
     let now = &judged.answer;
     // The endpoint comes first, because scripts cut it out.
@@ -62,7 +62,7 @@ pub struct ExplainArgs {
     service: ServiceName,
 }
 
-pub(super) async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, CommandError> {
     let judged = context.ops().await?.explain(&args.service).await?;
     let why = &judged.answer;
     let heading = format!("{}: {}", why.service, why.sentence());
@@ -112,7 +112,10 @@ Example:
     },
 }
 
-pub(super) async fn what_if(command: WhatIfCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn what_if(
+    command: WhatIfCommand,
+    context: &Context,
+) -> Result<Exit, CommandError> {
     let WhatIfCommand::Node(NodeEvent::Lost { of, verbose }) = command;
     let all = context.ops().await?.what_if_lost(&of.node).await?;
     let (primaries, others) = all.split_at(all.partition_point(|it| it.spread.is_none()));
@@ -174,7 +177,7 @@ pub struct HistoryArgs {
     limit: u32,
 }
 
-pub(super) async fn history(args: HistoryArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn history(args: HistoryArgs, context: &Context) -> Result<Exit, CommandError> {
     let entries = context.ops().await?.history(args.limit).await?;
     context.out.show(&entries, || {
         context

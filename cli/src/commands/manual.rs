@@ -1,9 +1,9 @@
 //! `service manual`: an operator states what agents would report and the leader would decide.
 
-use super::{Context, instance::Place};
+use super::{Context, instance::InstanceArgs};
 use crate::{
-    args::{Because, Expected},
-    exit::{Exit, Failure},
+    args::{Expected, ReasonArgs},
+    exit::{CommandError, Exit},
 };
 use clap::{Subcommand, builder::PossibleValuesParser};
 use tenure_client::ops::find_node;
@@ -38,7 +38,7 @@ Example:
         #[arg(long)]
         accept_loss: bool,
         #[command(flatten)]
-        why: Because,
+        why: ReasonArgs,
     },
     /// State which instances hold every acknowledged write
     #[command(after_help = "\
@@ -61,7 +61,7 @@ Example:
     )]
     Report {
         #[command(flatten)]
-        place: Place,
+        place: InstanceArgs,
         /// Health of the instance
         #[arg(value_parser = PossibleValuesParser::new(["unknown", "starting", "healthy", "degraded", "failing"]))]
         health: String,
@@ -82,7 +82,7 @@ fn position(text: &str) -> Result<Position, &'static str> {
     parsed.ok_or("HISTORY:OFFSET is needed, as in a1b2:42")
 }
 
-pub(super) async fn run(command: ManualCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(command: ManualCommand, context: &Context) -> Result<Exit, CommandError> {
     match command {
         ManualCommand::Primary {
             service,
@@ -115,7 +115,7 @@ pub(super) async fn run(command: ManualCommand, context: &Context) -> Result<Exi
             expected,
         } => in_sync(service, &nodes, expected, context).await,
         ManualCommand::Report {
-            place: Place { service, node },
+            place: InstanceArgs { service, node },
             health,
             position,
             note,
@@ -124,7 +124,7 @@ pub(super) async fn run(command: ManualCommand, context: &Context) -> Result<Exi
             let what = format!("{service} on {node} is {health}");
             let report = Report {
                 health: serde_json::from_value::<Health>(health.into())
-                    .map_err(Failure::invalid)?,
+                    .map_err(CommandError::invalid)?,
                 position: position.unwrap_or_default(),
                 note: note.unwrap_or_default(),
                 facts: InstanceFacts {
@@ -159,7 +159,7 @@ async fn in_sync(
     nodes: &[NodeRef],
     expected: Expected,
     context: &Context,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let (now, state) = (
         ops.primary(&service).await?.answer,

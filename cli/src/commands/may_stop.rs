@@ -2,7 +2,7 @@
 
 use super::Context;
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::Home,
     output::{escape, lines},
 };
@@ -32,7 +32,7 @@ pub struct MayStopArgs {
     wait: bool,
 }
 
-pub(super) async fn run(args: MayStopArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(args: MayStopArgs, context: &Context) -> Result<Exit, CommandError> {
     let (server, node) = match (args.id, args.node) {
         (None, None) => of_this_machine()?,
         (id, node) => (id.map(ServerId), node),
@@ -49,16 +49,16 @@ pub(super) async fn run(args: MayStopArgs, context: &Context) -> Result<Exit, Fa
     Ok(Exit::ok_if(view.may_stop))
 }
 
-fn of_this_machine() -> Result<(Option<ServerId>, Option<NodeRef>), Failure> {
+fn of_this_machine() -> Result<(Option<ServerId>, Option<NodeRef>), CommandError> {
     let home = Home::find();
     let there = |file: std::path::PathBuf| file.exists().then_some(file);
     let server = there(home.server()).map(|it| tenure_server::ServerConfig::load(&it));
     let agent = there(home.agent()).map(|it| tenure_agent::AgentConfig::load(&it));
     match (
-        server.transpose().map_err(Failure::invalid)?,
-        agent.transpose().map_err(Failure::invalid)?,
+        server.transpose().map_err(CommandError::invalid)?,
+        agent.transpose().map_err(CommandError::invalid)?,
     ) {
-        (None, None) => Err(Failure::invalid(format!(
+        (None, None) => Err(CommandError::invalid(format!(
             "{} has no server and no agent: give --node or --id",
             home.config.display()
         ))),

@@ -34,7 +34,7 @@ use crate::{
     args::Global,
     context::Context,
     dev,
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output,
 };
 use clap::{CommandFactory, Parser, Subcommand};
@@ -117,7 +117,7 @@ enum Command {
     Service(service::ServiceCommand),
     /// Files and repositories with copies on several nodes: put, get, list, verify
     #[command(subcommand)]
-    Copies(copies::CopiesCommand),
+    Copies(copies::CopiesSubcommand),
     /// The whole cluster: settings, topology files, balance, upgrades, a watch
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -126,7 +126,7 @@ enum Command {
     Raft(raft::RaftCommand),
     /// Identities, rights and the certificate authority
     #[command(subcommand)]
-    Access(access::AccessCommand),
+    Access(access::AccessSubcommand),
 
     /// Write the cluster's state to one file, or check such a file
     Backup(backup::BackupArgs),
@@ -184,12 +184,12 @@ pub fn parser() -> clap::Command {
 /// Runs a command and returns its exit code.
 ///
 /// # Errors
-/// [`Failure`] carries the reason and the exit code.
-pub async fn run(cli: Cli, context: &Context) -> Result<Exit, Failure> {
+/// [`CommandError`] carries the reason and the exit code.
+pub async fn run(cli: Cli, context: &Context) -> Result<Exit, CommandError> {
     let Some(command) = cli.command else {
         let shell = cli
             .completion
-            .ok_or_else(|| Failure::invalid("name a command; `tenure --help` lists them"))?;
+            .ok_or_else(|| CommandError::invalid("name a command; `tenure --help` lists them"))?;
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut parser(), "tenure", &mut script);
         return output::raw(&String::from_utf8_lossy(&script)).map(|()| Exit::Ok);
@@ -208,7 +208,9 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, Failure> {
         Command::Adopt(args) => handed_over(adopt::run(args, context).await),
         Command::Manual { folder } => clap_mangen::generate_to(Cli::command(), &folder)
             .map(|()| Exit::Ok)
-            .map_err(|why| Failure::local(format!("cannot write to {}: {why}", folder.display()))),
+            .map_err(|why| {
+                CommandError::local(format!("cannot write to {}: {why}", folder.display()))
+            }),
         Command::Ui(args) => ui::run(args, context).await,
         Command::Switchover(args) => move_primary::switchover(args, context).await,
         Command::Failover(args) => move_primary::failover(args, context).await,
@@ -235,7 +237,7 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, Failure> {
 }
 
 /// Ends a command that writes this machine's files. One that failed may have written some of them.
-fn handed_over(ended: Result<Exit, Failure>) -> Result<Exit, Failure> {
+fn handed_over(ended: Result<Exit, CommandError>) -> Result<Exit, CommandError> {
     let handed = crate::home::Home::find().hand_over();
     ended.and_then(|exit| handed.map(|()| exit))
 }

@@ -2,8 +2,8 @@
 
 use super::{Context, receipts};
 use crate::{
-    args::Because,
-    exit::{Exit, Failure},
+    args::ReasonArgs,
+    exit::{CommandError, Exit},
     output::escape,
 };
 use clap::Args;
@@ -32,7 +32,7 @@ struct Move {
     #[arg(long, value_name = "NODE")]
     to: Option<NodeRef>,
     #[command(flatten)]
-    why: Because,
+    why: ReasonArgs,
 }
 
 /// A failed primary, and its successor.
@@ -56,12 +56,15 @@ pub struct FailoverArgs {
     fenced: bool,
 }
 
-pub(super) async fn switchover(args: SwitchoverArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn switchover(
+    args: SwitchoverArgs,
+    context: &Context,
+) -> Result<Exit, CommandError> {
     let (Move { service, to, why }, ops) = (args.of, context.ops().await?);
     tell(&ops.switchover(&service, to, why.reason).await?, context)
 }
 
-pub(super) async fn failover(args: FailoverArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn failover(args: FailoverArgs, context: &Context) -> Result<Exit, CommandError> {
     let options = FailoverOptions::default()
         .with_to(args.of.to)
         .with_accept_loss(args.accept_loss)
@@ -77,7 +80,7 @@ pub(super) async fn failover(args: FailoverArgs, context: &Context) -> Result<Ex
     )
 }
 
-fn tell(moved: &MovedView, context: &Context) -> Result<Exit, Failure> {
+fn tell(moved: &MovedView, context: &Context) -> Result<Exit, CommandError> {
     let MovedView {
         service,
         primary,

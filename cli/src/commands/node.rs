@@ -5,8 +5,8 @@ use super::{
     lifecycle::{self, DrainArgs, LifecycleArgs, RemoveArgs},
 };
 use crate::{
-    args::{self, Expected, Lasting, OfNode, Values},
-    exit::{Exit, Failure},
+    args::{self, Expected, ExpiryArgs, OfNode, Values},
+    exit::{CommandError, Exit},
     output::{Out, dash, lines},
 };
 use clap::{Subcommand, builder::PossibleValuesParser};
@@ -70,7 +70,7 @@ Example:
         #[arg(value_parser = PossibleValuesParser::new(["up", "down"]))]
         pin: String,
         #[command(flatten)]
-        lasting: Lasting,
+        lasting: ExpiryArgs,
         #[command(flatten)]
         expected: Expected,
     },
@@ -119,7 +119,7 @@ Example:
     Remove(RemoveArgs),
 }
 
-pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit, CommandError> {
     let out = context.out;
     match command {
         NodeCommand::List { removed } => {
@@ -144,7 +144,7 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
         NodeCommand::Unpin { of, expected } => {
             let (now, pinned) = read(&of.node, context).await?;
             let none = || {
-                Failure::new(
+                CommandError::new(
                     OpsErrorKind::NotFound,
                     format!("node {} has no pin", now.name),
                 )
@@ -187,7 +187,7 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
 pub(super) async fn read(
     node: &NodeRef,
     context: &Context,
-) -> Result<(NodeRecord, Option<Revision>), Failure> {
+) -> Result<(NodeRecord, Option<Revision>), CommandError> {
     let state = context
         .ops()
         .await?
@@ -203,10 +203,10 @@ pub(super) async fn read(
 async fn set_pin(
     of: &OfNode,
     pin: &str,
-    lasting: Lasting,
+    lasting: ExpiryArgs,
     expected: Expected,
     context: &Context,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CommandError> {
     let (until, (now, pinned)) = (lasting.end()?.timestamp()?, read(&of.node, context).await?);
     let what = format!("node {} pinned {pin} {}", now.name, wording::until(until));
     let command = Command::SetPin {
@@ -228,7 +228,7 @@ async fn set(
     wanted: &Values,
     expected: Expected,
     context: &Context,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CommandError> {
     let (now, _) = read(node, context).await?;
     let base = TopologyNode {
         zone: now.zone,

@@ -2,8 +2,8 @@
 
 use super::Context;
 use crate::{
-    args::{Expected, Lasting},
-    exit::{Exit, Failure},
+    args::{Expected, ExpiryArgs},
+    exit::{CommandError, Exit},
 };
 use clap::Args;
 use tenure_client::ops::Scoped;
@@ -37,7 +37,7 @@ pub struct PauseArgs {
     #[command(flatten)]
     of: ScopeArgs,
     #[command(flatten)]
-    lasting: Lasting,
+    lasting: ExpiryArgs,
     #[command(flatten)]
     expected: Expected,
 }
@@ -52,7 +52,7 @@ pub struct ResumeArgs {
     expected: Expected,
 }
 
-pub(super) async fn pause(args: PauseArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn pause(args: PauseArgs, context: &Context) -> Result<Exit, CommandError> {
     let PauseArgs {
         of,
         lasting,
@@ -70,7 +70,7 @@ pub(super) async fn pause(args: PauseArgs, context: &Context) -> Result<Exit, Fa
     )
 }
 
-pub(super) async fn resume(args: ResumeArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn resume(args: ResumeArgs, context: &Context) -> Result<Exit, CommandError> {
     let of = Scoped::of(args.of.service, args.of.node, args.of.cluster)?;
     context.done(
         &context

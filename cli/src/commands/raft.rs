@@ -2,7 +2,7 @@
 
 use super::{Context, status::findings};
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::{Out, dash},
 };
 use clap::{Args, Subcommand};
@@ -75,7 +75,7 @@ pub struct Addresses {
     api: Endpoint,
 }
 
-pub(super) async fn run(command: RaftCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(command: RaftCommand, context: &Context) -> Result<Exit, CommandError> {
     let (ops, out) = (context.ops().await?, context.out);
     let admin = ops.client().admin();
     let (server, what) = match command {

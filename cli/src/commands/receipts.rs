@@ -2,7 +2,7 @@
 
 use super::{Context, instance::position};
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::escape,
 };
 use clap::Args;
@@ -32,7 +32,7 @@ pub struct ReceiptsArgs {
     epoch: Option<u64>,
 }
 
-pub(super) async fn run(args: ReceiptsArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(args: ReceiptsArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let all = match (&args.service, args.epoch) {
         (Some(service), Some(epoch)) => vec![ops.receipt(service, Epoch(epoch)).await?],

@@ -2,7 +2,7 @@
 
 use super::Context;
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::Home,
     output::lines,
 };
@@ -60,7 +60,7 @@ struct Prober {
     acks: u32,
 }
 
-pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let rehearse = async || ops.rehearse(&args.service, args.failover).await;
     let view = match Prober::start(&ops, &args.service).await? {
@@ -87,7 +87,7 @@ pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, F
                         .and_then(Result::ok)
                         .map(|it| millis(it.longest_gap)),
                 );
-                Ok::<_, Failure>(view)
+                Ok::<_, CommandError>(view)
             };
             tokio::select! {
                 view = probed => view?,
@@ -104,7 +104,10 @@ pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, F
 
 impl Prober {
     /// Makes the first write. None if this machine has no driver that can write to the service.
-    async fn start(ops: &Ops, service: &ServiceName) -> Result<Option<(Self, Confirmed)>, Failure> {
+    async fn start(
+        ops: &Ops,
+        service: &ServiceName,
+    ) -> Result<Option<(Self, Confirmed)>, CommandError> {
         let config = crate::agent::load(&Home::find().agent()).ok();
         let driver = config.and_then(|it| Launch::new(it).drivers().ok()?.remove(service));
         let state = ops.service_state(service).await?;
@@ -139,7 +142,7 @@ impl Prober {
                     first,
                 )))
             }
-            Ok(Some(false)) | Err(_) => Err(Failure::new(
+            Ok(Some(false)) | Err(_) => Err(CommandError::new(
                 OpsErrorKind::Refused,
                 format!(
                     "no rehearsal, and nothing has moved: a test write at {} is not confirmed; see `tenure status` and `tenure check`",

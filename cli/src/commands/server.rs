@@ -2,7 +2,7 @@
 
 use crate::daemon::{self, DaemonArgs};
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::{ConfigArgs, Home},
     output, signals,
 };
@@ -50,7 +50,7 @@ pub struct ProbeImageArgs {
     folder: PathBuf,
 }
 
-pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, Failure> {
+pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandError> {
     args.daemon.take_up(json);
     // Huge pages make the unused parts of all buffers resident: 39 KB for each connection instead of 24 KB.
     if let Err(why) = rustix::thread::disable_transparent_huge_pages(true) {
@@ -59,7 +59,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, Failure> {
     // The log and the image contain everything that clients stored. Other users must not read them.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let file = args.config.file(Home::find().server())?;
-    let config = ServerConfig::load(&file).map_err(Failure::invalid)?;
+    let config = ServerConfig::load(&file).map_err(CommandError::invalid)?;
     if args.config.check {
         output::remark(&format!(
             "{}: keys and values are valid; the login and the data are read only at a start",
@@ -68,7 +68,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, Failure> {
         return Ok(Exit::Ok);
     }
     if let Some(Copied::Moved) = args.accept_folder {
-        Server::accept_folder(&config).map_err(Failure::fatal)?;
+        Server::accept_folder(&config).map_err(CommandError::fatal)?;
         Home::find().hand_over()?;
         let folder = config.data_dir().display();
         output::remark(&format!("{folder} is accepted; start the server"));
@@ -83,9 +83,9 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, Failure> {
     };
     let mut stop = signals::Stop::new(false)?;
     let reload = signals::Reload::new()?;
-    let web = std::sync::Arc::new(Front::of_server(&config).map_err(Failure::fatal)?);
+    let web = std::sync::Arc::new(Front::of_server(&config).map_err(CommandError::fatal)?);
     let running = tokio::select! {
-        started = Server::start_with(config, web) => started.map_err(Failure::fatal)?,
+        started = Server::start_with(config, web) => started.map_err(CommandError::fatal)?,
         signal = stop.next() => {
             tracing::info!(signal, "signal received before the start was complete: stopping");
             return Ok(Exit::Ok);
@@ -100,10 +100,10 @@ async fn serve(
     file: &Path,
     mut stop: signals::Stop,
     mut reload: signals::Reload,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CommandError> {
     loop {
         tokio::select! {
-            ended = running.wait() => break ended.map_err(Failure::fatal)?,
+            ended = running.wait() => break ended.map_err(CommandError::fatal)?,
             never = daemon::feed_watchdog(async || running.is_alive().await) => match never {},
             signal = stop.next() => break tracing::info!(signal, "signal received: stopping"),
             () = reload.next() => {}
@@ -115,14 +115,14 @@ async fn serve(
         () = running.shutdown() => Ok(Exit::Ok),
         signal = stop.next() => {
             tracing::warn!(signal, "second signal received: the server ended at once");
-            Err(Failure::fatal("ended at once by a second signal; no acknowledged change is lost"))
+            Err(CommandError::fatal("ended at once by a second signal; no acknowledged change is lost"))
         }
     }
 }
 
 /// Checks the image in a folder. The server that started this process reads the exit code.
-pub(super) fn probe_image(args: &ProbeImageArgs) -> Result<Exit, Failure> {
-    tenure_server::probe_image(&args.folder).map_err(Failure::fatal)?;
+pub(super) fn probe_image(args: &ProbeImageArgs) -> Result<Exit, CommandError> {
+    tenure_server::probe_image(&args.folder).map_err(CommandError::fatal)?;
     output::remark("the image is intact");
     Ok(Exit::Ok)
 }

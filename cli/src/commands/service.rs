@@ -3,7 +3,7 @@
 use super::{Context, cluster::keys, instance, manual, status};
 use crate::{
     args::{Expected, Values},
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::{Out, dash, escape, lines, remark},
 };
 use clap::Subcommand;
@@ -102,7 +102,7 @@ fn help(example: &str) -> String {
     )
 }
 
-pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Exit, CommandError> {
     let out = context.out;
     match command {
         ServiceCommand::List => {
@@ -232,7 +232,7 @@ async fn start(
     on: &NodeRef,
     accept_loss: bool,
     context: &Context,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CommandError> {
     let mut told = String::new();
     let waiting = |why: String| {
         if why != told && !context.out.json {
@@ -257,7 +257,7 @@ async fn start(
 }
 
 /// Says whether a new outage objective is met. That is known only once the old, longer lease has expired.
-async fn objective(service: &ServiceName, context: &Context) -> Result<Exit, Failure> {
+async fn objective(service: &ServiceName, context: &Context) -> Result<Exit, CommandError> {
     let admin = context.ops().await?.client().admin();
     while let Ok((_, explained)) = admin.explain(service).await {
         let mut facts = explained.facts;

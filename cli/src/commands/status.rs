@@ -2,7 +2,7 @@
 
 use super::Context;
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::{Out, dash, escape},
 };
 use clap::Args;
@@ -28,7 +28,7 @@ pub struct StatusArgs {
     wait: bool,
 }
 
-pub(super) async fn run(args: StatusArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(args: StatusArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let mut status = ops.status().await?;
     while args.wait && status.status != Severity::Ok && context.looks_again().await {

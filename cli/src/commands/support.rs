@@ -5,7 +5,7 @@
 
 use super::{Context, check};
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::Home,
 };
 use clap::Args;
@@ -67,7 +67,7 @@ pub struct SupportArgs {
 
 type Part = (String, String);
 
-pub(super) async fn run(args: SupportArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(args: SupportArgs, context: &Context) -> Result<Exit, CommandError> {
     let (home, mut secrets) = (Home::find(), Vec::new());
     let (mut parts, checks, journal) =
         tokio::join!(of_cluster(context), check::all(context), journal());
@@ -104,8 +104,9 @@ pub(super) async fn run(args: SupportArgs, context: &Context) -> Result<Exit, Fa
     parts
         .iter_mut()
         .for_each(|it| it.1 = struck(&it.1, &secrets));
-    write(&args.file, &parts)
-        .map_err(|why| Failure::local(format!("cannot write {file}: {why}; name a new file")))?;
+    write(&args.file, &parts).map_err(|why| {
+        CommandError::local(format!("cannot write {file}: {why}; name a new file"))
+    })?;
     context.say(&format!(
         "{file} has {} files; look through them before you send it",
         parts.len()

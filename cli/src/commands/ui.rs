@@ -2,7 +2,7 @@
 
 use crate::{
     context::Context,
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     home::Reach,
     signals,
 };
@@ -26,20 +26,20 @@ pub struct UiArgs {
     port: Option<u16>,
 }
 
-pub(super) async fn run(args: UiArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(args: UiArgs, context: &Context) -> Result<Exit, CommandError> {
     let mut stop = signals::Stop::new(true)?;
     context.ops().await?;
     let reach = Reach::find(&context.global).await?;
     let port = args.port.unwrap_or(0);
     let failed = |why| {
-        Failure::local(format!(
+        CommandError::local(format!(
             "cannot serve on port {port}: {why}; try another --port"
         ))
     };
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
     let listener = listener.map_err(failed)?;
     let mut key = [0; 16];
-    getrandom::fill(&mut key).map_err(Failure::local)?;
+    getrandom::fill(&mut key).map_err(CommandError::local)?;
     let key = format!("{:032x}", u128::from_le_bytes(key));
     // This command starts no browser: other users could read the key among the browser's arguments.
     let address = format!(

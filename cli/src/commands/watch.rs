@@ -4,7 +4,7 @@ mod wording;
 
 use super::Context;
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::{self, Out, escape},
 };
 use clap::Args;
@@ -36,7 +36,7 @@ struct WatchedState {
     out: Out,
 }
 
-pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, CommandError> {
     let mut watch = context.ops().await?.client().watch(&filter(&args.services));
     let mut picture = WatchedState {
         state: State::default(),
@@ -85,7 +85,7 @@ fn filter(services: &[ServiceName]) -> Filter {
 
 impl WatchedState {
     /// Prints the differences between the old state and a new snapshot.
-    fn replace(&mut self, revision: Revision, records: Vec<Record>) -> Result<(), Failure> {
+    fn replace(&mut self, revision: Revision, records: Vec<Record>) -> Result<(), CommandError> {
         let what = match std::mem::take(&mut self.is_first) {
             true => ChangeKind::Present,
             false => ChangeKind::Changed,
@@ -109,7 +109,7 @@ impl WatchedState {
         revision: Revision,
         what: ChangeKind,
         changes: Vec<(Key, Option<Record>)>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandError> {
         let mut told = Vec::new();
         for (key, after) in changes {
             let before = self.state.get(&key);

@@ -9,7 +9,7 @@ mod table;
 pub use bar::Bar;
 pub use escape::escape;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::{CommandError, Exit};
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
 
@@ -39,9 +39,9 @@ impl Out {
         self,
         shape: &T,
         text: impl FnOnce() -> String,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandError> {
         let text = if self.json {
-            escape::json(&serde_json::to_string_pretty(shape).map_err(Failure::local)?)
+            escape::json(&serde_json::to_string_pretty(shape).map_err(CommandError::local)?)
         } else {
             text()
         };
@@ -56,9 +56,9 @@ impl Out {
         self,
         shape: &T,
         text: impl FnOnce() -> String,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandError> {
         let text = if self.json {
-            escape::json(&serde_json::to_string(shape).map_err(Failure::local)?)
+            escape::json(&serde_json::to_string(shape).map_err(CommandError::local)?)
         } else {
             text()
         };
@@ -78,7 +78,7 @@ impl Out {
     }
 
     /// Prints the reason of a failure on stderr.
-    pub fn failure(self, failure: &Failure) {
+    pub fn failure(self, failure: &CommandError) {
         let sentence = &failure.shown.message;
         let text = if self.json {
             serde_json::to_string(&failure.shown)
@@ -112,19 +112,21 @@ pub fn lines(all: impl IntoIterator<Item = impl ToString>) -> String {
 ///
 /// # Errors
 /// When stdout cannot be written to.
-pub fn raw(text: &str) -> Result<(), Failure> {
+pub fn raw(text: &str) -> Result<(), CommandError> {
     write_line(text.trim_end_matches('\n'))
 }
 
-fn write_line(text: &str) -> Result<(), Failure> {
+fn write_line(text: &str) -> Result<(), CommandError> {
     let mut stdout = io::stdout().lock();
     match writeln!(stdout, "{text}").and_then(|()| stdout.flush()) {
         Ok(()) => Ok(()),
         // The reader has closed the pipe, as `head` does after its last line. That is not an error.
         Err(why) if why.kind() == io::ErrorKind::BrokenPipe => {
-            Err(Failure::local("the reader has closed the output").with_exit(Exit::Ok))
+            Err(CommandError::local("the reader has closed the output").with_exit(Exit::Ok))
         }
-        Err(why) => Err(Failure::local(format!("cannot write to stdout: {why}"))),
+        Err(why) => Err(CommandError::local(format!(
+            "cannot write to stdout: {why}"
+        ))),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::backstop::{Timer, Tripwire};
 use super::{CANNOT_START, FRONT, RunArgs, Signals, Stop, asks_to_stop, tree};
-use crate::{context::Context, exit::Failure, home::Reach};
+use crate::{context::Context, exit::CommandError, home::Reach};
 use rustix::process::{self, Pid, Signal};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -53,7 +53,7 @@ pub async fn run(args: &RunArgs, context: &Context, front: Pid) -> Result<i32, S
 async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
     let reach = Reach::find(&context.global).await?;
     let client =
-        Client::new(reach.servers.clone(), context.options(&reach)?).map_err(Failure::from)?;
+        Client::new(reach.servers.clone(), context.options(&reach)?).map_err(CommandError::from)?;
     let service = args.service.as_str();
     let name = match (&args.node, client.login().map(|it| it.principal())) {
         (Some(name), _) => name.to_string(),
@@ -99,14 +99,14 @@ async fn name_of(client: &Client, id: NodeId) -> Result<String, Stop> {
                 }
                 let own = state.nodes().get(&id).map(|node| node.name.to_string());
                 let gone = || {
-                    Failure::invalid(format!(
+                    CommandError::invalid(format!(
                         "the login's node {id} does not exist: invite the node again"
                     ))
                 };
                 return Ok(own.ok_or_else(gone)?);
             }
             Err(why) if why.is_retryable() => tracing::warn!(%why, "cannot join yet"),
-            Err(why) => return Err(Failure::from(why).into()),
+            Err(why) => return Err(CommandError::from(why).into()),
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -194,7 +194,7 @@ impl Keeper<'_> {
             .args
             .program
             .split_first()
-            .ok_or_else(|| Failure::invalid("name a program after --"))?;
+            .ok_or_else(|| CommandError::invalid("name a program after --"))?;
         let mut command = Command::new(program);
         command.args(arguments).env_remove(FRONT);
         command
@@ -204,7 +204,7 @@ impl Keeper<'_> {
         let failed = |why| {
             Stop(
                 CANNOT_START,
-                Failure::local(format!("cannot start {}: {why}", program.display())),
+                CommandError::local(format!("cannot start {}: {why}", program.display())),
             )
         };
         Ok((Pid::from_child(&command.spawn().map_err(failed)?), tripwire))

@@ -11,7 +11,7 @@ mod tree;
 use crate::{
     context::Context,
     daemon::DaemonArgs,
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
 };
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use std::os::unix::{fs::PermissionsExt, process::CommandExt};
@@ -67,23 +67,23 @@ pub struct RunArgs {
 }
 
 /// Why the wrapper ends without an exit code of the program.
-struct Stop(i32, Failure);
+struct Stop(i32, CommandError);
 
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Self {
+impl From<CommandError> for Stop {
+    fn from(failure: CommandError) -> Self {
         Self(OWN_FAILURE, failure)
     }
 }
 
 impl From<tenure_client::NodeError> for Stop {
     fn from(why: tenure_client::NodeError) -> Self {
-        Failure::invalid(why).into()
+        CommandError::invalid(why).into()
     }
 }
 
 impl From<io::Error> for Stop {
     fn from(why: io::Error) -> Self {
-        Failure::local(format!("cannot manage the program's processes: {why}")).into()
+        CommandError::local(format!("cannot manage the program's processes: {why}")).into()
     }
 }
 
@@ -94,9 +94,9 @@ impl From<rustix::io::Errno> for Stop {
 }
 
 /// Ends the process with the program's exit code.
-pub async fn run(args: RunArgs, context: &Context) -> Result<Exit, Failure> {
-    let log =
-        log::Log::start().map_err(|why| Failure::local(format!("cannot start a thread: {why}")))?;
+pub async fn run(args: RunArgs, context: &Context) -> Result<Exit, CommandError> {
+    let log = log::Log::start()
+        .map_err(|why| CommandError::local(format!("cannot start a thread: {why}")))?;
     let writer = log.clone();
     args.daemon.log_to(move || writer.clone(), context.out.json);
     let ended = match std::env::var(FRONT)
@@ -162,7 +162,7 @@ fn check_program(program: PathBuf) -> Result<(), Stop> {
     };
     Err(Stop(
         code,
-        Failure::invalid(format!("the program {} {why}", program.display())),
+        CommandError::invalid(format!("the program {} {why}", program.display())),
     ))
 }
 

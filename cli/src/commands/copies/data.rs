@@ -2,7 +2,7 @@
 
 use super::{Context, OfService};
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::{Bar, amount, escape, lines, remark},
 };
 use clap::Subcommand;
@@ -128,7 +128,7 @@ Example:
     },
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CommandError {
     fn from(why: Error) -> Self {
         let kind = match why.cause {
             Cause::Invalid => OpsErrorKind::Invalid,
@@ -142,7 +142,7 @@ impl From<Error> for Failure {
     }
 }
 
-async fn open(service: Option<ServiceName>, context: &Context) -> Result<Front, Failure> {
+async fn open(service: Option<ServiceName>, context: &Context) -> Result<Front, CommandError> {
     let ops = context.ops().await?;
     // Reads go on without a quorum, so this must need none.
     let service = ops
@@ -163,7 +163,7 @@ fn named(front: &Front, item: ItemName) -> Result<ItemName, Error> {
     }
 }
 
-pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit, CommandError> {
     match command {
         DataCommand::Put {
             item,
@@ -230,7 +230,7 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
     }
 }
 
-fn stored(it: &Written, context: &Context) -> Result<Exit, Failure> {
+fn stored(it: &Written, context: &Context) -> Result<Exit, CommandError> {
     let size = amount::bytes(it.bytes);
     let text = || {
         escape(&format!(
@@ -247,11 +247,12 @@ async fn put(
     path: &Path,
     condition: Condition,
     context: &Context,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CommandError> {
     let (data, size): (Box<dyn Read + Send>, u64) = if path == Path::new("-") {
         (Box::new(std::io::stdin()), 0)
     } else {
-        let unreadable = |why| Failure::invalid(format!("cannot read {}: {why}", path.display()));
+        let unreadable =
+            |why| CommandError::invalid(format!("cannot read {}: {why}", path.display()));
         let file = std::fs::File::open(path).map_err(unreadable)?;
         let size = file.metadata().map_err(unreadable)?.len();
         (Box::new(file), size)
@@ -275,7 +276,12 @@ async fn put(
     stored(&written?, context)
 }
 
-async fn get(front: &Front, item: &str, path: &Path, context: &Context) -> Result<Exit, Failure> {
+async fn get(
+    front: &Front,
+    item: &str,
+    path: &Path,
+    context: &Context,
+) -> Result<Exit, CommandError> {
     let (is_stdout, mut drawn) = (path == Path::new("-"), std::time::Instant::now());
     let mut bar = Bar::new(context.out.json || is_stdout);
     let progress = move |done, size| {
@@ -307,7 +313,7 @@ async fn get(front: &Front, item: &str, path: &Path, context: &Context) -> Resul
     Ok(Exit::Ok)
 }
 
-async fn adopt(front: &Front, folder: &Path, context: &Context) -> Result<Exit, Failure> {
+async fn adopt(front: &Front, folder: &Path, context: &Context) -> Result<Exit, CommandError> {
     let ((total, outcomes), mut bar) = (front.adopt(folder).await?, Bar::new(context.out.json));
     let (mut outcomes, mut stored, mut known, mut left) =
         (std::pin::pin!(outcomes), 0, 0, Vec::new());
@@ -342,7 +348,11 @@ async fn adopt(front: &Front, folder: &Path, context: &Context) -> Result<Exit, 
     Ok(Exit::ok_if(left.is_empty() && total > 0))
 }
 
-async fn rebuild(front: &Front, without_absent: bool, context: &Context) -> Result<Exit, Failure> {
+async fn rebuild(
+    front: &Front,
+    without_absent: bool,
+    context: &Context,
+) -> Result<Exit, CommandError> {
     let it = front.rebuild(without_absent).await?;
     let some = |items: &[ItemName], what: &str| {
         let more = if items.len() > 20 {

@@ -2,7 +2,7 @@
 
 use super::{Context, verification};
 use crate::{
-    exit::{Exit, Failure},
+    exit::{CommandError, Exit},
     output::{Bar, Out, amount, dash},
 };
 use tenure_client::{
@@ -15,7 +15,7 @@ pub(super) async fn run(
     service: Option<ServiceName>,
     wait: bool,
     context: &Context,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CommandError> {
     let (ops, mut total, mut bar) = (context.ops().await?, 0, Bar::new(context.out.json));
     let all = loop {
         let all = ops.copies_status(service.clone()).await?;
