@@ -4,7 +4,7 @@ use crate::{
     context::Context,
     exit::{CommandError, Exit},
 };
-pub use tenure_demo::{Options as DevArgs, Part as DevPart};
+pub use tenure_demo::{DemoOptions as DevArgs, DemoProcess as DevPart};
 
 pub async fn run(args: DevArgs, context: &Context) -> Result<Exit, CommandError> {
     if context.out.json {

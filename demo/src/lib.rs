@@ -28,7 +28,7 @@ The store is redis-server if that is on PATH. Otherwise a small built-in store s
 
 Example:
   tenure dev")]
-pub struct Options {
+pub struct DemoOptions {
     /// Leave the ports from 7400 alone, even if they are free
     #[arg(long)]
     free_ports: bool,
@@ -39,7 +39,7 @@ pub struct Options {
 
 /// A process of the demo that `tenure` has no command for. [`run`] starts it as `tenure dev-part ...`.
 #[derive(Debug, clap::Subcommand)]
-pub enum Part {
+pub enum DemoProcess {
     /// Make the demo's folder; when stdin closes, end the demo's processes and remove the folder
     Janitor,
     /// Run one instance of the stand-in
@@ -58,7 +58,7 @@ pub enum Part {
     },
 }
 
-impl Part {
+impl DemoProcess {
     /// Runs this process until it ends.
     ///
     /// # Errors
@@ -80,7 +80,7 @@ impl Part {
 ///
 /// # Errors
 /// The site does not come up, or its first failover fails. No process and no file is left then either.
-pub async fn run(options: Options) -> Result<(), Error> {
+pub async fn run(options: DemoOptions) -> Result<(), Error> {
     let mut interrupt = handle(SignalKind::interrupt())?;
     let mut terminate = handle(SignalKind::terminate())?;
     let mut hangup = handle(SignalKind::hangup())?;

@@ -28,11 +28,11 @@ pub enum Answer {
 
 /// A connection to `redis-server` or to the stand-in.
 #[derive(Debug)]
-pub struct Line {
+pub struct StoreConnection {
     stream: BufReader<TcpStream>,
 }
 
-impl Line {
+impl StoreConnection {
     /// Connects, with a short timeout.
     ///
     /// # Errors
@@ -67,7 +67,7 @@ impl Line {
     /// Sends a command and waits for its answer.
     ///
     /// # Errors
-    /// As for [`Line::send`] and [`Line::answer`].
+    /// As for [`StoreConnection::send`] and [`StoreConnection::answer`].
     pub async fn ask(&mut self, command: &str, within: Duration) -> io::Result<Answer> {
         self.send(&[command]).await?;
         self.answer(within).await
@@ -145,7 +145,7 @@ impl Line {
     }
 }
 
-impl From<TcpStream> for Line {
+impl From<TcpStream> for StoreConnection {
     fn from(stream: TcpStream) -> Self {
         Self {
             stream: BufReader::new(stream),
@@ -173,7 +173,7 @@ mod tests {
     async fn each_kind_of_answer_is_parsed() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
-        let mut line = Line::connect(&endpoint).await.unwrap();
+        let mut line = StoreConnection::connect(&endpoint).await.unwrap();
         let (mut other, _) = listener.accept().await.unwrap();
         let said = b"+OK\r\n-NOREPLICAS not enough\r\n:2\r\n$3\r\na\nb\r\n$-1\r\n?\r\n";
         other.write_all(said).await.unwrap();

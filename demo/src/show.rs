@@ -3,7 +3,7 @@
 use crate::{
     Error, say,
     site::{Site, THREE, on_path},
-    writer::{Gap, KEY, Writer},
+    writer::{KEY, WriteGap, Writer},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
@@ -386,7 +386,7 @@ impl Show<'_> {
 }
 
 /// Describes a gap in which no acknowledged write was lost.
-fn checked(gap: Gap) -> Result<String, Error> {
+fn checked(gap: WriteGap) -> Result<String, Error> {
     let (acknowledged, found, ms) = (gap.acknowledged, gap.found, gap.lasted.as_millis());
     if found < acknowledged {
         return Err(Error::Lost {
@@ -457,7 +457,7 @@ mod tests {
 
     #[test]
     fn a_gap_with_a_missing_write_is_a_loss() {
-        let gap = |found| Gap {
+        let gap = |found| WriteGap {
             lasted: Duration::ZERO,
             acknowledged: 7,
             found,

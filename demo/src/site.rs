@@ -3,7 +3,7 @@
 //! It has three servers, the nodes db-1 to db-3 with a store each, the nodes storage-1 to storage-3 with files and
 //! repositories, and the node app-1 with a proxy.
 
-use crate::{Error, Options, processes::Processes, stand_in};
+use crate::{DemoOptions, Error, processes::Processes, stand_in};
 use std::{
     fs, io,
     net::{Ipv4Addr, SocketAddr, TcpListener},
@@ -95,7 +95,7 @@ pub struct Site {
 
 impl Site {
     /// Chooses the store and the ports, and makes the folder.
-    pub async fn prepare(options: &Options) -> Result<Self, Error> {
+    pub async fn prepare(options: &DemoOptions) -> Result<Self, Error> {
         let tenure = std::env::current_exe().map_err(Error::system("find this program"))?;
         let ports = Ports::choose(!options.free_ports).map_err(Error::system("find free ports"))?;
         let redis = on_path(REDIS).filter(|_| !options.no_redis);

@@ -3,7 +3,7 @@
 //! It counts up one key. With Redis the proxy is durable, so the writer sends no `WAIT`. Each write replaces the one
 //! before, and stores replicate in order. So a primary that has the last acknowledged write has lost none.
 
-use crate::line::{Answer, Line};
+use crate::line::{Answer, StoreConnection};
 use std::{
     convert::Infallible,
     io,
@@ -26,7 +26,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// The writer lost its connection, and a write on a new one is acknowledged.
 #[derive(Debug, Clone, Copy)]
-pub struct Gap {
+pub struct WriteGap {
     /// The time between the two acknowledged writes.
     pub lasted: Duration,
     /// The number of the last write that was acknowledged before the gap.
@@ -40,7 +40,7 @@ pub struct Writer {
     /// How many writes are acknowledged.
     pub acknowledged: watch::Receiver<u64>,
     /// Every gap, when it has ended.
-    pub gaps: mpsc::Receiver<Gap>,
+    pub gaps: mpsc::Receiver<WriteGap>,
     _task: JoinSet<()>,
 }
 
@@ -73,7 +73,7 @@ impl Writer {
 
 struct Writing {
     count: watch::Sender<u64>,
-    ended: mpsc::Sender<Gap>,
+    ended: mpsc::Sender<WriteGap>,
     /// When the last write was acknowledged.
     last: Option<Instant>,
     /// The lowest number read since then. A later read could see an unacknowledged write that hides a loss.
@@ -82,7 +82,7 @@ struct Writing {
 
 impl Writing {
     async fn connection(&mut self, proxy: SocketAddr, waits: bool) -> io::Result<Infallible> {
-        let mut line = Line::connect(&proxy.to_string()).await?;
+        let mut line = StoreConnection::connect(&proxy.to_string()).await?;
         let Answer::Value(value) = line.ask(&format!("GET {KEY}"), ANSWER_WITHIN).await? else {
             return Err(io::Error::other("the store refuses to read"));
         };
@@ -101,7 +101,7 @@ impl Writing {
             }
             let before = self.last.replace(Instant::now());
             if let Some((before, found)) = before.zip(self.found.take()) {
-                let gap = Gap {
+                let gap = WriteGap {
                     lasted: before.elapsed(),
                     acknowledged,
                     found,
@@ -129,7 +129,7 @@ mod tests {
             &["$1\r\n3", "+OK", ":1"],
         ];
         for answers in connections {
-            let mut store = Line::from(listener.accept().await.unwrap().0);
+            let mut store = StoreConnection::from(listener.accept().await.unwrap().0);
             for answer in answers {
                 store.line().await.unwrap();
                 store.send(&[answer]).await.unwrap();

@@ -50,7 +50,7 @@ const BODY_WITHIN: Duration = Duration::from_secs(10);
 
 /// Checks requests, serves the files of the page, and hands all else to the thread of the routes.
 #[derive(Clone)]
-pub struct Front(Arc<Inner>);
+pub struct HttpHandler(Arc<Inner>);
 
 struct Inner {
     guard: Guard,
@@ -64,7 +64,7 @@ struct Inner {
     _running: oneshot::Sender<()>,
 }
 
-impl Front {
+impl HttpHandler {
     /// The front end of a server. It asks that server, with the rights of each caller.
     ///
     /// # Errors
@@ -169,7 +169,7 @@ impl Front {
     }
 }
 
-impl Web for Front {
+impl Web for HttpHandler {
     fn refuse(&self, request: &Request, why: &str, for_now: bool) -> Response {
         let kind = if for_now {
             OpsErrorKind::Unreachable
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn one_identity_cannot_take_all_places() {
-        let front = Front::of_person(Vec::new(), Options::default(), String::new()).unwrap();
+        let front = HttpHandler::of_person(Vec::new(), Options::default(), String::new()).unwrap();
         let place = |name: &str| {
             front.place(Some(&HttpCaller {
                 api: ([127, 0, 0, 1], 1).into(),

@@ -44,7 +44,7 @@ pub(super) fn page(refusal: Response, why: &str, for_now: bool) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use crate::Front;
+    use crate::HttpHandler;
     use axum::{
         body::{Body, to_bytes},
         http::Request,
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn a_refused_browser_gets_the_way_in_and_a_program_gets_json() {
-        let front = Front::of_person(Vec::new(), Options::default(), String::new()).unwrap();
+        let front = HttpHandler::of_person(Vec::new(), Options::default(), String::new()).unwrap();
         let refusal = |path: &str, accept: &str| {
             let request = Request::get(path).header("accept", accept);
             let request = request.body(Body::empty()).unwrap();

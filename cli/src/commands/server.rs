@@ -10,7 +10,7 @@ use clap::{Args, ValueEnum};
 use rustix::fs::Mode;
 use std::path::{Path, PathBuf};
 use tenure_server::{Running, Server, ServerConfig};
-use tenure_web::Front;
+use tenure_web::HttpHandler;
 
 /// The options of a server.
 #[derive(Debug, Args)]
@@ -83,7 +83,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
     };
     let mut stop = signals::Stop::new(false)?;
     let reload = signals::Reload::new()?;
-    let web = std::sync::Arc::new(Front::of_server(&config).map_err(CommandError::fatal)?);
+    let web = std::sync::Arc::new(HttpHandler::of_server(&config).map_err(CommandError::fatal)?);
     let running = tokio::select! {
         started = Server::start_with(config, web) => started.map_err(CommandError::fatal)?,
         signal = stop.next() => {

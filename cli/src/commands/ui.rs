@@ -9,7 +9,7 @@ use crate::{
 use clap::Args;
 use serde_json::json;
 use std::net::Ipv4Addr;
-use tenure_web::Front;
+use tenure_web::HttpHandler;
 
 /// Where to serve the page.
 #[derive(Debug, Args)]
@@ -46,8 +46,8 @@ pub(super) async fn run(args: UiArgs, context: &Context) -> Result<Exit, Command
         "http://{}/#key={key}",
         listener.local_addr().map_err(failed)?
     );
-    let front =
-        Front::of_person(reach.servers.clone(), context.options(&reach)?, key).map_err(failed)?;
+    let front = HttpHandler::of_person(reach.servers.clone(), context.options(&reach)?, key)
+        .map_err(failed)?;
     let text = || format!("Open {address}\nCtrl-C ends it.");
     context.out.line(&json!({ "address": address }), text)?;
     tokio::select! {

@@ -1,9 +1,9 @@
 //! A running instance: it answers clients, replicas and its node, and pulls data from its primary.
 
-use super::state::{Role, State, Track, number};
+use super::state::{StandInRole, StandInState, Track, number};
 use crate::{
     Error,
-    line::{Answer, Line},
+    line::{Answer, StoreConnection},
 };
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
@@ -25,13 +25,13 @@ const AGAIN_AFTER: Duration = Duration::from_millis(10);
 /// The longest `WAIT` of a client, in milliseconds.
 const WAIT_MAX: u64 = 60_000;
 
-type Shared = Arc<watch::Sender<State>>;
+type Shared = Arc<watch::Sender<StandInState>>;
 
 /// Serves until the process ends. A new instance starts fenced.
 pub async fn run(listen: SocketAddr) -> Result<(), Error> {
     let listener = TcpListener::bind(listen).await;
     let listener = listener.map_err(Error::system(format!("listen on {listen}")))?;
-    let shared: Shared = Arc::new(watch::Sender::new(State::default()));
+    let shared: Shared = Arc::new(watch::Sender::new(StandInState::default()));
     tokio::spawn(follow(shared.clone(), listen.to_string()));
     serve(listener, shared).await;
     Ok(())
@@ -66,7 +66,7 @@ async fn serve(listener: TcpListener, shared: Shared) {
 struct Connection {
     number: u64,
     shared: Shared,
-    line: Line,
+    line: StoreConnection,
     /// The instance's position after the last write of this connection.
     written: u64,
 }
@@ -117,7 +117,7 @@ impl Connection {
         let within = Duration::from_millis(number(ms)?.min(WAIT_MAX));
         let wanted = usize::try_from(number(replicas)?).unwrap_or(usize::MAX);
         let (written, turn) = (self.written, self.shared.borrow().turn);
-        let enough = |state: &State| state.turn != turn || state.have(written) >= wanted;
+        let enough = |state: &StandInState| state.turn != turn || state.have(written) >= wanted;
         until(&self.shared, within, enough).await;
         let state = self.shared.borrow();
         if state.turn != turn {
@@ -138,7 +138,7 @@ impl Connection {
             attached && state.attached.insert(name.to_owned(), has) != Some(has)
         });
         if attached {
-            let news = |state: &State| state.at != replica || !state.may_attach(name);
+            let news = |state: &StandInState| state.at != replica || !state.may_attach(name);
             until(&self.shared, NEWS_WITHIN, news).await;
         }
         let state = self.shared.borrow();
@@ -177,7 +177,7 @@ impl Connection {
 
 /// Waits until the condition holds, for at most `within`. Does not keep the state locked: `drop` releases the
 /// borrow.
-async fn until(shared: &Shared, within: Duration, holds: impl FnMut(&State) -> bool) {
+async fn until(shared: &Shared, within: Duration, holds: impl FnMut(&StandInState) -> bool) {
     let mut changes = shared.subscribe();
     drop(timeout(within, changes.wait_for(holds)).await);
 }
@@ -189,8 +189,8 @@ async fn follow(shared: Shared, own: String) {
         let (primary, turn) = {
             let state = changes.borrow_and_update();
             match &state.role {
-                Role::Follows(primary) => (Some(primary.clone()), state.turn),
-                Role::Fenced | Role::HandsOver | Role::Primary => (None, 0),
+                StandInRole::Follows(primary) => (Some(primary.clone()), state.turn),
+                StandInRole::Fenced | StandInRole::HandsOver | StandInRole::Primary => (None, 0),
             }
         };
         let Some(primary) = primary else {
@@ -211,7 +211,7 @@ async fn follow(shared: Shared, own: String) {
 }
 
 async fn pull_from(shared: &Shared, primary: &str, turn: u64, own: &str) -> io::Result<()> {
-    let mut line = Line::connect(primary).await?;
+    let mut line = StoreConnection::connect(primary).await?;
     loop {
         let at = shared.borrow().at.clone();
         let ask = format!("PULL {own} {} {}", at.word(), at.offset);

@@ -7,13 +7,13 @@ const WITHIN: Duration = Duration::from_secs(60);
 async fn instance() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
-    let shared: Shared = Arc::new(watch::Sender::new(State::default()));
+    let shared: Shared = Arc::new(watch::Sender::new(StandInState::default()));
     tokio::spawn(follow(shared.clone(), endpoint.clone()));
     tokio::spawn(serve(listener, shared));
     endpoint
 }
 
-async fn said(line: &mut Line, command: &str) -> String {
+async fn said(line: &mut StoreConnection, command: &str) -> String {
     match line.ask(command, WITHIN).await.unwrap() {
         Answer::Done(text) | Answer::Value(Some(text)) => text,
         Answer::Number(number) => number.to_string(),
@@ -23,7 +23,7 @@ async fn said(line: &mut Line, command: &str) -> String {
 }
 
 /// Polls the state until it starts with `wanted`.
-async fn becomes(line: &mut Line, wanted: &str) {
+async fn becomes(line: &mut StoreConnection, wanted: &str) {
     let until = Instant::now() + WITHIN;
     loop {
         let told = said(line, "STATE").await;
@@ -38,9 +38,9 @@ async fn becomes(line: &mut Line, wanted: &str) {
 #[tokio::test]
 async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
     let (first, second) = (instance().await, instance().await);
-    let mut one = Line::connect(&first).await.unwrap();
-    let mut two = Line::connect(&second).await.unwrap();
-    let mut client = Line::connect(&first).await.unwrap();
+    let mut one = StoreConnection::connect(&first).await.unwrap();
+    let mut two = StoreConnection::connect(&second).await.unwrap();
+    let mut client = StoreConnection::connect(&first).await.unwrap();
     assert!(said(&mut client, "SET k 1").await.contains("READONLY"));
 
     said(&mut one, &format!("PROMOTE 1 1 false {second}")).await;
@@ -65,7 +65,7 @@ async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
     said(&mut two, &format!("PROMOTE 2 0 false {first}")).await;
     let told = said(&mut one, &format!("FOLLOW {second}")).await;
     assert!(told.ends_with(" identical"), "{told}");
-    let mut client = Line::connect(&second).await.unwrap();
+    let mut client = StoreConnection::connect(&second).await.unwrap();
     assert_eq!(said(&mut client, "GET k").await, "1");
     assert_eq!(said(&mut client, "SET k 3").await, "OK");
     assert_eq!(said(&mut client, "WAIT 1 60000").await, "1");
@@ -75,9 +75,9 @@ async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
 #[tokio::test]
 async fn a_write_that_waits_during_a_fence_is_not_acknowledged() {
     let first = instance().await;
-    let mut one = Line::connect(&first).await.unwrap();
+    let mut one = StoreConnection::connect(&first).await.unwrap();
     said(&mut one, "PROMOTE 1 0 false").await;
-    let mut client = Line::connect(&first).await.unwrap();
+    let mut client = StoreConnection::connect(&first).await.unwrap();
     assert_eq!(said(&mut client, "SET k 1").await, "OK");
     client.send(&["WAIT 1 60000"]).await.unwrap();
     assert!(said(&mut one, "FENCE").await.starts_with("fenced"));

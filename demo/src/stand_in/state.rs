@@ -7,7 +7,7 @@ const KEYS_MAX: usize = 64;
 
 /// The role of an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Role {
+pub enum StandInRole {
     /// Takes no writes, and has no replicas.
     #[default]
     Fenced,
@@ -29,8 +29,8 @@ pub struct Track {
 
 /// An instance.
 #[derive(Debug, Default)]
-pub struct State {
-    pub role: Role,
+pub struct StandInState {
+    pub role: StandInRole,
     pub values: BTreeMap<String, String>,
     pub at: Track,
     /// The previous history, up to the point where the current one branched off.
@@ -54,10 +54,10 @@ pub struct State {
     pub turn: u64,
 }
 
-impl State {
+impl StandInState {
     /// Whether a write would be taken now. The error is the answer to the client.
     fn admit(&self) -> Result<(), &'static str> {
-        if self.role != Role::Primary {
+        if self.role != StandInRole::Primary {
             return Err("READONLY this instance takes no writes");
         }
         if self.attached.len() < self.least {
@@ -81,7 +81,8 @@ impl State {
     }
 
     pub fn may_attach(&self, replica: &str) -> bool {
-        self.permits.contains(replica) && matches!(self.role, Role::Primary | Role::HandsOver)
+        self.permits.contains(replica)
+            && matches!(self.role, StandInRole::Primary | StandInRole::HandsOver)
     }
 
     /// How many replicas have reached this position.
@@ -109,8 +110,8 @@ impl State {
             ["STATE"] => {}
             ["PROMOTE", epoch, least, paused, replicas @ ..] => {
                 let (epoch, least) = (number(epoch)?, number(least)?);
-                if self.role != Role::Primary || self.epoch != epoch {
-                    self.turn_to(Role::Primary);
+                if self.role != StandInRole::Primary || self.epoch != epoch {
+                    self.turn_to(StandInRole::Primary);
                     let history = format!("{epoch}.{}", std::process::id());
                     let offset = self.at.offset;
                     self.before = std::mem::replace(&mut self.at, Track { history, offset });
@@ -122,19 +123,20 @@ impl State {
                 self.permit(replicas);
             }
             ["FOLLOW", primary] => {
-                let role = Role::Follows((*primary).to_owned());
+                let role = StandInRole::Follows((*primary).to_owned());
                 if self.role != role {
                     self.rejoin = None;
                     self.turn_to(role);
                 }
             }
             ["FENCE", replicas @ ..]
-                if !replicas.is_empty() && matches!(self.role, Role::Primary | Role::HandsOver) =>
+                if !replicas.is_empty()
+                    && matches!(self.role, StandInRole::Primary | StandInRole::HandsOver) =>
             {
-                (self.role, self.is_paused) = (Role::HandsOver, false);
+                (self.role, self.is_paused) = (StandInRole::HandsOver, false);
                 self.permit(replicas);
             }
-            ["FENCE", ..] => self.turn_to(Role::Fenced),
+            ["FENCE", ..] => self.turn_to(StandInRole::Fenced),
             _ => {
                 return Err(
                     "ERR unknown command: the stand-in knows PING, GET, SET and WAIT".to_owned(),
@@ -150,7 +152,7 @@ impl State {
             .retain(|replica, _| self.permits.contains(replica));
     }
 
-    fn turn_to(&mut self, role: Role) {
+    fn turn_to(&mut self, role: StandInRole) {
         self.role = role;
         self.turn += 1;
         self.linked = false;
@@ -161,11 +163,11 @@ impl State {
     /// The state for the node: role, process id, history or `-`, offset, result of the rejoin or `-`.
     pub fn told(&self) -> String {
         let role = match self.role {
-            Role::Fenced | Role::HandsOver => "fenced",
-            Role::Primary if self.admit().is_ok() => "primary",
-            Role::Primary => "lonely",
-            Role::Follows(_) if self.linked => "linked",
-            Role::Follows(_) => "replica",
+            StandInRole::Fenced | StandInRole::HandsOver => "fenced",
+            StandInRole::Primary if self.admit().is_ok() => "primary",
+            StandInRole::Primary => "lonely",
+            StandInRole::Follows(_) if self.linked => "linked",
+            StandInRole::Follows(_) => "replica",
         };
         let rejoin = self.rejoin.as_deref().unwrap_or("-");
         let (process, at) = (std::process::id(), &self.at);
@@ -201,7 +203,7 @@ mod tests {
 
     #[test]
     fn histories_are_compared_with_what_they_came_from() {
-        let mut primary = State::default();
+        let mut primary = StandInState::default();
         primary.obey(&["PROMOTE", "1", "0", "false"]).unwrap();
         let first = primary.at.history.clone();
         for _ in 0..5 {
@@ -225,7 +227,7 @@ mod tests {
 
     #[test]
     fn only_a_primary_with_enough_replicas_takes_writes() {
-        let mut state = State::default();
+        let mut state = StandInState::default();
         assert!(state.set("k", "v").unwrap_err().starts_with("READONLY"));
         state.obey(&["PROMOTE", "1", "1", "false", "h:1"]).unwrap();
         assert!(state.set("k", "v").unwrap_err().starts_with("NOREPLICAS"));

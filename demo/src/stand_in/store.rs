@@ -1,6 +1,6 @@
 //! The stand-in as a [`Store`]. The instance is a process of its own, so that its node can tell of its death at once.
 
-use crate::line::{Answer, Line};
+use crate::line::{Answer, StoreConnection};
 use std::{future::pending, io, time::Duration};
 use tenure_client::{Endpoint, Epoch, Facts, Goal, Mode, Rejoin, Store};
 
@@ -10,9 +10,9 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(400);
 /// The node's connections to one instance.
 pub struct StandIn {
     address: String,
-    line: Option<Line>,
+    line: Option<StoreConnection>,
     /// The instance never writes to this connection. It closes when the process ends.
-    canary: Option<Line>,
+    canary: Option<StoreConnection>,
 }
 
 impl StandIn {
@@ -30,7 +30,7 @@ impl StandIn {
     async fn ask(&mut self, words: &str) -> io::Result<String> {
         let mut line = match self.line.take() {
             Some(line) => line,
-            None => Line::connect(&self.address).await?,
+            None => StoreConnection::connect(&self.address).await?,
         };
         match line.ask(words, ANSWER_WITHIN).await? {
             Answer::Done(told) => {
@@ -61,7 +61,7 @@ impl Store for StandIn {
             told => told?,
         };
         if self.canary.is_none() {
-            self.canary = Line::connect(&self.address).await.ok();
+            self.canary = StoreConnection::connect(&self.address).await.ok();
         }
         facts(&told).ok_or_else(|| io::Error::other(format!("no state: {told:?}")))
     }

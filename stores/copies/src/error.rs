@@ -8,13 +8,13 @@ use std::{io, path::Path};
 #[error("{text}")]
 pub struct Error {
     /// What a program can do about it.
-    pub cause: Cause,
+    pub cause: ErrorKind,
     text: String,
 }
 
 /// The kinds of failure. If holders give several, the caller hears of the first in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Cause {
+pub enum ErrorKind {
     /// Another write came first. Nothing changed; a retry may help.
     Raced,
     /// The request or its data are wrong. Nothing changed; a retry cannot help.
@@ -33,18 +33,18 @@ pub enum Cause {
     Absent,
 }
 
-const STATUSES: [(Cause, StatusCode); 8] = [
-    (Cause::Raced, StatusCode::CONFLICT),
-    (Cause::Invalid, StatusCode::BAD_REQUEST),
-    (Cause::Denied, StatusCode::FORBIDDEN),
-    (Cause::Unexpected, StatusCode::PRECONDITION_FAILED),
-    (Cause::Full, StatusCode::INSUFFICIENT_STORAGE),
-    (Cause::Unavailable, StatusCode::SERVICE_UNAVAILABLE),
-    (Cause::Damaged, StatusCode::INTERNAL_SERVER_ERROR),
-    (Cause::Absent, StatusCode::NOT_FOUND),
+const STATUSES: [(ErrorKind, StatusCode); 8] = [
+    (ErrorKind::Raced, StatusCode::CONFLICT),
+    (ErrorKind::Invalid, StatusCode::BAD_REQUEST),
+    (ErrorKind::Denied, StatusCode::FORBIDDEN),
+    (ErrorKind::Unexpected, StatusCode::PRECONDITION_FAILED),
+    (ErrorKind::Full, StatusCode::INSUFFICIENT_STORAGE),
+    (ErrorKind::Unavailable, StatusCode::SERVICE_UNAVAILABLE),
+    (ErrorKind::Damaged, StatusCode::INTERNAL_SERVER_ERROR),
+    (ErrorKind::Absent, StatusCode::NOT_FOUND),
 ];
 
-impl Cause {
+impl ErrorKind {
     pub(crate) fn of(self, text: impl ToString) -> Error {
         let text = text.to_string();
         Error { cause: self, text }
@@ -65,15 +65,15 @@ impl From<io::Error> for Error {
     fn from(why: io::Error) -> Self {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
         match matches!(why.kind(), StorageFull | QuotaExceeded) {
-            true => Cause::Full.of(format!("{why}: free some space, or add a holder")),
-            false => Cause::Unavailable.of(why),
+            true => ErrorKind::Full.of(format!("{why}: free some space, or add a holder")),
+            false => ErrorKind::Unavailable.of(why),
         }
     }
 }
 
 impl From<serde_json::Error> for Error {
     fn from(why: serde_json::Error) -> Self {
-        Cause::Invalid.of(format!("a message cannot be read: {why}"))
+        ErrorKind::Invalid.of(format!("a message cannot be read: {why}"))
     }
 }
 
@@ -81,15 +81,15 @@ impl From<tenure_client::Error> for Error {
     fn from(why: tenure_client::Error) -> Self {
         use tenure_client::ops::{OpsError, OpsErrorKind};
         match OpsError::from(why.clone()).kind {
-            OpsErrorKind::Denied => Cause::Denied.of(why),
-            OpsErrorKind::Invalid | OpsErrorKind::NotFound => Cause::Invalid.of(why),
+            OpsErrorKind::Denied => ErrorKind::Denied.of(why),
+            OpsErrorKind::Invalid | OpsErrorKind::NotFound => ErrorKind::Invalid.of(why),
             OpsErrorKind::Rejected
             | OpsErrorKind::Refused
             | OpsErrorKind::Held
             | OpsErrorKind::Unreachable
             | OpsErrorKind::Deadline
             | OpsErrorKind::OutcomeUnknown
-            | OpsErrorKind::Local => Cause::Unavailable.of(why),
+            | OpsErrorKind::Local => ErrorKind::Unavailable.of(why),
         }
     }
 }

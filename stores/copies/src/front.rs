@@ -5,10 +5,10 @@ mod local;
 pub use local::Adopted;
 
 use crate::{
-    Cause, Error, Kind,
+    Error, ErrorKind, ItemKind,
     git::Push,
     item::Id,
-    link::{Ask, Held, Link, Peer, Step, Write},
+    link::{Ask, Link, Peer, Step, StoredVersion, Write},
     lock, random,
     stream::{self, IDLE_MAX},
 };
@@ -55,14 +55,14 @@ pub struct Front {
     pub(crate) client: Client,
     pub(crate) copies: Copies,
     pub(crate) link: Arc<Link>,
-    pub(crate) roster: Arc<Mutex<Roster>>,
+    pub(crate) roster: Arc<Mutex<NodeList>>,
     lacks_leader: Arc<AtomicBool>,
 }
 
 /// What the servers last said about the service. Reads use it while no server answers.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Roster {
-    kind: Option<Kind>,
+pub(crate) struct NodeList {
+    kind: Option<ItemKind>,
     write_min: usize,
     pub(crate) peers: Vec<Peer>,
     /// The holder in this process.
@@ -134,7 +134,7 @@ impl Front {
             .resolve(service, consistency)
             .await?;
         let Policy::Copies(policy) = now.service.policy else {
-            return Err(Cause::Invalid.of(format!("{service} is not of the kind copies")));
+            return Err(ErrorKind::Invalid.of(format!("{service} is not of the kind copies")));
         };
         let peer = |it: &tenure_core::Instance| {
             let name = now
@@ -149,16 +149,16 @@ impl Front {
                 endpoint: it.endpoint.clone(),
             })
         };
-        let holds = |kind: Kind| {
+        let holds = |kind: ItemKind| {
             let all = now.instances.iter();
-            all.filter(|it| it.report.attributes.get(Kind::ATTRIBUTE) == Some(kind.word()))
+            all.filter(|it| it.report.attributes.get(ItemKind::ATTRIBUTE) == Some(kind.word()))
                 .count()
         };
         let mut roster = lock(&self.roster);
-        roster.kind = match holds(Kind::Files).cmp(&holds(Kind::Git)) {
-            std::cmp::Ordering::Greater => Some(Kind::Files),
+        roster.kind = match holds(ItemKind::Files).cmp(&holds(ItemKind::Git)) {
+            std::cmp::Ordering::Greater => Some(ItemKind::Files),
             std::cmp::Ordering::Equal => None,
-            std::cmp::Ordering::Less => Some(Kind::Git),
+            std::cmp::Ordering::Less => Some(ItemKind::Git),
         };
         roster.write_min = usize::try_from(policy.write_min).unwrap_or(usize::MAX);
         roster.peers = now.instances.iter().filter_map(peer).collect();
@@ -167,15 +167,15 @@ impl Front {
 
     /// What most of the service's holders store. None if they have other drivers, or are evenly split.
     #[must_use]
-    pub fn kind(&self) -> Option<Kind> {
+    pub fn kind(&self) -> Option<ItemKind> {
         lock(&self.roster).kind
     }
 
     /// Checks that the service stores this kind of item, and that the text is a name of one.
-    pub(crate) fn name(&self, kind: Kind, text: &str) -> Result<ItemName, Error> {
+    pub(crate) fn name(&self, kind: ItemKind, text: &str) -> Result<ItemName, Error> {
         if self.kind() != Some(kind) {
             let (service, word) = (self.copies.service(), kind.word());
-            return Err(Cause::Invalid.of(format!("no holder of {service} stores {word}: check the service, and the driver in its agents' files")));
+            return Err(ErrorKind::Invalid.of(format!("no holder of {service} stores {word}: check the service, and the driver in its agents' files")));
         }
         kind.name(text)
     }
@@ -184,7 +184,7 @@ impl Front {
         let located = match found.items.first() {
             Some(Ok(located)) => located.clone(),
             Some(Err(ItemRefusal::NoSuchItem(_))) | None => return Ok(None),
-            Some(Err(why)) => return Err(Cause::Unavailable.of(why)),
+            Some(Err(why)) => return Err(ErrorKind::Unavailable.of(why)),
         };
         let peer = |node: &NodeId| {
             let at = found.holders.get(node)?;
@@ -229,7 +229,8 @@ impl Front {
             return Ok(place);
         }
         let placed = self.place_in(&self.copies.place(&[PlaceItem::new(name.clone())]).await?)?;
-        placed.ok_or_else(|| Cause::Raced.of(format!("{name} was removed meanwhile: try again")))
+        placed
+            .ok_or_else(|| ErrorKind::Raced.of(format!("{name} was removed meanwhile: try again")))
     }
 
     /// Takes back the placement of an item whose first write has failed.
@@ -272,13 +273,13 @@ impl Front {
                         }
                         return Ok(answer);
                     }
-                    Ok(Err(why)) if why.cause == Cause::Denied => return Err(why),
+                    Ok(Err(why)) if why.cause == ErrorKind::Denied => return Err(why),
                     Ok(Err(why)) => why.to_string(),
                     Err(_) => format!("holder {} does not answer", peer.name),
                 };
             }
         }
-        Err(Cause::Unavailable.of(format!("no fresh copy of {name} can be read: {last}")))
+        Err(ErrorKind::Unavailable.of(format!("no fresh copy of {name} can be read: {last}")))
     }
 
     /// The version to read, its holders, and whether a quorum of servers has confirmed it.
@@ -302,14 +303,14 @@ impl Front {
             let place = self
                 .place_in(&found?)?
                 .and_then(|it| Some((it.id?, it.fresh, true)));
-            return place.ok_or_else(|| Cause::Absent.of(format!("there is no item {name}")));
+            return place.ok_or_else(|| ErrorKind::Absent.of(format!("there is no item {name}")));
         }
         // Promise 7. Holders commit before a write is answered, so the highest version among them is the best guess.
         let peers = lock(&self.roster).peers.clone();
         let looks = self.ask_all(&peers, &Ask::Item(name.clone(), Step::Look), &Bytes::new());
         let (seen, _) = gather::<Id>(looks, 1, SPARE_WITHIN).await;
         let id = seen.iter().map(|it| it.1).max().ok_or_else(|| {
-            Cause::Unavailable.of(format!(
+            ErrorKind::Unavailable.of(format!(
                 "no quorum of servers answers, and no holder that answers has {name}"
             ))
         })?;
@@ -385,12 +386,12 @@ impl Front {
         }
         let lack = format!("a write of {name} needs {need} holders, and {have} can take it");
         Err(match why {
-            Some(why) if why.cause <= Cause::Denied => why,
+            Some(why) if why.cause <= ErrorKind::Denied => why,
             Some(why) => why
                 .cause
-                .min(Cause::Unavailable)
+                .min(ErrorKind::Unavailable)
                 .of(format!("{lack}; {why}")),
-            None => Cause::Unavailable.of(format!("{lack}; `tenure copies status` shows them")),
+            None => ErrorKind::Unavailable.of(format!("{lack}; `tenure copies status` shows them")),
         })
     }
 
@@ -447,7 +448,7 @@ impl Front {
         (peers, within): (Vec<Peer>, Duration),
         push: Option<&Push>,
         condition: Condition,
-    ) -> Result<(Held, usize), Error> {
+    ) -> Result<(StoredVersion, usize), Error> {
         let (push, began) = (Bytes::from(serde_json::to_vec(&push)?), Instant::now());
         let mut pause = Duration::from_millis(10);
         loop {
@@ -464,7 +465,7 @@ impl Front {
             let (done, why) = gather(self.ask_all(&peers, &ask, &push), need, within).await;
             match self.report(name, &place, done, why).await {
                 // Only a report that certainly had no effect is refused so. One whose answer was lost is `Unavailable`.
-                Err(why) if why.cause == Cause::Raced && began.elapsed() < RACE_FOR => {}
+                Err(why) if why.cause == ErrorKind::Raced && began.elapsed() < RACE_FOR => {}
                 decided => return decided,
             }
             sleep(pause * (random()? % 100) as u32 / 100).await;
@@ -476,9 +477,9 @@ impl Front {
         &self,
         name: &ItemName,
         place: &Place,
-        mut staged: Vec<(Peer, Held)>,
+        mut staged: Vec<(Peer, StoredVersion)>,
         why: Option<Error>,
-    ) -> Result<(Held, usize), Error> {
+    ) -> Result<(StoredVersion, usize), Error> {
         let mut votes = BTreeMap::<Id, usize>::new();
         staged
             .iter()
@@ -498,21 +499,24 @@ impl Front {
         };
         match self.copies.report(&[reported]).await?.pop() {
             Some(Ok(accepted)) => Ok((held, accepted.usable.into())),
-            Some(Err(why @ ItemRefusal::TooFewCopies { .. })) => Err(Cause::Unavailable.of(why)),
-            Some(Err(why @ ItemRefusal::ChecksumLength { .. })) => Err(Cause::Invalid.of(why)),
-            Some(Err(why)) => Err(Cause::Raced.of(why)),
-            None => Err(Cause::Unavailable.of("the leader has not answered")),
+            Some(Err(why @ ItemRefusal::TooFewCopies { .. })) => {
+                Err(ErrorKind::Unavailable.of(why))
+            }
+            Some(Err(why @ ItemRefusal::ChecksumLength { .. })) => Err(ErrorKind::Invalid.of(why)),
+            Some(Err(why)) => Err(ErrorKind::Raced.of(why)),
+            None => Err(ErrorKind::Unavailable.of("the leader has not answered")),
         }
     }
 
     /// Removes an item. Its holders delete their copies soon afterwards.
     ///
     /// # Errors
-    /// [`Cause::Absent`], [`Cause::Unexpected`], or [`Cause::Raced`] if a write came in between. A retry is safe.
+    /// [`ErrorKind::Absent`], [`ErrorKind::Unexpected`], or [`ErrorKind::Raced`] if a write came in between. A retry is safe.
     pub async fn remove(&self, name: &ItemName, condition: Condition) -> Result<(), Error> {
         let place = self.locate(name).await?;
         condition.check(name, place.as_ref())?;
-        let place = place.ok_or_else(|| Cause::Absent.of(format!("there is no item {name}")))?;
+        let place =
+            place.ok_or_else(|| ErrorKind::Absent.of(format!("there is no item {name}")))?;
         match self
             .copies
             .remove(&[(name.clone(), place.located.version)])
@@ -520,8 +524,8 @@ impl Front {
             .pop()
         {
             Some(Ok(()) | Err(ItemRefusal::NoSuchItem(_))) => Ok(()),
-            Some(Err(why)) => Err(Cause::Raced.of(why)),
-            None => Err(Cause::Unavailable.of("the leader has not answered")),
+            Some(Err(why)) => Err(ErrorKind::Raced.of(why)),
+            None => Err(ErrorKind::Unavailable.of("the leader has not answered")),
         }
     }
 }
@@ -546,8 +550,10 @@ impl Condition {
         match (self, now) {
             (Self::Any, _) | (Self::Absent, None) => Ok(()),
             (Self::Version(wanted), Some(now)) if wanted == now => Ok(()),
-            (_, Some(now)) => Err(Cause::Unexpected.of(format!("{name} exists, at version {now}"))),
-            (_, None) => Err(Cause::Unexpected.of(format!("there is no item {name}"))),
+            (_, Some(now)) => {
+                Err(ErrorKind::Unexpected.of(format!("{name} exists, at version {now}")))
+            }
+            (_, None) => Err(ErrorKind::Unexpected.of(format!("there is no item {name}"))),
         }
     }
 }
@@ -577,12 +583,20 @@ pub(crate) async fn gather<T: 'static>(
         match answer {
             Ok((peer, Ok(answer))) => done.push((peer, answer)),
             Ok((_, Err(why))) => errors.push(why),
-            Err(why) => errors.push(Cause::Unavailable.of(why)),
+            Err(why) => errors.push(ErrorKind::Unavailable.of(why)),
         }
-        if done.len() + errors.iter().filter(|it| it.cause == Cause::Raced).count() >= need {
+        if done.len()
+            + errors
+                .iter()
+                .filter(|it| it.cause == ErrorKind::Raced)
+                .count()
+            >= need
+        {
             until = until.min(Instant::now() + began.elapsed().max(STRAGGLE));
         }
     }
-    errors.extend((!answers.is_empty()).then(|| Cause::Unavailable.of("a holder does not answer")));
+    errors.extend(
+        (!answers.is_empty()).then(|| ErrorKind::Unavailable.of("a holder does not answer")),
+    );
     (done, errors.into_iter().min_by_key(|it| it.cause))
 }

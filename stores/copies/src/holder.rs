@@ -3,9 +3,9 @@
 //! All its work runs on threads of its own, at a lower priority. So bulk data never delay the agent's fences.
 
 use crate::{
-    Cause, Error, Front, Kind, blocking, git,
+    Error, ErrorKind, Front, ItemKind, blocking, git,
     item::Id,
-    link::{Ask, Held, MESSAGE_BYTES_MAX, Peer, Step, id_of},
+    link::{Ask, MESSAGE_BYTES_MAX, Peer, Step, StoredVersion, id_of},
     lock, port, random,
     shelf::{Marker, Shelf, WEEK, make_folder},
     stream::{self, Reader},
@@ -80,7 +80,7 @@ impl Standing {
 }
 
 /// What the tasks of one holder share.
-pub(crate) struct Holder {
+pub(crate) struct StorageServer {
     pub(crate) shelf: Shelf,
     pub(crate) front: Front,
     node: NodeName,
@@ -97,7 +97,7 @@ pub(crate) struct Holder {
 }
 
 struct HolderDriver {
-    kind: Kind,
+    kind: ItemKind,
     at: InstanceAt,
     settings: Settings,
     run: u64,
@@ -108,10 +108,10 @@ struct HolderDriver {
 
 /// The holder and its runtime, or why there is none.
 #[derive(Default)]
-struct Running(OnceLock<Result<(Arc<Holder>, Handle), Error>>);
+struct Running(OnceLock<Result<(Arc<StorageServer>, Handle), Error>>);
 
 pub(crate) fn make(
-    kind: Kind,
+    kind: ItemKind,
     at: InstanceAt,
     table: toml::Table,
 ) -> Result<Box<dyn Driver>, SettingsError> {
@@ -152,7 +152,7 @@ impl Driver for HolderDriver {
                 .max_blocking_threads(2_048)
                 .build()?;
             let ended = runtime.block_on(async {
-                let holder = Arc::new(Holder {
+                let holder = Arc::new(StorageServer {
                     shelf,
                     front: Front::new(client.with_own_connections()?, service),
                     node,
@@ -188,7 +188,7 @@ impl Driver for HolderDriver {
             Some(Err(why)) => (Health::Failing, why.to_string()),
             Some(Ok((holder, _))) => holder.health(),
         };
-        let holds = [(Kind::ATTRIBUTE.to_owned(), self.kind.word().to_owned())];
+        let holds = [(ItemKind::ATTRIBUTE.to_owned(), self.kind.word().to_owned())];
         Box::pin(std::future::ready(Observation {
             presence: Presence::Running,
             run: self.run,
@@ -222,7 +222,7 @@ impl Running {
     async fn run<T: Send + 'static, F>(
         &self,
         what: &str,
-        work: impl FnOnce(Arc<Holder>) -> F,
+        work: impl FnOnce(Arc<StorageServer>) -> F,
     ) -> Result<T, DriverError>
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
@@ -293,7 +293,7 @@ impl CopyDriver for Running {
     }
 }
 
-impl Holder {
+impl StorageServer {
     pub(crate) fn standing(&self) -> Standing {
         lock(&self.standing).clone()
     }
@@ -328,7 +328,7 @@ impl Holder {
             Standing::Bound(_) => Ok(()),
             Standing::Unknown if reads => Ok(()),
             Standing::Unknown | Standing::Claimed(_) | Standing::Foreign | Standing::Broken(_) => {
-                Err(Cause::Unavailable.of(self.health().1))
+                Err(ErrorKind::Unavailable.of(self.health().1))
             }
         }
     }
@@ -389,14 +389,14 @@ impl Holder {
         let is_first =
             !self.shelf.folder.is_dir() && self.ledger().await.is_some_and(|it| it.0 == 0);
         let folder = self.on_shelf(move |shelf| {
-            (shelf.kind == Kind::Git)
+            (shelf.kind == ItemKind::Git)
                 .then(git::check_version)
                 .transpose()?;
             is_first.then(|| make_folder(&shelf.folder)).transpose()?;
             shelf.is_empty()?;
             let folder = File::open(&shelf.folder)?;
             let taken = |_| {
-                Cause::Invalid.of(format!(
+                ErrorKind::Invalid.of(format!(
                     "another holder uses {}: give each its own folder",
                     shelf.folder.display()
                 ))
@@ -434,7 +434,7 @@ impl Holder {
         let others = self.front.kind();
         let judged = self.on_shelf(move |shelf| {
             if let Some(others) = others.filter(|it| *it != shelf.kind) {
-                return Err(Cause::Invalid.of(format!(
+                return Err(ErrorKind::Invalid.of(format!(
                     "the other holders store {}: change its driver",
                     others.word()
                 )));
@@ -458,7 +458,7 @@ impl Holder {
             Ok(judged) => judged,
             Err(_) => {
                 self.turn(Standing::Broken(
-                    Cause::Unavailable.of("its disk does not answer"),
+                    ErrorKind::Unavailable.of("its disk does not answer"),
                 ));
                 judged.await
             }
@@ -541,7 +541,7 @@ impl Holder {
         Ok(())
     }
 
-    async fn carry_out(self: Arc<Self>, order: CopyOrder) -> Result<Option<Held>, Error> {
+    async fn carry_out(self: Arc<Self>, order: CopyOrder) -> Result<Option<StoredVersion>, Error> {
         self.check(false)?;
         let (name, version) = (order.item.clone(), order.version);
         if order.kind == OrderKind::Drop {
@@ -599,7 +599,7 @@ impl Holder {
                 return Ok(());
             }
         }
-        Err(Cause::Unavailable.of(format!("no other holder shows a sound copy, so {} keeps its own; `tenure copies accept` can take it", self.node)))
+        Err(ErrorKind::Unavailable.of(format!("no other holder shows a sound copy, so {} keeps its own; `tenure copies accept` can take it", self.node)))
     }
 
     /// Sets a version aside that is above the ledger's. It is from another ledger, and would block every repair.
@@ -648,7 +648,7 @@ impl Holder {
     ) -> Result<(), Error> {
         let peers = lock(&self.front.roster).peers.clone();
         let source = peers.iter().find(|it| Some(it.node) == write.source);
-        let (Kind::Git, Some(base), Some(source), item) =
+        let (ItemKind::Git, Some(base), Some(source), item) =
             (self.shelf.kind, write.base, source, name.clone())
         else {
             return Ok(());
@@ -670,7 +670,7 @@ impl Holder {
         name: &ItemName,
         id: Id,
         source: &Peer,
-    ) -> Result<Held, Error> {
+    ) -> Result<StoredVersion, Error> {
         // A thread that reads a body goes on when its task is dropped. This ends the body then.
         let given_up = CancellationToken::new();
         let (_on_drop, write) = (given_up.clone().drop_guard(), random()?);
@@ -679,7 +679,7 @@ impl Holder {
             let ask = Ask::Item(name.clone(), step);
             let answer = timeout(stream::IDLE_MAX, self.front.link.ask(source, &ask, body)).await;
             answer.map_err(|_| {
-                Cause::Unavailable.of(format!("holder {} does not answer", source.name))
+                ErrorKind::Unavailable.of(format!("holder {} does not answer", source.name))
             })?
         };
         let reader = |body: Body| {
@@ -691,7 +691,7 @@ impl Holder {
         let answer = ask(Step::Read(id), Body::empty()).await?;
         let (id, item, work) = (id_of(&answer)?, name.clone(), Work(self.clone(), write));
         let (data, pack, base): (Box<dyn std::io::BufRead + Send>, _, _) =
-            if self.shelf.kind == Kind::Git {
+            if self.shelf.kind == ItemKind::Git {
                 let text = stream::whole(answer.into_body(), MESSAGE_BYTES_MAX).await?;
                 let own = name.clone();
                 let had = self.on_shelf(move |shelf| {
@@ -725,7 +725,7 @@ impl Holder {
         self.on_shelf(move |shelf| {
             let (_work, mut data) = (work, data);
             if shelf.receive(write, &mut data)? != id.sum {
-                return Err(Cause::Damaged.of("the fetched data differ from their checksum"));
+                return Err(ErrorKind::Damaged.of("the fetched data differ from their checksum"));
             }
             pack.map(|it| shelf.receive_pack(&item, write, base, it))
                 .transpose()?;
@@ -736,7 +736,7 @@ impl Holder {
 }
 
 /// Deletes the folder of a fetch, however that ends.
-struct Work(Arc<Holder>, u64);
+struct Work(Arc<StorageServer>, u64);
 
 impl Drop for Work {
     fn drop(&mut self) {

@@ -1,6 +1,6 @@
 //! The names of items, and of their versions.
 
-use crate::{Cause, Error};
+use crate::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 use tenure_core::copies::{Checksum, ItemName};
@@ -12,14 +12,14 @@ pub(crate) const OWN: &str = ".tenure";
 
 /// What the holders of a service store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ItemKind {
     /// Files, each written as a whole.
     Files,
     /// Git repositories.
     Git,
 }
 
-impl Kind {
+impl ItemKind {
     /// The attribute by which a holder tells its kind.
     pub(crate) const ATTRIBUTE: &str = "holds";
 
@@ -33,11 +33,11 @@ impl Kind {
     /// The item that a user means by this text. The name of a repository loses a final `.git`.
     ///
     /// # Errors
-    /// [`Cause::Invalid`] unless the text is a relative path that stays inside its folder, and is no option.
+    /// [`ErrorKind::Invalid`] unless the text is a relative path that stays inside its folder, and is no option.
     pub fn name(self, text: &str) -> Result<ItemName, Error> {
         let bare = text.strip_suffix(".git").filter(|_| self == Self::Git);
         let name = ItemName::new(bare.unwrap_or(text))
-            .map_err(|why| Cause::Invalid.of(format!("name {text:?}: {why}")))?;
+            .map_err(|why| ErrorKind::Invalid.of(format!("name {text:?}: {why}")))?;
         self.check(&name).map(|()| name)
     }
 
@@ -55,7 +55,7 @@ impl Kind {
         } else {
             return Ok(());
         };
-        Err(Cause::Invalid.of(format!(
+        Err(ErrorKind::Invalid.of(format!(
             "name {text:?}: {fault}; use one such as team/report"
         )))
     }
@@ -124,7 +124,7 @@ impl FromStr for Id {
             let bytes = blake3::Hash::from_hex(sum).ok()?;
             Self::of(version.parse().ok()?, Checksum::new(bytes.as_bytes()).ok())
         });
-        parsed.ok_or_else(|| Cause::Invalid.of(format!("{text:?} is not VERSION-CHECKSUM")))
+        parsed.ok_or_else(|| ErrorKind::Invalid.of(format!("{text:?} is not VERSION-CHECKSUM")))
     }
 }
 

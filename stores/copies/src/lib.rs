@@ -20,10 +20,10 @@ mod port;
 mod shelf;
 mod stream;
 
-pub use error::{Cause, Error};
+pub use error::{Error, ErrorKind};
 pub use front::{Adopted, Condition, Front, Written};
 pub use git::serve_ssh;
-pub use item::Kind;
+pub use item::ItemKind;
 pub use mend::Rebuilt;
 
 use tenure_agent::driver;
@@ -33,7 +33,7 @@ pub const FILES: driver::DriverKind = driver::DriverKind {
     name: "files",
     barriers: None,
     needs_agent: false,
-    make: |at, table| holder::make(Kind::Files, at, table),
+    make: |at, table| holder::make(ItemKind::Files, at, table),
 };
 
 /// The driver `git`.
@@ -41,7 +41,7 @@ pub const GIT: driver::DriverKind = driver::DriverKind {
     name: "git",
     barriers: None,
     needs_agent: false,
-    make: |at, table| holder::make(Kind::Git, at, table),
+    make: |at, table| holder::make(ItemKind::Git, at, table),
 };
 
 /// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
@@ -52,7 +52,7 @@ fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 fn random() -> Result<u64, Error> {
-    getrandom::u64().map_err(|why| Cause::Unavailable.of(format!("no random numbers: {why}")))
+    getrandom::u64().map_err(|why| ErrorKind::Unavailable.of(format!("no random numbers: {why}")))
 }
 
 /// Runs work that waits for a disk or for `git`. It runs to its end, also if the caller goes away.
@@ -60,5 +60,5 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|why| Cause::Unavailable.of(why))?
+    done.map_err(|why| ErrorKind::Unavailable.of(why))?
 }

@@ -2,7 +2,7 @@
 //!
 //! A request is a `POST /` whose header holds an [`Ask`] as JSON. No web page can make a browser send that header.
 
-use crate::{Cause, Error, item::Id, lock, stream};
+use crate::{Error, ErrorKind, item::Id, lock, stream};
 use axum::body::Body;
 use hyper::{Request, Response, client::conn::http1, header::HeaderValue};
 use hyper_util::rt::TokioIo;
@@ -40,7 +40,7 @@ pub(crate) enum Ask {
 pub(crate) enum Step {
     /// The body is a file or a pack.
     Upload(Write),
-    /// The body is a push, for a repository. Answers with [`Held`].
+    /// The body is a push, for a repository. Answers with [`StoredVersion`].
     Stage(Write),
     /// Ends a write. It has taken effect if it has an id.
     Commit { write: u64, id: Option<Id> },
@@ -58,7 +58,7 @@ pub(crate) enum Step {
         mode: crate::git::Mode,
         v2: bool,
     },
-    /// Stages whatever the disk has under this version. Answers with [`Held`].
+    /// Stages whatever the disk has under this version. Answers with [`StoredVersion`].
     Relabel(u64),
 }
 
@@ -76,7 +76,7 @@ pub(crate) struct Write {
 
 /// A version on a disk.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Held {
+pub(crate) struct StoredVersion {
     pub(crate) id: Id,
     pub(crate) size: u64,
     pub(crate) folder: u64,
@@ -142,9 +142,9 @@ impl Link {
         let ask = HeaderValue::from_bytes(&serde_json::to_vec(ask)?);
         let request = Request::post("/")
             .header("host", to.endpoint.as_str())
-            .header(ASK, ask.map_err(|why| Cause::Invalid.of(why))?)
+            .header(ASK, ask.map_err(|why| ErrorKind::Invalid.of(why))?)
             .body(body)
-            .map_err(|why| Cause::Invalid.of(why))?;
+            .map_err(|why| ErrorKind::Invalid.of(why))?;
         let key = (to.node, to.endpoint.clone());
         let idle = lock(&self.kept).get_mut(&key).and_then(|all| {
             all.retain(|(at, it)| at.elapsed() < REUSE_WITHIN && !it.is_closed());
@@ -157,7 +157,7 @@ impl Link {
         };
         let answer = sender.send_request(request).await;
         let answer = answer
-            .map_err(|why| Cause::Unavailable.of(why))?
+            .map_err(|why| ErrorKind::Unavailable.of(why))?
             .map(Body::new);
         if answer.status().is_success() {
             let mut kept = lock(&self.kept);
@@ -165,7 +165,7 @@ impl Link {
             kept.extend((kept.len() < KEPT_PER_HOLDER).then(|| (Instant::now(), sender)));
             return Ok(answer);
         }
-        let cause = Cause::from_status(answer.status());
+        let cause = ErrorKind::from_status(answer.status());
         let text = stream::whole(answer.into_body(), 16 << 10).await?;
         Err(cause.of(String::from_utf8_lossy(&text).trim_end()))
     }
@@ -180,7 +180,7 @@ impl Link {
             Some(login) => Security::Mutual(login.credentials().clone(), Arc::new(is_it)),
             None => Security::Plain,
         };
-        let failed = |why: String| Cause::Unavailable.of(format!("{}: {why}", to.endpoint));
+        let failed = |why: String| ErrorKind::Unavailable.of(format!("{}: {why}", to.endpoint));
         let wire = timeout(CONNECT_WITHIN, security.open(to.endpoint.as_str())).await;
         let wire = wire.map_err(|_| failed("no answer".to_owned()))?;
         let wire = TokioIo::new(wire.map_err(|why| failed(why.to_string()))?);

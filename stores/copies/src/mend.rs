@@ -1,10 +1,10 @@
 //! An operator's commands that put what the disks have into the ledger.
 
 use crate::{
-    Cause, Error, Front, Written,
+    Error, ErrorKind, Front, Written,
     front::{NEEDED_WITHIN, gather},
     item::{Id, Sum},
-    link::{Ask, Held, Inventory, Peer, Step},
+    link::{Ask, Inventory, Peer, Step, StoredVersion},
     lock,
 };
 use axum::body::Body;
@@ -100,7 +100,7 @@ impl Front {
     /// never sets an item back, and deletes nothing. Returns when the holders serve.
     ///
     /// # Errors
-    /// [`Cause::Unavailable`] if a holder does not answer, unless `without_absent` is set. A retry is safe.
+    /// [`ErrorKind::Unavailable`] if a holder does not answer, unless `without_absent` is set. A retry is safe.
     pub async fn rebuild(&self, without_absent: bool) -> Result<Rebuilt, Error> {
         self.refresh(Consistency::Linearizable).await?;
         let (before, era) = self.listed().await?;
@@ -233,7 +233,7 @@ impl Front {
                     )
                 },
             );
-            return Err(Cause::Unavailable.of(why));
+            return Err(ErrorKind::Unavailable.of(why));
         }
         Ok((inventories, absent))
     }
@@ -281,8 +281,8 @@ impl Front {
     /// replaced.
     ///
     /// # Errors
-    /// [`Cause::Unexpected`] if the item has a fresh copy, unless `over_fresh` is set. [`Cause::Absent`] if the holder
-    /// has nothing. [`Cause::Damaged`] for a repository that fails `git fsck`. A retry is safe.
+    /// [`ErrorKind::Unexpected`] if the item has a fresh copy, unless `over_fresh` is set. [`ErrorKind::Absent`] if the holder
+    /// has nothing. [`ErrorKind::Damaged`] for a repository that fails `git fsck`. A retry is safe.
     pub async fn accept(
         &self,
         name: &ItemName,
@@ -292,7 +292,7 @@ impl Front {
         let peers = lock(&self.roster).peers.clone();
         let peer = peers.iter().find(|it| it.name == holder);
         let peer = peer.ok_or_else(|| {
-            Cause::Invalid.of(format!(
+            ErrorKind::Invalid.of(format!(
                 "{holder} is no holder of {}",
                 self.copies.service()
             ))
@@ -313,7 +313,7 @@ impl Front {
             let why = format!(
                 "{name} has a fresh copy, which this would replace: give --accept-loss if you mean that"
             );
-            return Err(Cause::Unexpected.of(why));
+            return Err(ErrorKind::Unexpected.of(why));
         }
         let looks = self.ask_all::<Id>(&peers, &Ask::Item(name.clone(), Step::Look), &Bytes::new());
         let seen = gather(looks, 1, Duration::from_secs(2)).await.0;
@@ -322,7 +322,7 @@ impl Front {
             .map(|it| it.1.version.saturating_add(1))
             .fold(place.next, u64::max);
         let accepted = async {
-            let held: Held = self
+            let held: StoredVersion = self
                 .link
                 .call(
                     peer,
@@ -331,7 +331,7 @@ impl Front {
                 )
                 .await?;
             if sum.is_some_and(|it| it != held.id.sum) {
-                return Err(Cause::Damaged.of(format!(
+                return Err(ErrorKind::Damaged.of(format!(
                     "holder {}: its copy of {name} differs from its checksum",
                     peer.name
                 )));
@@ -341,7 +341,7 @@ impl Front {
                 .accept(&[reported(name, held.id, held.size, vec![peer.node])])
                 .await?
                 .pop();
-            answer.transpose().map_err(|why| Cause::Raced.of(why))?;
+            answer.transpose().map_err(|why| ErrorKind::Raced.of(why))?;
             let commit = Ask::Item(
                 name.clone(),
                 Step::Commit {

@@ -1,11 +1,11 @@
 //! A holder's port. It serves the requests of fronts, and is itself a front for `curl` and `git`.
 
 use crate::{
-    Cause, Condition, Error, Kind, blocking,
+    Condition, Error, ErrorKind, ItemKind, blocking,
     git::{self, Push},
-    holder::{Holder, Standing},
+    holder::{Standing, StorageServer},
     item::Id,
-    link::{ASK, Ask, Held, ID, Inventory, MESSAGE_BYTES_MAX, Step, Write, id_of},
+    link::{ASK, Ask, ID, Inventory, MESSAGE_BYTES_MAX, Step, StoredVersion, Write, id_of},
     lock, random,
     shelf::Stage,
     stream::{self, Reader},
@@ -47,7 +47,7 @@ const VERDICTS_MAX: usize = 4_096;
 const BIND_WITHIN: Duration = Duration::from_secs(30);
 
 struct Port {
-    holder: Arc<Holder>,
+    holder: Arc<StorageServer>,
     callers: Semaphore,
     verdicts: Mutex<BTreeMap<(Principal, Fingerprint), Verdict>>,
 }
@@ -74,7 +74,7 @@ pub(crate) async fn listen(address: &str, login: Option<&Login>) -> Result<Incom
     };
     let listener = bind
         .await
-        .map_err(|why| Cause::Invalid.of(format!("it cannot listen at {address}: {why}")))?;
+        .map_err(|why| ErrorKind::Invalid.of(format!("it cannot listen at {address}: {why}")))?;
     Ok(listener.incoming().through(login.map(|login| Acceptor {
         credentials: login.credentials().clone(),
         connections: Connections::new(128, 4_096),
@@ -87,7 +87,7 @@ pub(crate) async fn listen(address: &str, login: Option<&Login>) -> Result<Incom
     })))
 }
 
-pub(crate) async fn serve(holder: Arc<Holder>, mut incoming: Incoming) {
+pub(crate) async fn serve(holder: Arc<StorageServer>, mut incoming: Incoming) {
     let (callers, verdicts) = (Semaphore::new(CALLERS_MAX), Mutex::default());
     let port = Arc::new(Port {
         holder,
@@ -114,7 +114,7 @@ pub(crate) async fn serve(holder: Arc<Holder>, mut incoming: Incoming) {
                 Ok::<_, Infallible>(
                     answer
                         .await
-                        .map_err(|why| Cause::Unavailable.of(why))
+                        .map_err(|why| ErrorKind::Unavailable.of(why))
                         .flatten()
                         .unwrap_or_else(refusal),
                 )
@@ -144,7 +144,7 @@ fn json(value: &impl Serialize) -> Result<Response<Body>, Error> {
     let answer = Response::builder().header(header::CONTENT_TYPE, "application/json");
     answer
         .body((serde_json::to_string(value)? + "\n").into())
-        .map_err(|why| Cause::Invalid.of(why))
+        .map_err(|why| ErrorKind::Invalid.of(why))
 }
 
 impl Port {
@@ -192,7 +192,7 @@ impl Port {
     /// admitted before.
     async fn admit(&self, remote: &Remote, reads: bool) -> Result<(), Error> {
         let stranger = || {
-            Cause::Denied.of("this cluster needs a login: use https, with the login's file as certificate and key")
+            ErrorKind::Denied.of("this cluster needs a login: use https, with the login's file as certificate and key")
         };
         let (caller, front) = (remote.presented().ok_or_else(stranger)?, &self.holder.front);
         let key = (caller.principal.clone(), caller.key);
@@ -217,7 +217,8 @@ impl Port {
                             .iter()
                             .any(|it| Principal::Node(it.node) == caller.principal);
                     let silence = || {
-                        Cause::Unavailable.of("no server answers, so the login cannot be checked")
+                        ErrorKind::Unavailable
+                            .of("no server answers, so the login cannot be checked")
                     };
                     known
                         .map(|it| it.1)
@@ -228,7 +229,7 @@ impl Port {
             },
         };
         refusal.map_or(Ok(()), |why| {
-            Err(Cause::Denied.of(format!("{} is refused: {why}", caller.principal)))
+            Err(ErrorKind::Denied.of(format!("{} is refused: {why}", caller.principal)))
         })?;
         remote.welcome();
         Ok(())
@@ -237,15 +238,15 @@ impl Port {
     async fn for_caller(&self, request: Request<Body>) -> Result<Response<Body>, Error> {
         let path = percent_encoding::percent_decode_str(request.uri().path()).decode_utf8();
         let path = path
-            .map_err(|_| Cause::Invalid.of("the path is not UTF-8"))?
+            .map_err(|_| ErrorKind::Invalid.of("the path is not UTF-8"))?
             .into_owned();
         let (path, front) = (path.strip_prefix('/').unwrap_or(&path), &self.holder.front);
-        if self.holder.shelf.kind == Kind::Git {
+        if self.holder.shelf.kind == ItemKind::Git {
             return git::serve_http(front, path, request).await;
         }
         let (head, body) = request.into_parts();
         let (name, mut body) = (
-            Kind::Files.name(path)?,
+            ItemKind::Files.name(path)?,
             stream::impatient(body, SILENCE_MAX).into_data_stream(),
         );
         let (version, mut answer) = match head.method {
@@ -266,7 +267,7 @@ impl Port {
                 return Ok(answer);
             }
             other => {
-                return Err(Cause::Invalid.of(format!(
+                return Err(ErrorKind::Invalid.of(format!(
                     "{other} is not served: use GET, HEAD, PUT or DELETE"
                 )));
             }
@@ -291,8 +292,8 @@ impl Port {
                 holder.catch_up(&name, write).await?;
                 let uploaded = holder.on_shelf(move |shelf| {
                     let received = match shelf.kind {
-                        Kind::Git => shelf.receive_pack(&item, write.write, write.base, body),
-                        Kind::Files => shelf.receive(write.write, &mut body).map(drop),
+                        ItemKind::Git => shelf.receive_pack(&item, write.write, write.base, body),
+                        ItemKind::Files => shelf.receive(write.write, &mut body).map(drop),
                     };
                     received.or_else(|why| shelf.lock(&item)?.end(write.write).and(Err(why)))
                 });
@@ -318,7 +319,7 @@ impl Port {
                     .on_shelf(move |shelf| shelf.verify(&item, id.version, Some(id)))
                     .await?;
                 sound.map_or_else(
-                    || Err(Cause::Damaged.of("its copy is not sound")),
+                    || Err(ErrorKind::Damaged.of("its copy is not sound")),
                     |_| json(&()),
                 )
             }
@@ -348,22 +349,31 @@ impl Port {
         };
         // The caller has the ledger's word that this holder has the copy.
         answer.inspect_err(|why| {
-            lock(&holder.doubts).extend((why.cause >= Cause::Damaged).then_some(name))
+            lock(&holder.doubts).extend((why.cause >= ErrorKind::Damaged).then_some(name))
         })
     }
 
-    async fn stage(&self, name: ItemName, write: Write, body: Body) -> Result<Held, Error> {
+    async fn stage(
+        &self,
+        name: ItemName,
+        write: Write,
+        body: Body,
+    ) -> Result<StoredVersion, Error> {
         let (holder, item) = (&self.holder, name.clone());
         let push: Option<Push> =
             serde_json::from_slice(&stream::whole(body, MESSAGE_BYTES_MAX).await?)?;
-        if push.is_some() != (holder.shelf.kind == Kind::Git) {
-            return Err(Cause::Invalid.of("it has another driver than the other holders"));
+        if push.is_some() != (holder.shelf.kind == ItemKind::Git) {
+            return Err(ErrorKind::Invalid.of("it has another driver than the other holders"));
         }
         holder.catch_up(&name, write).await?;
         let staged = holder.on_shelf(move |shelf| shelf.lock(&item)?.stage(write, push.as_ref()));
         let staged = staged.await;
         // The missing objects may be the holder's own.
-        if write.base.is_some() && staged.as_ref().is_err_and(|it| it.cause == Cause::Invalid) {
+        if write.base.is_some()
+            && staged
+                .as_ref()
+                .is_err_and(|it| it.cause == ErrorKind::Invalid)
+        {
             holder.spot_check(name);
         }
         staged
@@ -377,7 +387,7 @@ impl Port {
                 .transpose()
         });
         let (root, holder) = (root.await?, self.holder.clone());
-        if let Some(root) = root.filter(|_| holder.shelf.kind == Kind::Git) {
+        if let Some(root) = root.filter(|_| holder.shelf.kind == ItemKind::Git) {
             tokio::task::spawn_blocking(move || {
                 if let Ok(Err(why)) = holder.repacking.try_lock().map(|_alone| git::repack(&root)) {
                     tracing::warn!(repository = %root.display(), %why, "the packs were not merged");
@@ -411,7 +421,7 @@ impl Port {
             .header(ID, id.to_string())
             .header(header::CONTENT_LENGTH, size)
             .header(header::CONTENT_TYPE, "application/octet-stream");
-        answer.body(body).map_err(|why| Cause::Invalid.of(why))
+        answer.body(body).map_err(|why| ErrorKind::Invalid.of(why))
     }
 
     async fn run_git(
@@ -429,7 +439,7 @@ impl Port {
         let root = root.await?;
         Ok(Response::new(stream::produce(move |to| {
             let ran = run(&root, to);
-            if matches!(&ran, Err(why) if why.cause == Cause::Damaged) {
+            if matches!(&ran, Err(why) if why.cause == ErrorKind::Damaged) {
                 lock(&holder.doubts).insert(name);
             } else if checks || ran.is_err() {
                 holder.spot_check(name);
@@ -447,7 +457,7 @@ impl Port {
                 return self
                     .holder
                     .check(false)
-                    .and(Err(Cause::Unavailable.of("it has just started")));
+                    .and(Err(ErrorKind::Unavailable.of("it has just started")));
             }
         };
         let listed = self.holder.on_shelf(move |shelf| {
@@ -496,6 +506,6 @@ fn condition(headers: &HeaderMap) -> Result<Condition, Error> {
         (None, None, false) => Ok(Condition::Any),
         (None, Some("*"), false) => Ok(Condition::Absent),
         (Some(Ok(version)), None, false) => Ok(Condition::Version(version)),
-        _ => Err(Cause::Invalid.of("a file is written as a whole; the conditions are `If-Match: \"VERSION\"` and `If-None-Match: *`")),
+        _ => Err(ErrorKind::Invalid.of("a file is written as a whole; the conditions are `If-Match: \"VERSION\"` and `If-None-Match: *`")),
     }
 }

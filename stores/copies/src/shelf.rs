@@ -15,11 +15,11 @@
 mod tests;
 
 use crate::{
-    Cause, Error, Kind,
+    Error, ErrorKind, ItemKind,
     error::at,
     git::{self, Push, Refs},
     item::{Id, OWN, Sum, flat, sum},
-    link::{Held, Write},
+    link::{StoredVersion, Write},
     lock, random,
     stream::CHUNK,
 };
@@ -62,7 +62,7 @@ pub(crate) struct Marker {
 }
 
 pub(crate) struct Shelf {
-    pub(crate) kind: Kind,
+    pub(crate) kind: ItemKind,
     pub(crate) folder: PathBuf,
     locked: Mutex<BTreeSet<ItemName>>,
     unlocked: Condvar,
@@ -81,7 +81,7 @@ pub(crate) struct Locked<'a> {
 }
 
 impl Shelf {
-    pub(crate) fn new(kind: Kind, folder: PathBuf) -> Self {
+    pub(crate) fn new(kind: ItemKind, folder: PathBuf) -> Self {
         Self {
             kind,
             folder,
@@ -117,7 +117,7 @@ impl Shelf {
     /// Fails if the folder is gone. A new one would fill the disk below a mount point, and be hidden by the next mount.
     pub(crate) fn is_empty(&self) -> Result<bool, Error> {
         if !self.folder.is_dir() {
-            return Err(Cause::Unavailable.of(format!(
+            return Err(ErrorKind::Unavailable.of(format!(
                 "{} is gone: mount its disk, or make the folder on a new one",
                 self.folder.display()
             )));
@@ -131,7 +131,7 @@ impl Shelf {
     pub(crate) fn probe(&self) -> Result<(), Error> {
         let path = self.own("probe");
         match fs::write(&path, "probe\n").map_err(at(&path)) {
-            Err(why) if why.cause != Cause::Full => Err(why),
+            Err(why) if why.cause != ErrorKind::Full => Err(why),
             Ok(()) | Err(_) => Ok(()),
         }
     }
@@ -158,15 +158,15 @@ impl Shelf {
     pub(crate) fn lock<'a>(&'a self, name: &'a ItemName) -> Result<Locked<'a>, Error> {
         self.kind.check(name)?;
         let root = match self.kind {
-            Kind::Git => self.folder.join(format!("{name}.git")),
-            Kind::Files => {
+            ItemKind::Git => self.folder.join(format!("{name}.git")),
+            ItemKind::Files => {
                 let part = blake3::hash(name.as_str().as_bytes()).to_hex();
                 self.folder.join("items").join(&part[..2]).join(flat(name))
             }
         };
         let versions = match self.kind {
-            Kind::Git => root.join("tenure"),
-            Kind::Files => root.clone(),
+            ItemKind::Git => root.join("tenure"),
+            ItemKind::Files => root.clone(),
         };
         let free = self
             .unlocked
@@ -184,7 +184,7 @@ impl Shelf {
     /// The names of all items, and of repositories that somebody else has put here.
     pub(crate) fn items(&self) -> Result<Vec<ItemName>, Error> {
         let mut found = Vec::new();
-        if self.kind == Kind::Git {
+        if self.kind == ItemKind::Git {
             found.extend(
                 git::repositories(&self.folder, false)?
                     .into_iter()
@@ -249,7 +249,7 @@ impl Shelf {
         name: &ItemName,
         wanted: u64,
         id: Option<Id>,
-    ) -> Result<Option<Held>, Error> {
+    ) -> Result<Option<StoredVersion>, Error> {
         let item = self.lock(name)?;
         id.map(|it| item.commit(it)).transpose()?;
         let fits = |it: &Version| match it.stage {
@@ -270,14 +270,14 @@ impl Shelf {
             while !next()?.is_empty() {}
             Ok(())
         });
-        let is_git = self.kind == Kind::Git;
+        let is_git = self.kind == ItemKind::Git;
         let is_unsure = read.is_ok() && is_git && git::fsck(&root).is_err();
         let item = self.lock(name)?;
         // A push or a repack during `git fsck` can make it fail. The lock keeps pushes away from the second try.
         let read = if is_unsure { git::fsck(&root) } else { read };
         match read {
             Ok(()) => item.restore(version).and(held.map(Some)),
-            Err(why) if why.cause == Cause::Damaged => {
+            Err(why) if why.cause == ErrorKind::Damaged => {
                 item.condemn(version.id, &why).map(|()| None)
             }
             Err(why) => Err(why),
@@ -294,7 +294,7 @@ impl Drop for Locked<'_> {
 
 impl Locked<'_> {
     fn is_git(&self) -> bool {
-        self.shelf.kind == Kind::Git
+        self.shelf.kind == ItemKind::Git
     }
 
     fn path(&self, Version { id, stage }: Version) -> PathBuf {
@@ -365,10 +365,10 @@ impl Locked<'_> {
             .latest()?
             .filter(|it| wanted.is_none_or(|id| it.id.covers(id)));
         let absent =
-            || Cause::Absent.of(format!("it has no sound and current copy of {}", self.name));
+            || ErrorKind::Absent.of(format!("it has no sound and current copy of {}", self.name));
         let version = found.ok_or_else(absent)?;
         self.derive(version)
-            .or_else(|why| match why.cause == Cause::Damaged {
+            .or_else(|why| match why.cause == ErrorKind::Damaged {
                 true => self.condemn(version.id, &why).and(Err(why)),
                 false => Err(why),
             })?;
@@ -396,7 +396,7 @@ impl Locked<'_> {
         let (path, mut hasher) = (self.path(version), blake3::Hasher::new());
         let damaged = {
             let path = path.clone();
-            move |why: String| Cause::Damaged.of(format!("{}: {why}", path.display()))
+            move |why: String| ErrorKind::Damaged.of(format!("{}: {why}", path.display()))
         };
         let file = File::open(&path).map_err(|why| damaged(why.to_string()))?;
         let size = file.metadata()?.len();
@@ -422,11 +422,11 @@ impl Locked<'_> {
         }
     }
 
-    fn held(&self, version: Version) -> Result<Held, Error> {
+    fn held(&self, version: Version) -> Result<StoredVersion, Error> {
         let size = self.size(version)?;
-        let gone = || Cause::Unavailable.of("its folder has just been replaced");
+        let gone = || ErrorKind::Unavailable.of("its folder has just been replaced");
         let folder = self.shelf.marker()?.ok_or_else(gone)?.id;
-        Ok(Held {
+        Ok(StoredVersion {
             id: version.id,
             size,
             folder,
@@ -452,11 +452,13 @@ impl Locked<'_> {
     }
 
     /// Stages an upload. A repository must be at the write's base, and the push must fit its refs.
-    pub(crate) fn stage(&self, write: Write, push: Option<&Push>) -> Result<Held, Error> {
+    pub(crate) fn stage(&self, write: Write, push: Option<&Push>) -> Result<StoredVersion, Error> {
         let (work, version) = (self.shelf.work(write.write), write.version);
         write.base.map(|it| self.commit(it)).transpose()?;
         if self.latest()?.is_some_and(|it| it.id.version >= version) {
-            return Err(Cause::Raced.of(format!("other writes to {} keep coming first", self.name)));
+            return Err(
+                ErrorKind::Raced.of(format!("other writes to {} keep coming first", self.name))
+            );
         }
         let sum = match push {
             None => fs::read(work.join(SUM))
@@ -476,7 +478,7 @@ impl Locked<'_> {
                 )
             }
         };
-        let sum = sum.ok_or_else(|| Cause::Unavailable.of("it has lost the upload"))?;
+        let sum = sum.ok_or_else(|| ErrorKind::Unavailable.of("it has lost the upload"))?;
         self.link(
             &work,
             Id {
@@ -488,7 +490,12 @@ impl Locked<'_> {
     }
 
     /// Makes a fetched version the current one. With `base`, its pack builds on this repository's objects.
-    pub(crate) fn install(&self, write: u64, id: Id, base: Option<Id>) -> Result<Held, Error> {
+    pub(crate) fn install(
+        &self,
+        write: u64,
+        id: Id,
+        base: Option<Id>,
+    ) -> Result<StoredVersion, Error> {
         let work = self.shelf.work(write);
         if self.is_git() && self.latest()?.is_none_or(|it| !it.id.covers(id)) {
             let before = base
@@ -521,7 +528,7 @@ impl Locked<'_> {
         git::link_packs(work, &self.root)
     }
 
-    fn link(&self, work: &Path, id: Id) -> Result<Held, Error> {
+    fn link(&self, work: &Path, id: Id) -> Result<StoredVersion, Error> {
         let version = Version {
             id,
             stage: Stage::Staged,
@@ -534,8 +541,8 @@ impl Locked<'_> {
     }
 
     /// Stages what the disk has now under a new version, whatever its checksum was.
-    pub(crate) fn relabel(&self, version: u64, write: u64) -> Result<Held, Error> {
-        let absent = || Cause::Absent.of(format!("it has nothing of {}", self.name));
+    pub(crate) fn relabel(&self, version: u64, write: u64) -> Result<StoredVersion, Error> {
+        let absent = || ErrorKind::Absent.of(format!("it has nothing of {}", self.name));
         let best = self
             .all()?
             .into_iter()
@@ -566,7 +573,7 @@ impl Locked<'_> {
     }
 
     /// Deletes the versions up to this one. Returns a later one, if there is any.
-    pub(crate) fn drop_up_to(&self, version: u64) -> Result<Option<Held>, Error> {
+    pub(crate) fn drop_up_to(&self, version: u64) -> Result<Option<StoredVersion>, Error> {
         let all = self.all()?;
         let later = all.last().filter(|it| it.id.version > version);
         if later.is_none() && self.versions.exists() {

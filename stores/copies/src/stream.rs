@@ -1,7 +1,7 @@
 //! Streams of bytes between tasks, and between tasks and threads. A stream that is cut ends with an error, so that
 //! nobody takes a part for the whole.
 
-use crate::{Cause, Error, blocking};
+use crate::{Error, ErrorKind, blocking};
 use axum::body::{Body, BodyDataStream, HttpBody as _};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -82,7 +82,7 @@ pub(crate) async fn next(
     body: &mut BodyDataStream,
     within: Duration,
 ) -> Result<Option<Bytes>, Error> {
-    let cut = |why: String| Cause::Unavailable.of(format!("the data were cut short: {why}"));
+    let cut = |why: String| ErrorKind::Unavailable.of(format!("the data were cut short: {why}"));
     let chunk = timeout(within, body.next()).await;
     let chunk = chunk.map_err(|_| cut(format!("none came for {} s", within.as_secs())))?;
     chunk.transpose().map_err(|why| cut(why.to_string()))
@@ -105,7 +105,7 @@ pub(crate) async fn whole(body: Body, limit: usize) -> Result<Vec<u8>, Error> {
     let (mut body, mut all) = (body.into_data_stream(), Vec::new());
     while let Some(chunk) = next(&mut body, IDLE_MAX).await? {
         if all.len() + chunk.len() > limit {
-            return Err(Cause::Invalid.of(format!("a message has more than {limit} bytes")));
+            return Err(ErrorKind::Invalid.of(format!("a message has more than {limit} bytes")));
         }
         all.extend_from_slice(&chunk);
     }

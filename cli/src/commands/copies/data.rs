@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 use tenure_client::ops::OpsErrorKind;
-use tenure_copies::{Cause, Condition, Error, Front, Kind, Written};
+use tenure_copies::{Condition, Error, ErrorKind, Front, ItemKind, Written};
 use tenure_core::{NodeName, ServiceName, copies::ItemName, wording::join};
 
 /// A transfer that ends sooner shows no bar.
@@ -131,12 +131,12 @@ Example:
 impl From<Error> for CommandError {
     fn from(why: Error) -> Self {
         let kind = match why.cause {
-            Cause::Invalid => OpsErrorKind::Invalid,
-            Cause::Denied => OpsErrorKind::Denied,
-            Cause::Absent => OpsErrorKind::NotFound,
-            Cause::Raced | Cause::Unexpected | Cause::Full => OpsErrorKind::Refused,
-            Cause::Unavailable => OpsErrorKind::OutcomeUnknown,
-            Cause::Damaged => OpsErrorKind::Local,
+            ErrorKind::Invalid => OpsErrorKind::Invalid,
+            ErrorKind::Denied => OpsErrorKind::Denied,
+            ErrorKind::Absent => OpsErrorKind::NotFound,
+            ErrorKind::Raced | ErrorKind::Unexpected | ErrorKind::Full => OpsErrorKind::Refused,
+            ErrorKind::Unavailable => OpsErrorKind::OutcomeUnknown,
+            ErrorKind::Damaged => OpsErrorKind::Local,
         };
         Self::new(kind, why)
     }
@@ -158,8 +158,8 @@ async fn open(service: Option<ServiceName>, context: &Context) -> Result<Front, 
 /// The item that an operator means. Other holders than Tenure's own take any name.
 fn named(front: &Front, item: ItemName) -> Result<ItemName, Error> {
     match front.kind() {
-        Some(Kind::Git) => Kind::Git.name(item.as_str()),
-        Some(Kind::Files) | None => Ok(item),
+        Some(ItemKind::Git) => ItemKind::Git.name(item.as_str()),
+        Some(ItemKind::Files) | None => Ok(item),
     }
 }
 

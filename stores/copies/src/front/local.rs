@@ -2,7 +2,7 @@
 
 use super::{Condition, Front, NEEDED_WITHIN, Written};
 use crate::{
-    Cause, Error, Kind, blocking,
+    Error, ErrorKind, ItemKind, blocking,
     error::at,
     git::{self, Change, Push},
     item,
@@ -41,7 +41,7 @@ impl Front {
     /// Stores all that `data` has as a file. `sent` counts the bytes.
     ///
     /// # Errors
-    /// See [`Cause`]. After any but [`Cause::Unavailable`], the item is as it was.
+    /// See [`ErrorKind`]. After any but [`ErrorKind::Unavailable`], the item is as it was.
     pub async fn put(
         &self,
         name: &str,
@@ -49,7 +49,7 @@ impl Front {
         condition: Condition,
         sent: Arc<AtomicU64>,
     ) -> Result<Written, Error> {
-        let name = self.name(Kind::Files, name)?;
+        let name = self.name(ItemKind::Files, name)?;
         let body = stream::chunks(move || {
             let mut chunk = Vec::with_capacity(CHUNK);
             data.by_ref().take(CHUNK as u64).read_to_end(&mut chunk)?;
@@ -64,14 +64,14 @@ impl Front {
     /// confirmed that this is the latest version.
     ///
     /// # Errors
-    /// See [`Cause`]. `output` may have a part of the file then. A retry is safe.
+    /// See [`ErrorKind`]. `output` may have a part of the file then. A retry is safe.
     pub async fn get(
         &self,
         name: &str,
         output: &mut (impl AsyncWrite + Unpin),
         mut progress: impl FnMut(u64, u64),
     ) -> Result<(Written, bool), Error> {
-        let name = self.name(Kind::Files, name)?;
+        let name = self.name(ItemKind::Files, name)?;
         let answer = self.read(&name).await?;
         let (id, is_confirmed) = (
             id_of(&answer)?,
@@ -89,7 +89,9 @@ impl Front {
         output.flush().await?;
         match item::sum(hasher.finalize()) == id.sum {
             true => Ok((Written::new(&name, id, hasher.count(), 1), is_confirmed)),
-            false => Err(Cause::Damaged.of(format!("{name} was damaged on its way: try again"))),
+            false => {
+                Err(ErrorKind::Damaged.of(format!("{name} was damaged on its way: try again")))
+            }
         }
     }
 
@@ -102,11 +104,11 @@ impl Front {
         &self,
         folder: &Path,
     ) -> Result<(usize, impl Stream<Item = Adopted>), Error> {
-        let kind = self.kind().unwrap_or(Kind::Files);
+        let kind = self.kind().unwrap_or(ItemKind::Files);
         self.name(kind, "any")?;
         let top = folder.canonicalize().map_err(at(folder))?;
         let all = blocking(move || {
-            if kind == Kind::Git {
+            if kind == ItemKind::Git {
                 git::repositories(&top, true)
             } else {
                 files(&top)
@@ -127,12 +129,12 @@ impl Front {
 
     async fn adopt_one(
         &self,
-        kind: Kind,
+        kind: ItemKind,
         name: &ItemName,
         source: PathBuf,
     ) -> Result<Option<Written>, Error> {
         let known = self.locate(name).await?.and_then(|it| it.id);
-        let (sum, push, data) = if kind == Kind::Git {
+        let (sum, push, data) = if kind == ItemKind::Git {
             let repository = source.clone();
             let refs = blocking(move || git::read_refs(&repository)).await?;
             let change = |(name, id): (&String, &String)| Change {
@@ -158,7 +160,7 @@ impl Front {
             )
         } else {
             if source.is_symlink() || !source.is_file() {
-                return Err(Cause::Invalid.of("it is a link or a special file"));
+                return Err(ErrorKind::Invalid.of("it is a link or a special file"));
             }
             let file = File::open(&source).map_err(at(&source))?;
             if known.is_none() {
@@ -175,7 +177,7 @@ impl Front {
         };
         match known {
             Some(id) if item::sum(sum) == id.sum => Ok(None),
-            Some(id) => Err(Cause::Unexpected.of(format!(
+            Some(id) => Err(ErrorKind::Unexpected.of(format!(
                 "{name} exists with other content, at version {}",
                 id.version
             ))),
@@ -195,7 +197,7 @@ impl Front {
     /// is asked.
     ///
     /// # Errors
-    /// See [`Cause`]. The file is as it was. A retry is safe.
+    /// See [`ErrorKind`]. The file is as it was. A retry is safe.
     pub async fn get_file(
         &self,
         name: &str,

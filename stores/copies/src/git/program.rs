@@ -2,7 +2,7 @@
 
 use super::refs::{BRANCHES, Refs, is_id};
 use crate::{
-    Cause, Error,
+    Error, ErrorKind,
     error::at,
     item::OWN,
     shelf::{make_folder, names, sync, write_durably},
@@ -58,7 +58,7 @@ fn run_with(
     mut command: Command,
     mut input: impl BufRead + Send + 'static,
     output: &mut dyn Write,
-    failure: Cause,
+    failure: ErrorKind,
     is_remark: fn(&str) -> bool,
 ) -> Result<(), Error> {
     let spawned = command
@@ -66,12 +66,12 @@ fn run_with(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn();
-    let mut child =
-        spawned.map_err(|why| Cause::Unavailable.of(format!("git cannot be started: {why}")))?;
+    let mut child = spawned
+        .map_err(|why| ErrorKind::Unavailable.of(format!("git cannot be started: {why}")))?;
     let (Some(mut stdin), Some(stdout), Some(stderr)) =
         (child.stdin.take(), child.stdout.take(), child.stderr.take())
     else {
-        return Err(Cause::Unavailable.of("git has no pipes"));
+        return Err(ErrorKind::Unavailable.of("git has no pipes"));
     };
     // Nobody waits for this thread: a caller may keep its end open after git has ended.
     thread::Builder::new().spawn(move || forward(&mut input, &mut stdin))?;
@@ -99,7 +99,7 @@ fn run_with(
             Err(io::Error::from(io::ErrorKind::StorageFull).into())
         }
         Some(_) => Err(failure.of(format!("git: {}", said.trim_end()))),
-        None => Err(Cause::Unavailable.of(format!("git has ended with {status}"))),
+        None => Err(ErrorKind::Unavailable.of(format!("git has ended with {status}"))),
     }
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn forward(from: &mut dyn BufRead, to: &mut dyn Write) -> io::Result<
     Ok(())
 }
 
-fn run(command: Command, input: String, failure: Cause) -> Result<Vec<u8>, Error> {
+fn run(command: Command, input: String, failure: ErrorKind) -> Result<Vec<u8>, Error> {
     let mut output = Vec::new();
     run_with(command, Cursor::new(input), &mut output, failure, |_| false).map(|()| output)
 }
@@ -123,7 +123,7 @@ pub(crate) fn check_version() -> Result<(), Error> {
     let said = run(
         git(Path::new("."), &["version"]),
         String::new(),
-        Cause::Unavailable,
+        ErrorKind::Unavailable,
     )?;
     let said = String::from_utf8_lossy(&said);
     let numbers = said
@@ -132,7 +132,8 @@ pub(crate) fn check_version() -> Result<(), Error> {
     match numbers.take(2).ge([2, 36]) {
         true => Ok(()),
         false => {
-            Err(Cause::Unavailable.of(format!("{} is too old: install 2.36 or later", said.trim())))
+            Err(ErrorKind::Unavailable
+                .of(format!("{} is too old: install 2.36 or later", said.trim())))
         }
     }
 }
@@ -193,7 +194,7 @@ pub(crate) fn index_pack(
         command,
         Cursor::new(head).chain(pack),
         &mut io::sink(),
-        Cause::Invalid,
+        ErrorKind::Invalid,
         |_| false,
     );
     stored.map_err(|why| why.cause.of(format!("the pack cannot be stored: {why}")))
@@ -211,11 +212,11 @@ pub(crate) fn check(work: &Path, before: Option<&Refs>, after: &Refs) -> Result<
     let kinds = run(
         git(work, &["cat-file", "--batch-check=%(objecttype)"]),
         tips.clone(),
-        Cause::Invalid,
+        ErrorKind::Invalid,
     )?;
     for ((name, id), kind) in new.iter().zip(String::from_utf8_lossy(&kinds).lines()) {
         if name.starts_with(BRANCHES) && kind != "commit" {
-            return Err(Cause::Invalid.of(format!(
+            return Err(ErrorKind::Invalid.of(format!(
                 "{name}: {id} is not a commit of the push or the repository"
             )));
         }
@@ -225,7 +226,7 @@ pub(crate) fn check(work: &Path, before: Option<&Refs>, after: &Refs) -> Result<
     let walked = run(
         git(work, &["rev-list", "--objects", "--stdin", "--quiet"]),
         walk,
-        Cause::Invalid,
+        ErrorKind::Invalid,
     );
     let lacking = |why: Error| {
         why.cause
@@ -253,7 +254,7 @@ pub(crate) fn link_packs(work: &Path, repository: &Path) -> Result<(), Error> {
 pub(crate) fn check_loose_refs(repository: &Path) -> Result<(), Error> {
     let mut folders = vec![repository.join("refs")];
     while let Some(folder) = folders.pop() {
-        let damaged = |why: String| Cause::Damaged.of(format!("{}: {why}", folder.display()));
+        let damaged = |why: String| ErrorKind::Damaged.of(format!("{}: {why}", folder.display()));
         if !folder.is_dir() {
             return Err(damaged(
                 "somebody has changed the refs past Tenure".to_owned(),
@@ -291,7 +292,7 @@ pub(crate) fn read_refs(repository: &Path) -> Result<Refs, Error> {
     let head = run(
         git(repository, &["symbolic-ref", "HEAD"]),
         String::new(),
-        Cause::Invalid,
+        ErrorKind::Invalid,
     );
     let head = head.unwrap_or_else(|_| format!("{BRANCHES}main\n").into_bytes());
     let list = git(
@@ -302,9 +303,9 @@ pub(crate) fn read_refs(repository: &Path) -> Result<Refs, Error> {
     let shown = run(
         git(repository, &["show-ref"]),
         String::new(),
-        Cause::Invalid,
+        ErrorKind::Invalid,
     );
-    let list = run(list, String::new(), Cause::Invalid)?;
+    let list = run(list, String::new(), ErrorKind::Invalid)?;
     if !list.is_empty() {
         shown?;
     }
@@ -315,7 +316,7 @@ pub(crate) fn pack_refs(repository: &Path) -> Result<(), Error> {
     run(
         git(repository, &["pack-refs", "--all"]),
         String::new(),
-        Cause::Damaged,
+        ErrorKind::Damaged,
     )
     .map(drop)
 }
@@ -335,11 +336,11 @@ pub(crate) fn fsck(repository: &Path) -> Result<(), Error> {
         command,
         io::empty(),
         &mut missing,
-        Cause::Damaged,
+        ErrorKind::Damaged,
         is_remark,
     );
     match String::from_utf8_lossy(&missing).lines().next() {
-        Some(line) => Err(Cause::Damaged.of(format!("git fsck: {line}"))),
+        Some(line) => Err(ErrorKind::Damaged.of(format!("git fsck: {line}"))),
         None => checked,
     }
 }
@@ -355,7 +356,7 @@ pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Res
     let known = run(
         git(repository, &["cat-file", "--batch-check=%(objectname)"]),
         had,
-        Cause::Damaged,
+        ErrorKind::Damaged,
     )?;
     let known = String::from_utf8_lossy(&known);
     let known = known
@@ -378,9 +379,13 @@ pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Res
             "--quiet",
         ],
     );
-    run_with(command, Cursor::new(walk), output, Cause::Damaged, |_| {
-        false
-    })
+    run_with(
+        command,
+        Cursor::new(walk),
+        output,
+        ErrorKind::Damaged,
+        |_| false,
+    )
 }
 
 pub(crate) fn upload_pack(
@@ -405,7 +410,7 @@ pub(crate) fn upload_pack(
     command
         .arg(repository)
         .envs(v2.then_some(("GIT_PROTOCOL", "version=2")));
-    run_with(command, input, output, Cause::Unavailable, |_| false)
+    run_with(command, input, output, ErrorKind::Unavailable, |_| false)
 }
 
 /// Merges small packs, if there are many. It deletes no object.
@@ -429,7 +434,7 @@ pub(crate) fn repack(repository: &Path) -> Result<(), Error> {
             "--no-write-bitmap-index",
         ],
     );
-    run(command, String::new(), Cause::Unavailable).map(drop)
+    run(command, String::new(), ErrorKind::Unavailable).map(drop)
 }
 
 /// The bytes of all packs.

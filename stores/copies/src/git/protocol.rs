@@ -7,7 +7,7 @@ use super::{
     refs::{Change, Push, Refs, ZERO},
 };
 use crate::{
-    Cause, Condition, Error, Front, Kind, blocking,
+    Condition, Error, ErrorKind, Front, ItemKind, blocking,
     link::{MESSAGE_BYTES_MAX, Step},
     stream::{self, IDLE_MAX, Reader},
 };
@@ -33,7 +33,7 @@ fn line(text: &str) -> String {
 async fn advertise(front: &Front, name: &ItemName) -> Result<String, Error> {
     let refs = match front.read(name).await {
         Ok(answer) => Refs::parse(&stream::whole(answer.into_body(), MESSAGE_BYTES_MAX).await?)?,
-        Err(why) if why.cause == Cause::Absent => Refs::default(),
+        Err(why) if why.cause == ErrorKind::Absent => Refs::default(),
         Err(why) => return Err(why),
     };
     let mut all = refs.all.iter().map(|(name, id)| format!("{id} {name}"));
@@ -47,7 +47,7 @@ async fn advertise(front: &Front, name: &ItemName) -> Result<String, Error> {
 /// Reads the commands of a push, up to its pack.
 fn commands(input: &mut dyn Read) -> Result<Vec<Change>, Error> {
     let invalid = || {
-        Cause::Invalid.of(
+        ErrorKind::Invalid.of(
             "the push has a ref whose name is not UTF-8, has too many refs, or is not one of git",
         )
     };
@@ -126,7 +126,7 @@ async fn wants(body: Body, is_gzip: bool) -> Result<Bytes, Error> {
         flate2::read::GzDecoder::new(sent.as_slice()).take(MESSAGE_BYTES_MAX as u64 / 4);
     unpacked
         .read_to_end(&mut wants)
-        .map_err(|why| Cause::Invalid.of(why))?;
+        .map_err(|why| ErrorKind::Invalid.of(why))?;
     Ok(wants.into())
 }
 
@@ -155,10 +155,10 @@ pub(crate) async fn serve_http(
             .filter(|it| header("content-type") == format!("application/x-{}-request", it.1)),
     };
     let Some((name, service @ (UPLOAD | RECEIVE))) = route else {
-        return Err(Cause::Absent
+        return Err(ErrorKind::Absent
             .of("this port serves git's smart HTTP, without LFS: use git clone, fetch or push"));
     };
-    let name = Kind::Git.name(name.trim_end_matches('/'))?;
+    let name = ItemKind::Git.name(name.trim_end_matches('/'))?;
     let greeting = line(&format!("# service={service}")) + FLUSH;
     let (kind, answer) = match (head.method == Method::GET, service) {
         (true, RECEIVE) => (
@@ -200,17 +200,17 @@ pub(crate) async fn serve_http(
         .header(CONTENT_TYPE, format!("application/x-{service}-{kind}"))
         .header("cache-control", "no-cache")
         .body(answer);
-    answer.map_err(|why| Cause::Invalid.of(why))
+    answer.map_err(|why| ErrorKind::Invalid.of(why))
 }
 
 /// Serves one connection of `git` on stdin and stdout, as a forced command of sshd. `command` is what the client has
 /// asked sshd to run. `v2` says whether the client speaks version 2 of the protocol.
 ///
 /// # Errors
-/// [`Cause::Invalid`] for any command but a fetch or a push. Git itself shows why a push was refused.
+/// [`ErrorKind::Invalid`] for any command but a fetch or a push. Git itself shows why a push was refused.
 pub async fn serve_ssh(front: &Front, command: &str, v2: bool) -> Result<(), Error> {
     let Some((service @ (UPLOAD | RECEIVE), path)) = command.split_once(' ') else {
-        return Err(Cause::Invalid.of(format!(
+        return Err(ErrorKind::Invalid.of(format!(
             "{command:?} is not allowed: this login serves git clone, fetch and push"
         )));
     };
@@ -219,7 +219,7 @@ pub async fn serve_ssh(front: &Front, command: &str, v2: bool) -> Result<(), Err
         .and_then(|it| it.strip_suffix('\''))
         .unwrap_or(path);
     let path = path.replace(r"'\''", "'").replace(r"'\!'", "!");
-    let name = front.name(Kind::Git, path.trim_matches('/'))?;
+    let name = front.name(ItemKind::Git, path.trim_matches('/'))?;
     let mut output = tokio::io::stdout();
     if service == RECEIVE {
         output

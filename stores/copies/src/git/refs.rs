@@ -1,6 +1,6 @@
 //! The refs of a repository, and what a push does to them.
 
-use crate::{Cause, Error};
+use crate::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -68,7 +68,7 @@ impl Refs {
             Some(Self { head, all })
         };
         parse().ok_or_else(|| {
-            Cause::Invalid.of("a ref has a name that is not UTF-8, or an id that is not SHA-1")
+            ErrorKind::Invalid.of("a ref has a name that is not UTF-8, or an id that is not SHA-1")
         })
     }
 
@@ -78,11 +78,13 @@ impl Refs {
         let mut after = self.clone();
         for Change { name, old, new } in &push.changes {
             if !(is_name(name) && is_id(new)) {
-                return Err(Cause::Invalid.of(format!("{name:?} is not a valid ref")));
+                return Err(ErrorKind::Invalid.of(format!("{name:?} is not a valid ref")));
             }
             let now = self.all.get(name).map_or(ZERO, String::as_str);
             if now != old && now != new {
-                return Err(Cause::Invalid.of(format!("{name} has changed meanwhile: fetch first")));
+                return Err(
+                    ErrorKind::Invalid.of(format!("{name} has changed meanwhile: fetch first"))
+                );
             }
             match new == ZERO {
                 true => after.all.remove(name),
@@ -92,7 +94,7 @@ impl Refs {
         for name in after.all.keys() {
             let mut folders = name.match_indices('/').map(|(at, _)| &name[..at]);
             if let Some(other) = folders.find(|it| after.all.contains_key(*it)) {
-                return Err(Cause::Invalid.of(format!("{other} and {name} cannot both exist")));
+                return Err(ErrorKind::Invalid.of(format!("{other} and {name} cannot both exist")));
             }
         }
         let usual = [
