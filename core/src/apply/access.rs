@@ -1,6 +1,6 @@
 //! Commands on identities, invites and authorities.
 
-use super::{Verdict, at_most, node, server, unchanged, within_limit};
+use super::{ApplyResult, at_most, node, server, unchanged, within_limit};
 use crate::access::{
     AUTHORITIES_MAX, AccessCommand, AccessKey, AccessRecord, AccessRole, Authority, Denied,
     Fingerprint, IDENTITIES_MAX, INVITES_MAX, Identity, JoinTokenRecord, KeyEntry, Principal,
@@ -15,7 +15,7 @@ use std::{collections::BTreeSet, sync::Arc};
 /// The weight of a node that an invite adds.
 const USUAL_WEIGHT: u32 = 100;
 
-pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessCommand) -> Verdict {
+pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessCommand) -> ApplyResult {
     match command {
         AccessCommand::AddAuthority {
             succeeds,
@@ -80,7 +80,7 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
     }
 }
 
-fn readmit(change: &mut Change<'_>, of: &Principal, since: Revision, key: KeyEntry) -> Verdict {
+fn readmit(change: &mut Change<'_>, of: &Principal, since: Revision, key: KeyEntry) -> ApplyResult {
     let (subject, identity) = changeable(change, of)?;
     if !change.state.may_have_lost_key(of, since) {
         return Err(Reject::denied(subject, Denied::UnknownKey));
@@ -107,7 +107,7 @@ fn changeable(change: &Change<'_>, of: &Principal) -> Result<(Subject, Identity)
     }
 }
 
-fn put(change: &mut Change<'_>, identity: Identity) -> Verdict {
+fn put(change: &mut Change<'_>, identity: Identity) -> ApplyResult {
     at_most(
         Subject::Services,
         identity.rights.services.len(),
@@ -141,7 +141,7 @@ fn add_authority(
     change: &mut Change<'_>,
     succeeds: Option<Fingerprint>,
     new: &Authority,
-) -> Verdict {
+) -> ApplyResult {
     let mut all = authorities(change, succeeds)?;
     if all.len() >= AUTHORITIES_MAX && !all[0].trusted {
         all.remove(0);
@@ -154,7 +154,7 @@ fn add_authority(
 
 /// Retires all authorities but `keep`. Other agents would refuse the pledges of a node that has not renewed its
 /// certificate. So such a node blocks the command, unless `force` is set. A login never blocks it.
-fn retire(change: &mut Change<'_>, now: Timestamp, keep: Fingerprint, force: bool) -> Verdict {
+fn retire(change: &mut Change<'_>, now: Timestamp, keep: Fingerprint, force: bool) -> ApplyResult {
     let mut all = authorities(change, Some(keep))?;
     let state = &*change.state;
     let is_behind = |id| {
@@ -176,7 +176,7 @@ fn retire(change: &mut Change<'_>, now: Timestamp, keep: Fingerprint, force: boo
     Ok(None)
 }
 
-fn bind(change: &mut Change<'_>, id: ServerId, key: KeyEntry) -> Verdict {
+fn bind(change: &mut Change<'_>, id: ServerId, key: KeyEntry) -> ApplyResult {
     server::admitted(change, id)?;
     let principal = Principal::Server(id);
     if change.state.access.identities.contains_key(&principal) {
@@ -196,7 +196,7 @@ fn bind(change: &mut Change<'_>, id: ServerId, key: KeyEntry) -> Verdict {
     put(change, identity)
 }
 
-fn invite(change: &mut Change<'_>, now: Timestamp, invite: &JoinTokenRecord) -> Verdict {
+fn invite(change: &mut Change<'_>, now: Timestamp, invite: &JoinTokenRecord) -> ApplyResult {
     let role = invite.rights.role;
     let fits = match invite.name {
         Some(_) => invite.uses == 1 && role != AccessRole::Server,
@@ -245,7 +245,7 @@ fn redeem(
     key: KeyEntry,
     node: (Option<&NodeName>, Option<NodeId>),
     addresses: Option<&(Endpoint, Endpoint)>,
-) -> Verdict {
+) -> ApplyResult {
     let refused = |why| Reject::denied(Subject::Invite, why);
     let mut invite = change.state.invite(id, now).map_err(refused)?.clone();
     // A retry succeeds without another use of the invite. The answer to the first attempt may have been lost.
@@ -345,7 +345,7 @@ fn invited_node(
     Ok(Principal::Node(id))
 }
 
-fn revoke(change: &mut Change<'_>, of: &Principal, now: bool) -> Verdict {
+fn revoke(change: &mut Change<'_>, of: &Principal, now: bool) -> ApplyResult {
     let (_, mut identity) = changeable(change, of)?;
     let name = match of {
         Principal::Node(id) => {

@@ -1,6 +1,6 @@
 //! Commands on assignments: which instance is primary, and which instances hold every acknowledged write.
 
-use super::{Verdict, at_most, instance::instance, known_service, present_node, unchanged};
+use super::{ApplyResult, at_most, instance::instance, known_service, present_node, unchanged};
 use crate::{
     Assignment, Command, Created, Detail, Epoch, Instance, LossPolicy, NodeId, NodeRecord, NodeRef,
     Note, PinKind, Policy, Record, Reject, RejectCode, Revision, ServiceKind, ServiceName, Subject,
@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, sync::Arc};
     clippy::wildcard_enum_match_arm,
     reason = "the router in mod.rs is exhaustive"
 )]
-pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
+pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
     match command {
         Command::SetPrimary {
             service,
@@ -43,7 +43,7 @@ fn set_primary(
     succeeds: Epoch,
     accept_loss: bool,
     reason: &Note,
-) -> Verdict {
+) -> ApplyResult {
     let now = succeeded(change, name, succeeds)?;
     let node = present_node(change.state, to)?;
     let candidate = instance(change, name, node.id)?;
@@ -144,7 +144,7 @@ fn set_in_sync(
     epoch: Epoch,
     expected: Revision,
     in_sync: &BTreeSet<NodeId>,
-) -> Verdict {
+) -> ApplyResult {
     let now = assignment(change, name)?;
     if now.epoch != epoch {
         return Err(Reject::new(RejectCode::WrongEpoch, name).values(epoch.0, now.epoch.0));

@@ -1,6 +1,6 @@
 //! Commands on the automation settings, and on pauses of the automation.
 
-use super::{Verdict, known_service, present_node, unchanged, within_limit};
+use super::{ApplyResult, known_service, present_node, unchanged, within_limit};
 use crate::{
     Automation, Command, Detail, Key, Millis, NodeRef, Note, Pause, Record, Reject, RejectCode,
     Revision, Scope, Subject, Timestamp, change::Change, limits::PAUSES_MAX,
@@ -11,7 +11,7 @@ use std::sync::Arc;
     clippy::wildcard_enum_match_arm,
     reason = "the router in mod.rs is exhaustive"
 )]
-pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
+pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
     match command {
         Command::SetAutomation {
             expected,
@@ -28,7 +28,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
     }
 }
 
-fn set(change: &mut Change<'_>, expected: Revision, wanted: &Automation) -> Verdict {
+fn set(change: &mut Change<'_>, expected: Revision, wanted: &Automation) -> ApplyResult {
     let now = change.state.automation.clone();
     unchanged(&Subject::Automation, expected, now.modified)?;
     wanted.validate().map_err(|why| {
@@ -60,7 +60,7 @@ fn pause(
     expected: Option<Revision>,
     until: Option<Timestamp>,
     reason: &Note,
-) -> Verdict {
+) -> ApplyResult {
     match scope {
         Scope::Cluster => {}
         // A changed pause would end the doubt.
@@ -98,7 +98,7 @@ fn pause(
     Ok(None)
 }
 
-fn resume(change: &mut Change<'_>, scope: &Scope, expected: Revision) -> Verdict {
+fn resume(change: &mut Change<'_>, scope: &Scope, expected: Revision) -> ApplyResult {
     let subject = Subject::Pause(scope.clone());
     let Some(now) = change.state.pauses.get(scope) else {
         return Err(Reject::new(RejectCode::NotFound, subject));

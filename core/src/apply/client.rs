@@ -1,6 +1,6 @@
 //! Registrations of clients. With them a retried request gets its old answer and is not applied again.
 
-use super::Verdict;
+use super::ApplyResult;
 use crate::access::Principal;
 use crate::change::Change;
 use crate::limits::NOTE_BYTES_MAX;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// The most text that one answer can hold: the subject and the detail of a reject.
 pub(super) const ANSWER_TEXT_BYTES_MAX: usize = 2 * NOTE_BYTES_MAX;
 
-pub(super) fn open(change: &mut Change<'_>, owner: Option<Principal>) -> Verdict {
+pub(super) fn open(change: &mut Change<'_>, owner: Option<Principal>) -> ApplyResult {
     let (id, index) = (ClientId(change.revision.0), change.state.applied);
     let others = change.state.settings.clients_max.saturating_sub(1);
     keep_at_most(change, others);
@@ -36,7 +36,7 @@ pub(super) fn keep_at_most(change: &mut Change<'_>, max: u32) {
     }
 }
 
-pub(super) fn close(change: &mut Change<'_>, client: ClientId) -> Verdict {
+pub(super) fn close(change: &mut Change<'_>, client: ClientId) -> ApplyResult {
     change.delete(&Key::Client(client));
     Ok(None)
 }

@@ -1,7 +1,7 @@
 //! Commands on the copies of items. A batch is never rolled back. Each item is checked on its own, and an
 //! accepted item stays accepted.
 
-use super::{Verdict, at_most, known_service, present_node};
+use super::{ApplyResult, at_most, known_service, present_node};
 use crate::copies::{
     Accepted, CopiesCommand, CopiesRefusal, HolderRecord, ItemName, Ledger, Obstacles, OneCopy,
     Placing, Rebalance, RebalanceStep, Removing,
@@ -17,7 +17,11 @@ const NAMED: usize = 8;
 
 type Answer = Result<Accepted, CopiesRefusal>;
 
-pub(super) fn run(change: &mut Change<'_>, name: &ServiceName, what: &CopiesCommand) -> Verdict {
+pub(super) fn run(
+    change: &mut Change<'_>,
+    name: &ServiceName,
+    what: &CopiesCommand,
+) -> ApplyResult {
     if change.state.ledger(name).is_none() {
         let kind = known_service(change.state, name)?.kind();
         let reject = Reject::new(RejectCode::NotACopiesService, name);
@@ -155,7 +159,7 @@ fn instance(
     found.ok_or_else(|| Reject::new(RejectCode::NotFound, Subject::instance(name, &node.name)))
 }
 
-fn turn(change: &mut Change<'_>, name: &ServiceName, of: Member, lost: bool) -> Verdict {
+fn turn(change: &mut Change<'_>, name: &ServiceName, of: Member, lost: bool) -> ApplyResult {
     let node = member(change, name, of)?;
     let holder = change.state.ledger(name).and_then(|it| it.holder(node.id));
     let Some((was, folder)) = holder.map(|holder| (holder.is_lost(), holder.folder())) else {
@@ -181,7 +185,7 @@ fn put_holder(change: &mut Change<'_>, name: &ServiceName, node: NodeId, lost: b
     }
 }
 
-fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, folder: u64) -> Verdict {
+fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, folder: u64) -> ApplyResult {
     let node = member(change, name, of)?.id;
     if folder == 0 {
         let reject = Reject::new(RejectCode::Invalid, Subject::instance(name, node));
@@ -214,7 +218,7 @@ fn touch(change: &mut Change<'_>, name: &ServiceName, items: Vec<ItemName>) {
 
 /// Forgets all copies on a node. This loss is permanent, but a change of items alone would not reach watchers and
 /// the history. So the instance is marked as changed too.
-fn empty(change: &mut Change<'_>, name: &ServiceName, node: NodeId, accept: bool) -> Verdict {
+fn empty(change: &mut Change<'_>, name: &ServiceName, node: NodeId, accept: bool) -> ApplyResult {
     let node = present_node(change.state, &NodeRef::Id(node))?;
     let now = instance(change, name, &node)?;
     let Some(ledger) = change.state.ledger_mut(name) else {
@@ -238,7 +242,7 @@ fn empty(change: &mut Change<'_>, name: &ServiceName, node: NodeId, accept: bool
     Ok(None)
 }
 
-fn rebalance(change: &mut Change<'_>, name: &ServiceName, step: RebalanceStep) -> Verdict {
+fn rebalance(change: &mut Change<'_>, name: &ServiceName, step: RebalanceStep) -> ApplyResult {
     let now = change.state.rebalance(name).cloned();
     let paused = match (step, &now) {
         (RebalanceStep::Stop, _) => {

@@ -1,13 +1,13 @@
 //! The history as the queue of the hooks.
 
-use super::Verdict;
+use super::ApplyResult;
 use crate::change::Change;
 use crate::limits::{ACCESS_HISTORY_MAX, DELIVERIES_MAX, HOOK_QUEUE_MAX};
 use crate::{Delivery, HookName, Key, Record, Revision, State};
 use std::sync::Arc;
 
 /// Advances a hook's cursor. A late command of an earlier leader does not move the cursor back.
-pub(super) fn note(change: &mut Change<'_>, hook: &HookName, upto: Revision) -> Verdict {
+pub(super) fn note(change: &mut Change<'_>, hook: &HookName, upto: Revision) -> ApplyResult {
     let upto = upto.min(change.state.revision);
     let known = change.state.delivery(hook).cloned();
     if known.is_none() && change.state.deliveries.len() >= DELIVERIES_MAX {

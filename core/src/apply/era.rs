@@ -1,6 +1,6 @@
 //! Commands that recover from a lost log. The backup gives the intent, and the nodes give the facts.
 
-use super::{Verdict, assignment::assignment, failover, unchanged, within_limit};
+use super::{ApplyResult, assignment::assignment, failover, unchanged, within_limit};
 use crate::access::{AccessKey, Principal};
 use crate::{
     Assignment, Attributes, Command, Detail, Endpoint, Envelope, Epoch, Era, Health, Incarnation,
@@ -11,7 +11,7 @@ use crate::{
 };
 use std::sync::Arc;
 
-pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> Verdict {
+pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> ApplyResult {
     let now = change.state.era();
     if now != succeeds {
         return Err(Reject::new(RejectCode::Changed, Subject::Cluster).values(succeeds.0, now.0));
@@ -111,7 +111,7 @@ pub(super) fn adopt(
     name: &ServiceName,
     expected: Revision,
     roster: &Roster,
-) -> Verdict {
+) -> ApplyResult {
     let now = assignment(change, name)?;
     unchanged(&Subject::Assignment(name.clone()), expected, now.modified)?;
     // Promise 1: this era's own epochs begin at its floor.
@@ -144,7 +144,7 @@ pub(super) fn adopt(
     Ok(None)
 }
 
-pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeName) -> Verdict {
+pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeName) -> ApplyResult {
     let era = change.state.era();
     let known = change.state.nodes.get(&member.node).cloned();
     // An earlier restore of the same backup has used this era too, and a known node may have joined again in it.

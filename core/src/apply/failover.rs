@@ -1,7 +1,7 @@
 //! Commands that change a primary on evidence, and the receipts of these changes.
 
 use super::{
-    Verdict,
+    ApplyResult,
     assignment::{assignment, may_be_primary, succeeded},
     at_most,
     instance::instance,
@@ -20,7 +20,7 @@ use std::{collections::BTreeSet, sync::Arc};
     clippy::wildcard_enum_match_arm,
     reason = "the router in mod.rs is exhaustive"
 )]
-pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) -> Verdict {
+pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) -> ApplyResult {
     match command {
         Command::Promote {
             service,
@@ -88,7 +88,7 @@ fn promote(
     followers: Followers<'_>,
     account: &Account,
     reason: &Note,
-) -> Verdict {
+) -> ApplyResult {
     let now = succeeded(change, name, succeeds)?;
     let node = present_node(change.state, &NodeRef::Id(to.node))?;
     if node.member() != to {
@@ -263,7 +263,7 @@ fn set_members(
     epoch: Epoch,
     expected: Revision,
     members: Followers<'_>,
-) -> Verdict {
+) -> ApplyResult {
     let now = assignment(change, name)?;
     if now.epoch != epoch {
         return Err(Reject::new(RejectCode::WrongEpoch, name).values(epoch.0, now.epoch.0));
@@ -287,7 +287,7 @@ fn set_members(
 
 /// Marks a receipt as acknowledged. The history would miss this, because it records only visible changes and receipts
 /// are hidden. So the assignment also gets a new revision.
-fn acknowledge(change: &mut Change<'_>, name: &ServiceName, epoch: Epoch) -> Verdict {
+fn acknowledge(change: &mut Change<'_>, name: &ServiceName, epoch: Epoch) -> ApplyResult {
     let is_new = change
         .state
         .receipt(name, epoch)
@@ -309,7 +309,7 @@ fn on_receipt(
     name: &ServiceName,
     epoch: Epoch,
     edit: impl FnOnce(&mut Receipt),
-) -> Verdict {
+) -> ApplyResult {
     let Some(now) = change.state.receipt(name, epoch) else {
         let service = name.clone();
         let subject = Subject::Receipt { service, epoch };

@@ -1,6 +1,6 @@
 //! Commands on instances.
 
-use super::{Verdict, known_service, node, present_node, unchanged, within_limit};
+use super::{ApplyResult, known_service, node, present_node, unchanged, within_limit};
 use crate::{
     Assignment, Command, Detail, Endpoint, Incarnation, Instance, Key, Member, NodeId, NodeRecord,
     NodeRef, Record, Reject, RejectCode, Report, Revision, ServiceKind, ServiceName, State,
@@ -12,7 +12,7 @@ use std::sync::Arc;
     clippy::wildcard_enum_match_arm,
     reason = "the router in mod.rs is exhaustive"
 )]
-pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
+pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
     match command {
         Command::AddInstance {
             service,
@@ -48,7 +48,7 @@ fn add(
     wanted: &NodeRef,
     endpoint: &Endpoint,
     preference: u32,
-) -> Verdict {
+) -> ApplyResult {
     known_service(change.state, name)?;
     let node = present_node(change.state, wanted)?;
     if !node.lifecycle.accepts_placement() {
@@ -92,7 +92,7 @@ fn update(
     expected: Revision,
     endpoint: &Endpoint,
     preference: u32,
-) -> Verdict {
+) -> ApplyResult {
     let node = present_node(change.state, wanted)?;
     let now = instance(change, name, node.id)?;
     unchanged(&Subject::instance(name, node.id), expected, now.modified)?;
@@ -152,7 +152,7 @@ fn remove(
     name: &ServiceName,
     wanted: &NodeRef,
     expected: Revision,
-) -> Verdict {
+) -> ApplyResult {
     let node = node(change.state, wanted)?;
     let now = instance(change, name, node.id)?;
     unchanged(&Subject::instance(name, node.id), expected, now.modified)?;
@@ -182,7 +182,7 @@ fn take_report(
     member: Member,
     expected: Option<Revision>,
     report: &Report,
-) -> Verdict {
+) -> ApplyResult {
     let node = present_node(change.state, &NodeRef::Id(member.node))?;
     if node.incarnation != member.incarnation {
         return Err(Reject::new(RejectCode::WrongIncarnation, &node.name)

@@ -31,7 +31,7 @@ use std::sync::Arc;
 
 /// The result of a command: what it created, or why it was rejected. A reject rolls the change back. So a
 /// command may write before it has checked everything.
-type Verdict = Result<Option<Created>, Reject>;
+type ApplyResult = Result<Option<Created>, Reject>;
 
 impl State {
     /// Applies the entry at `index`.
@@ -213,7 +213,7 @@ impl State {
     }
 }
 
-fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Verdict {
+fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> ApplyResult {
     let needed = command.feature_level();
     let active = change.state.settings.feature_level;
     if needed > active {
@@ -267,7 +267,7 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Verdi
     }
 }
 
-fn batch(change: &mut Change<'_>, envelope: &Envelope, commands: &[Command]) -> Verdict {
+fn batch(change: &mut Change<'_>, envelope: &Envelope, commands: &[Command]) -> ApplyResult {
     at_most(Subject::Batch, commands.len(), BATCH_COMMANDS_MAX)?;
     for (step, command) in (0..).zip(commands) {
         let of_items = matches!(command, Command::Copies { what, .. } if what.changes_items());

@@ -1,6 +1,6 @@
 //! Commands on nodes.
 
-use super::{Verdict, copies, node, present_node, unchanged, within_limit};
+use super::{ApplyResult, copies, node, present_node, unchanged, within_limit};
 use crate::{
     Assignment, Attributes, Command, Created, Detail, Incarnation, Key, Lifecycle, Member,
     NodeName, NodeRecord, NodeRef, Note, Record, Reject, RejectCode, Revision, Scope, ServiceName,
@@ -15,7 +15,7 @@ use std::sync::Arc;
     clippy::wildcard_enum_match_arm,
     reason = "the router in mod.rs is exhaustive"
 )]
-pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
+pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
     match command {
         Command::AddNode {
             name,
@@ -58,7 +58,7 @@ pub(super) fn add(
     zone: Option<&Zone>,
     labels: &Attributes,
     weight: u32,
-) -> Verdict {
+) -> ApplyResult {
     if let Some(holder) = change.state.derived.node_names.get(name) {
         return Err(Reject::new(RejectCode::AlreadyExists, name).detail(Detail::NameOf(*holder)));
     }
@@ -88,7 +88,7 @@ fn update(
     zone: Option<&Zone>,
     labels: &Attributes,
     weight: u32,
-) -> Verdict {
+) -> ApplyResult {
     let now = present_node(change.state, wanted)?;
     unchanged(&Subject::Node(now.id.into()), expected, now.modified)?;
     check_weight(&now.name, weight)?;
@@ -102,7 +102,7 @@ fn update(
     Ok(None)
 }
 
-fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> Verdict {
+fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> ApplyResult {
     let now = present_node(change.state, wanted)?;
     if now.incarnation != last {
         return Err(
@@ -152,7 +152,7 @@ fn set_lifecycle(
     expected: Revision,
     to: Lifecycle,
     reason: &Note,
-) -> Verdict {
+) -> ApplyResult {
     let now = present_node(change.state, wanted)?;
     unchanged(&Subject::Node(now.id.into()), expected, now.modified)?;
     if !now.lifecycle.may_become(to) {
@@ -190,7 +190,12 @@ pub(super) fn holds_no_primary(change: &Change<'_>, node: &NodeRecord) -> Result
 }
 
 /// Promise 9: removes only a node that has no instances. There is no exception.
-fn remove(change: &mut Change<'_>, wanted: &NodeRef, expected: Revision, reason: &Note) -> Verdict {
+fn remove(
+    change: &mut Change<'_>,
+    wanted: &NodeRef,
+    expected: Revision,
+    reason: &Note,
+) -> ApplyResult {
     let now = node(change.state, wanted)?;
     if !now.is_present() {
         return Ok(None);

@@ -1,6 +1,6 @@
 //! Commands on pins.
 
-use super::{Verdict, present_node, unchanged};
+use super::{ApplyResult, present_node, unchanged};
 use crate::{Command, Detail, Key, Pin, Record, Reject, RejectCode, Subject, change::Change};
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
     clippy::wildcard_enum_match_arm,
     reason = "the router in mod.rs is exhaustive"
 )]
-pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
+pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
     match command {
         Command::SetPin {
             node,

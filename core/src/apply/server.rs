@@ -1,6 +1,6 @@
 //! Commands on the records of servers.
 
-use super::{Verdict, within_limit};
+use super::{ApplyResult, within_limit};
 use crate::{
     Command, Endpoint, Record, Reject, RejectCode, ServerId, ServerRecord, ServerStatus, Subject,
     change::Change, limits::SERVERS_MAX,
@@ -11,7 +11,7 @@ use std::sync::Arc;
     clippy::wildcard_enum_match_arm,
     reason = "the router in mod.rs is exhaustive"
 )]
-pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
+pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
     match command {
         Command::AdmitServer { id, raft, api } => admit(change, *id, raft, api),
         Command::BindServer { id, folder_id } => bind(change, *id, *folder_id),
@@ -25,7 +25,7 @@ pub(super) fn admit(
     id: ServerId,
     raft: &Endpoint,
     api: &Endpoint,
-) -> Verdict {
+) -> ApplyResult {
     let folder_id = match change.state.servers.get(&id) {
         Some(known) if known.status == ServerStatus::Retired => return Err(used(id)),
         Some(known) if (&known.raft, &known.api) == (raft, api) => return Ok(None),
@@ -47,7 +47,7 @@ pub(super) fn admit(
     Ok(None)
 }
 
-fn bind(change: &mut Change<'_>, id: ServerId, folder_id: u128) -> Verdict {
+fn bind(change: &mut Change<'_>, id: ServerId, folder_id: u128) -> ApplyResult {
     let known = admitted(change, id)?;
     match known.folder_id {
         Some(bound) if bound == folder_id => Ok(None),
@@ -64,7 +64,7 @@ fn bind(change: &mut Change<'_>, id: ServerId, folder_id: u128) -> Verdict {
     }
 }
 
-fn retire(change: &mut Change<'_>, id: ServerId) -> Verdict {
+fn retire(change: &mut Change<'_>, id: ServerId) -> ApplyResult {
     let Some(known) = change.state.servers.get(&id).cloned() else {
         return Err(Reject::new(RejectCode::NotFound, Subject::Server(id)));
     };

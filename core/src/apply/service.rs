@@ -1,6 +1,6 @@
 //! Commands on services.
 
-use super::{Verdict, copies, known_service, unchanged, within_limit};
+use super::{ApplyResult, copies, known_service, unchanged, within_limit};
 use crate::{
     Assignment, Command, Detail, Health, InstanceRole, Key, LossPolicy, NodeId, Policy, Record,
     Reject, RejectCode, Revision, Scope, Service, ServiceKind, ServiceName, State, Subject,
@@ -12,7 +12,7 @@ use std::sync::Arc;
     clippy::wildcard_enum_match_arm,
     reason = "the router in mod.rs is exhaustive"
 )]
-pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
+pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
     match command {
         Command::AddService { name, policy } => add(change, name, *policy),
         Command::UpdateService {
@@ -25,7 +25,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
     }
 }
 
-fn add(change: &mut Change<'_>, name: &ServiceName, policy: Policy) -> Verdict {
+fn add(change: &mut Change<'_>, name: &ServiceName, policy: Policy) -> ApplyResult {
     if change.state.services.contains_key(name) {
         return Err(Reject::new(RejectCode::AlreadyExists, name));
     }
@@ -60,7 +60,7 @@ fn update(
     name: &ServiceName,
     expected: Revision,
     policy: Policy,
-) -> Verdict {
+) -> ApplyResult {
     let now = known_service(change.state, name)?;
     unchanged(&Subject::Service(name.clone()), expected, now.modified)?;
     if policy.kind() != now.kind() {
@@ -151,7 +151,7 @@ fn restate_members(change: &mut Change<'_>, name: &ServiceName) {
 ///
 /// A later service of the same name must not accept this service's fencing tokens. So the assignment stays, with its
 /// epoch but without a primary. The later service continues from that epoch.
-fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> Verdict {
+fn remove(change: &mut Change<'_>, name: &ServiceName, expected: Revision) -> ApplyResult {
     let now = known_service(change.state, name)?;
     unchanged(&Subject::Service(name.clone()), expected, now.modified)?;
     copies::check_service(change.state, name)?;

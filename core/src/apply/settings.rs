@@ -1,6 +1,6 @@
 //! Commands on the cluster's settings.
 
-use super::{Verdict, client, unchanged};
+use super::{ApplyResult, client, unchanged};
 use crate::{Command, Detail, Record, Reject, RejectCode, Settings, Subject, change::Change};
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
     clippy::wildcard_enum_match_arm,
     reason = "the router in mod.rs is exhaustive"
 )]
-pub(super) fn run(change: &mut Change<'_>, command: &Command) -> Verdict {
+pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
     let now = change.state.settings.clone();
     let mut next = match command {
         Command::SetSettings {

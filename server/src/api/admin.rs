@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 mod operate;
 mod status;
 
-pub(super) use status::Verdicts;
+pub(super) use status::HealthRounds;
 
 /// Entries of history in an answer: the default and the maximum.
 const HISTORY_DEFAULT: usize = 100;
@@ -23,7 +23,7 @@ pub(super) struct Service {
     consensus: Consensus,
     control: Control,
     reads: Reads,
-    verdicts: std::sync::Arc<Verdicts>,
+    verdicts: std::sync::Arc<HealthRounds>,
 }
 
 impl Service {
@@ -31,7 +31,7 @@ impl Service {
         consensus: Consensus,
         control: Control,
         reads: Reads,
-        verdicts: std::sync::Arc<Verdicts>,
+        verdicts: std::sync::Arc<HealthRounds>,
     ) -> Self {
         Self {
             verdicts,

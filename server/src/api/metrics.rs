@@ -18,7 +18,7 @@ use tenure_storage::work;
 use tokio::sync::Mutex;
 use tonic::{Code, Status};
 
-use super::admin::Verdicts;
+use super::admin::HealthRounds;
 use super::gate::Gate;
 use super::read::Reads;
 use crate::caller::Caller;
@@ -43,7 +43,7 @@ pub(super) fn route(
     consensus: &Consensus,
     reads: &Reads,
     control: &Control,
-    verdicts: &Arc<Verdicts>,
+    verdicts: &Arc<HealthRounds>,
     hub: &Arc<HeartbeatHub>,
 ) -> MethodRouter {
     tokio::spawn(count_leaders(consensus.clone()));

@@ -57,7 +57,7 @@ pub async fn routes(
         reads: reads.clone(),
     });
     let directory = directory::ListingCache::new(consensus.clone(), reads.clone());
-    let verdicts = Arc::new(admin::Verdicts::new(
+    let verdicts = Arc::new(admin::HealthRounds::new(
         consensus.clone(),
         control.clone(),
         reads.clone(),

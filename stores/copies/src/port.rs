@@ -49,11 +49,11 @@ const BIND_WITHIN: Duration = Duration::from_secs(30);
 struct Port {
     holder: Arc<StorageServer>,
     callers: Semaphore,
-    verdicts: Mutex<BTreeMap<(Principal, Fingerprint), Verdict>>,
+    verdicts: Mutex<BTreeMap<(Principal, Fingerprint), KeyCheck>>,
 }
 
 /// When the servers were last asked about a key, and their refusal. None if they admit it.
-type Verdict = (Instant, Option<String>);
+type KeyCheck = (Instant, Option<String>);
 
 pub(crate) async fn listen(address: &str, login: Option<&Login>) -> Result<Incoming, Error> {
     let bind = async {

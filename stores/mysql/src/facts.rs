@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tenure_agent::driver::store::Verdict;
+use tenure_agent::driver::store::PendingRejoin;
 use tenure_core::agent::Observed;
 use tenure_core::{Endpoint, Epoch, Position};
 
@@ -68,7 +68,7 @@ pub(crate) struct Notes {
 
     /// GTIDs that this process had some seconds ago.
     pub(crate) had: String,
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: PendingRejoin,
     pub(crate) former: super::release::Former,
 }
 

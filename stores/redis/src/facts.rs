@@ -7,7 +7,7 @@ use redis::{Pipeline, Value};
 use serde::{Deserialize, Serialize};
 use tenure_agent::driver::DriverError;
 use tenure_agent::driver::reconcile::StoreGoal;
-use tenure_agent::driver::store::{OnDiverged, Verdict, host_and_port};
+use tenure_agent::driver::store::{OnDiverged, PendingRejoin, host_and_port};
 use tenure_core::agent::Observed;
 use tenure_core::{Endpoint, Epoch, Position, TestWrite};
 
@@ -88,7 +88,7 @@ pub(crate) struct Notes {
     /// Without its offset, which changes with every write.
     pub(crate) received: Received,
     pub(crate) fork: Option<Fork>,
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: PendingRejoin,
     /// [`Status::rejected`] for the present data. `CONFIG RESETSTAT` and a restart reset Redis's own count.
     pub(crate) rejected: u64,
     pub(crate) former: super::release::Former,

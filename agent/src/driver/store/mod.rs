@@ -37,7 +37,7 @@ pub(super) use state_file::StateFile;
 pub use supervisor::Supervisor;
 pub use tail_saver::TailSaver;
 pub use tls::{Pem, Tls, TlsCheck, TlsSettings, days_left};
-pub use verdict::{RejoinResult, Verdict};
+pub use verdict::{PendingRejoin, RejoinResult};
 
 /// Why a primary without the replicas that its writes need is not released. It would take writes beside its successor.
 pub const DESERTED: &str = "it lacks the replicas that its writes need, so another instance may be primary by now: start \

@@ -11,9 +11,9 @@ pub type RejoinResult = (Rejoin, String);
 
 /// The comparison that the core does not have yet.
 #[derive(Debug, Default, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Verdict(Option<RejoinResult>);
+pub struct PendingRejoin(Option<RejoinResult>);
 
-impl Verdict {
+impl PendingRejoin {
     /// Keeps a comparison that found extra writes, and the first comparison of a former primary.
     pub fn note(&mut self, compared: RejoinResult, was_primary: bool) {
         let has_extra = matches!(compared.0, Rejoin::Ahead | Rejoin::Diverged);
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     fn reported(comparisons: &[(Rejoin, bool)]) -> Option<Rejoin> {
-        let mut verdict = Verdict::default();
+        let mut verdict = PendingRejoin::default();
         for (rejoin, was_primary) in comparisons {
             verdict.note((*rejoin, String::new()), *was_primary);
         }

@@ -5,7 +5,7 @@ use super::{
     failover::{Failover, choose_automatically},
     observed::Observed,
     restraint, roll_call, serving, start,
-    verdict::{self, Verdict},
+    verdict::{self, Assessment},
 };
 use crate::controller::{Explanation, Forecast, ServiceForecast, cluster::TAKEOVER};
 use crate::decision::{Activity, Fact, Hold, PassedOver, Pledge, SwitchoverStep};
@@ -128,14 +128,14 @@ impl ServiceState {
         };
         let held = self.held.as_ref().map(|(hold, _)| hold.clone());
         match verdict::judge(view, &self.observed) {
-            Verdict::Failed(verdict::Failed { cause, .. }) => {
+            Assessment::Failed(verdict::Failed { cause, .. }) => {
                 restraint::limit_after(view, &self.observed, cause)?;
                 held.map_or(Ok(Activity::FailoverDue { cause }), Err)
             }
-            Verdict::Watching(hold) | Verdict::AgentGrace(hold) => {
+            Assessment::Watching(hold) | Assessment::AgentGrace(hold) => {
                 restraint::log_is_current(view).and(Err(hold))
             }
-            Verdict::Fine => Err(held.unwrap_or_else(|| self.readiness(view, primary))),
+            Assessment::Fine => Err(held.unwrap_or_else(|| self.readiness(view, primary))),
         }
     }
 

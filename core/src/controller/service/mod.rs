@@ -43,7 +43,7 @@ use observed::Observed;
 use roll_call::RollCall;
 use std::collections::BTreeMap;
 use switchover::Switchover;
-use verdict::Verdict;
+use verdict::Assessment;
 
 /// Delay before the leader retries after a hold.
 pub(super) const RETRY_AFTER: Millis = Millis(500);
@@ -187,7 +187,7 @@ impl ServiceState {
         self.observed.note_idle(view);
         let may_retry = view.now >= self.retry_at;
         match verdict::judge(view, &self.observed) {
-            Verdict::Failed(failed) if may_retry => {
+            Assessment::Failed(failed) if may_retry => {
                 let (is_held, aborted_at) = (self.held.is_some(), self.aborted_at);
                 return start::on_failure(
                     view,
@@ -198,9 +198,9 @@ impl ServiceState {
                     effects,
                 );
             }
-            Verdict::Failed(_) | Verdict::Watching(_) => {}
-            Verdict::AgentGrace(hold) => self.held = Some((hold, view.now)),
-            Verdict::Fine => {
+            Assessment::Failed(_) | Assessment::Watching(_) => {}
+            Assessment::AgentGrace(hold) => self.held = Some((hold, view.now)),
+            Assessment::Fine => {
                 self.membership.step(view, &mut self.observed, effects);
                 if may_retry && !self.would_pause_in_vain(view) {
                     self.held = None;

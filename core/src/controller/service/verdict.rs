@@ -10,7 +10,7 @@ use crate::{
 
 /// The leader's judgement on a primary.
 #[derive(Debug, Clone)]
-pub(super) enum Verdict {
+pub(super) enum Assessment {
     /// The primary serves, or is about to.
     Fine,
     /// Something may be wrong, but the evidence is not complete.
@@ -32,9 +32,9 @@ pub(super) struct Failed {
     pub evidence: Vec<Evidence>,
 }
 
-pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Verdict {
+pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Assessment {
     let Some(primary) = view.assignment.primary else {
-        return Verdict::Fine;
+        return Assessment::Fine;
     };
     if let Some(verdict) = rebooted(view, primary) {
         return verdict;
@@ -44,20 +44,20 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Verdict {
     };
     let Some(status) = known.status(view.name) else {
         let (service, node) = (view.name.clone(), view.ctx.name_of(primary.node));
-        return Verdict::Watching(Hold::NotReported { service, node });
+        return Assessment::Watching(Hold::NotReported { service, node });
     };
     exited(view, observed, known, status)
         .or_else(|| stuck(view, primary, status))
         .or_else(|| Some(idle(view, observed.idle_since?, known, status)))
-        .unwrap_or(Verdict::Fine)
+        .unwrap_or(Assessment::Fine)
 }
 
 /// The primary's node has joined again as a new incarnation. No process of the old incarnation is left.
-fn rebooted(view: &View<'_>, primary: Member) -> Option<Verdict> {
+fn rebooted(view: &View<'_>, primary: Member) -> Option<Assessment> {
     let current = view.ctx.member(primary.node).filter(|it| *it != primary)?;
     let known = view.heard(primary.node)?;
     let idle = known.status(view.name)?.primary_state.writes_in().is_none();
-    Some(Verdict::Failed(Failed {
+    Some(Assessment::Failed(Failed {
         cause: Cause::Exited,
         base: known.heard_at,
         fence: idle.then_some(FenceProof::Exited),
@@ -75,7 +75,7 @@ fn exited(
     observed: &Observed,
     known: &MemberState,
     status: &InstanceStatus,
-) -> Option<Verdict> {
+) -> Option<Assessment> {
     if status.primary_state.writes_in().is_some() {
         return None;
     }
@@ -86,7 +86,7 @@ fn exited(
             // the leader believes the linked replicas instead, for the length of the agent's grace.
             let replicas = view.names(view.others().filter(|it| view.is_linked(*it)));
             if known.is_new(view.ctx) && !replicas.is_empty() {
-                return Some(Verdict::AgentGrace(Hold::StillLinked { node, replicas }));
+                return Some(Assessment::AgentGrace(Hold::StillLinked { node, replicas }));
             }
             Evidence::Exited { service, node }
         }
@@ -100,7 +100,7 @@ fn exited(
     };
     let evidence = resigned(view, &view.ctx.name_of(known.member.node)).unwrap_or(evidence);
     let elected_at = view.cluster.lease.since;
-    Some(Verdict::Failed(Failed {
+    Some(Assessment::Failed(Failed {
         cause: Cause::Exited,
         base: known.alive_at(view.name).unwrap_or(elected_at),
         fence: Some(FenceProof::Exited),
@@ -110,7 +110,7 @@ fn exited(
 
 /// The primary's write makes no progress. If a linked replica still advances, the primary works and only
 /// the probe's own write is stuck.
-fn stuck(view: &View<'_>, primary: Member, status: &InstanceStatus) -> Option<Verdict> {
+fn stuck(view: &View<'_>, primary: Member, status: &InstanceStatus) -> Option<Assessment> {
     let patience = view.ctx.automation().stuck_after;
     let advances = |node| {
         let moved_at = view.heard(node).and_then(|known| known.moved_at(view.name));
@@ -120,7 +120,7 @@ fn stuck(view: &View<'_>, primary: Member, status: &InstanceStatus) -> Option<Ve
         return None;
     }
     let micros = status.stalled.0.saturating_mul(1_000);
-    Some(Verdict::Failed(Failed {
+    Some(Assessment::Failed(Failed {
         cause: Cause::Stuck,
         base: Moment(view.now.0.saturating_sub(micros)),
         fence: None,
@@ -134,20 +134,25 @@ fn stuck(view: &View<'_>, primary: Member, status: &InstanceStatus) -> Option<Ve
 
 /// The primary is heard but takes no writes. It may be about to start serving, it may be stuck, or no grant reaches
 /// it.
-fn idle(view: &View<'_>, since: Moment, known: &MemberState, status: &InstanceStatus) -> Verdict {
+fn idle(
+    view: &View<'_>,
+    since: Moment,
+    known: &MemberState,
+    status: &InstanceStatus,
+) -> Assessment {
     let node = view.ctx.name_of(known.member.node);
     let (idle, lease) = (view.now.since(since), view.ctx.primary_lease());
     let (cause, patience) = if view.now.since(known.hears_at) >= lease {
         (Cause::OneWayPartition, lease)
     } else if status.presence == Presence::Running && status.report.health == Health::Starting {
-        return Verdict::Watching(Hold::Starting { node });
+        return Assessment::Watching(Hold::Starting { node });
     } else {
         (Cause::Stuck, view.ctx.automation().stuck_after.max(lease))
     };
     if idle < patience || !matches!(status.primary_state, PrimaryState::Idle(_)) {
-        return Verdict::Watching(Hold::Idle { node, idle });
+        return Assessment::Watching(Hold::Idle { node, idle });
     }
-    Verdict::Failed(Failed {
+    Assessment::Failed(Failed {
         cause,
         base: since,
         fence: Some(FenceProof::Confirmed),
@@ -163,10 +168,10 @@ fn resigned(view: &View<'_>, node: &crate::NodeName) -> Option<Evidence> {
 
 /// The primary's last word was that it has stopped for good. Without this, its silence would leave open whether it lives
 /// on pledges, and an instance that joins later could not take over.
-fn ended(view: &View<'_>, primary: Member) -> Option<Verdict> {
+fn ended(view: &View<'_>, primary: Member) -> Option<Assessment> {
     let (service, node) = (view.name.clone(), view.ctx.name_of(primary.node));
     view.primary_says(|facts| facts.ended).then(|| {
-        Verdict::Failed(Failed {
+        Assessment::Failed(Failed {
             cause: Cause::Exited,
             base: view.primary().map_or(view.now, |known| known.heard_at),
             fence: Some(FenceProof::Exited),
@@ -197,27 +202,27 @@ pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Hold> {
 }
 
 /// The leader has not heard the primary's agent within its lease.
-fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
+fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
     let (node, leader) = (view.ctx.name_of(primary.node), &view.cluster.lease);
     // The primary's agent has not started yet. A survey would detach the replicas from a store that serves.
     if view.primary().is_none() && (!primary.has_joined() || view.is_only_named()) {
         let service = view.name.clone();
-        return Verdict::Watching(Hold::NotReported { service, node });
+        return Assessment::Watching(Hold::NotReported { service, node });
     }
     if !leader.hears(view.ctx) {
-        return Verdict::Watching(Hold::ServersSilent { node });
+        return Assessment::Watching(Hold::ServersSilent { node });
     }
     let silent = leader.silence(view.ctx, view.primary());
     let is_early = silent < view.primary_lease() || !leader.has_listened(view.ctx);
     if is_early || view.now < observed.leases.until(primary) {
-        return Verdict::Watching(Hold::LeaseMayRun { node, silent });
+        return Assessment::Watching(Hold::LeaseMayRun { node, silent });
     }
     if view.others().all(|other| view.status(other).is_none()) {
         let service = view.name.clone();
-        return Verdict::Watching(Hold::NoOtherAgent { service });
+        return Assessment::Watching(Hold::NoOtherAgent { service });
     }
     if let Err(hold) = stops_with_its_lease(view) {
-        return Verdict::AgentGrace(hold);
+        return Assessment::AgentGrace(hold);
     }
     let grace = view.ctx.automation().agent_grace;
     let within_grace = silent < grace;
@@ -226,7 +231,7 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
     let silent = view.now.since(base);
     let (replicas, unanswered) = (view.witnesses(true), view.witnesses(false));
     if !replicas.is_empty() && within_grace {
-        return Verdict::AgentGrace(Hold::AgentSilent {
+        return Assessment::AgentGrace(Hold::AgentSilent {
             node,
             silent,
             replicas,
@@ -245,7 +250,7 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Verdict {
         evidence.push(Evidence::Answers { replicas });
         Cause::AgentLost
     };
-    Verdict::Failed(Failed {
+    Assessment::Failed(Failed {
         cause,
         base,
         fence: Some(FenceProof::LeaseOver { silent }),

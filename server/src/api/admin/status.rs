@@ -29,7 +29,7 @@ const LAG_PATIENCE: Duration = Duration::from_millis(700);
 const ROUND_EVERY: Duration = Duration::from_millis(50);
 
 /// Answers `Admin.Status`. All callers that wait share one round, so many callers cost no more than one.
-pub(in crate::api) struct Verdicts {
+pub(in crate::api) struct HealthRounds {
     consensus: Consensus,
     control: Control,
     reads: Reads,
@@ -41,11 +41,11 @@ pub(in crate::api) struct Verdicts {
 struct Latest {
     began: Option<Instant>,
     /// None if its caller went away, or if it failed.
-    verdict: Option<Verdict>,
+    verdict: Option<HealthReport>,
 }
 
 #[derive(Clone)]
-struct Verdict {
+struct HealthReport {
     view: View,
     findings: Vec<Finding>,
     /// The answer without its findings.
@@ -60,7 +60,7 @@ enum View {
     NoQuorum,
 }
 
-impl Verdicts {
+impl HealthRounds {
     pub(in crate::api) fn new(consensus: Consensus, control: Control, reads: Reads) -> Self {
         let latest = Mutex::default();
         Self {
@@ -90,7 +90,7 @@ impl Verdicts {
             (author.by.iter()).all(|by| state.may(by, Ask::Inspect, clock::wall()).is_ok())
         };
         let (_, may_inspect) = self.reads.read(consistency, may).await?;
-        let Verdict { findings, rest, .. } = match service {
+        let HealthReport { findings, rest, .. } = match service {
             Some(service) => self.of_service(service).await?,
             None => self.shared(view, arrived).await?,
         };
@@ -109,7 +109,7 @@ impl Verdicts {
         Ok(self.shared(View::Leader, Instant::now()).await?.findings)
     }
 
-    async fn of_service(&self, name: ServiceName) -> Result<Verdict, Status> {
+    async fn of_service(&self, name: ServiceName) -> Result<HealthReport, Status> {
         let found = self
             .control
             .query_each(std::slice::from_ref(&name), Controller::findings)
@@ -128,7 +128,7 @@ impl Verdicts {
             primaries,
             ..v1::StatusResponse::default()
         };
-        Ok(Verdict {
+        Ok(HealthReport {
             view: View::Leader,
             findings,
             rest,
@@ -136,7 +136,7 @@ impl Verdicts {
     }
 
     /// The verdict of a round that began after `arrived`.
-    async fn shared(&self, view: View, arrived: Instant) -> Result<Verdict, Status> {
+    async fn shared(&self, view: View, arrived: Instant) -> Result<HealthReport, Status> {
         let mut latest = self.latest.lock().await;
         if let Some(began) = latest.began {
             if let Some(verdict) = latest
@@ -153,7 +153,7 @@ impl Verdicts {
         Ok(latest.verdict.insert(self.round(view).await?).clone())
     }
 
-    async fn round(&self, view: View) -> Result<Verdict, Status> {
+    async fn round(&self, view: View) -> Result<HealthReport, Status> {
         let (logs, mut findings) = self.of_servers(view == View::Leader).await;
         findings.extend(logs.iter().flat_map(disk_findings));
         let incomplete = Problem::Incomplete.of(Subject::Servers, Severity::Unknown);
@@ -180,7 +180,7 @@ impl Verdicts {
         if view == View::NoQuorum {
             rest.leader = 0;
         }
-        Ok(Verdict {
+        Ok(HealthReport {
             view,
             findings,
             rest,

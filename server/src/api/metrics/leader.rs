@@ -9,7 +9,7 @@ use tenure_core::{Finding, OrderKind, Problem, ServiceKind, ServiceName, Severit
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use crate::api::admin::Verdicts;
+use crate::api::admin::HealthRounds;
 use crate::consensus::Consensus;
 use crate::control::{Control, ControlError};
 use crate::meters::{Page, names};
@@ -47,11 +47,11 @@ pub(super) struct View {
 struct Asker {
     consensus: Consensus,
     control: Control,
-    verdicts: Arc<Verdicts>,
+    verdicts: Arc<HealthRounds>,
 }
 
 impl View {
-    pub(super) fn new(consensus: Consensus, control: Control, verdicts: Arc<Verdicts>) -> View {
+    pub(super) fn new(consensus: Consensus, control: Control, verdicts: Arc<HealthRounds>) -> View {
         View {
             asker: Asker {
                 consensus,
