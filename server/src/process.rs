@@ -182,12 +182,12 @@ async fn start_api(
     let (handle, backups) = (threads.handle(), in_effect.backups.subscribe());
     let routes =
         handle.spawn(async move { api::routes(consensus, control, hub, web, backups).await });
-    let (routes, directory) = routes
+    let (routes, listings) = routes
         .await
         .map_err(|error| StartError::Consensus(error.to_string()))?
         .map_err(|error| StartError::Consensus(error.to_string()))?;
     let mut limit = limiter::Limit::api();
-    let port_threads = ports::start(&in_effect.config, directory, &mut limit).await?;
+    let port_threads = ports::start(&in_effect.config, listings, &mut limit).await?;
     Ok((
         handle.spawn(serve_api(routes, listener, acceptor, limit, stop)),
         port_threads,

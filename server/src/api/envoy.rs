@@ -19,7 +19,7 @@ use tonic::codegen::http;
 use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::directory::{Entry, Group, Listing, ListingCache, Listings};
+use super::listings::{Entry, Group, Listing, ListingCache, Listings};
 use messages::{
     Address, ClusterLoadAssignment, DiscoveryRequest, DiscoveryResponse, Endpoint, LbEndpoint,
     Locality, LocalityLbEndpoints, Resource, SocketAddress,
@@ -75,8 +75,8 @@ impl StreamingService<DiscoveryRequest> for StreamEndpoints {
 
     fn call(&mut self, request: Request<Streaming<DiscoveryRequest>>) -> Self::Future {
         let watcher = Watcher {
-            catalog: self.0.catalog(),
-            directory: self.0.clone(),
+            listings: self.0.listings(),
+            cache: self.0.clone(),
             requests: request.into_inner(),
             names: BTreeSet::new(),
             sent: Vec::new(),
@@ -95,8 +95,8 @@ impl StreamingService<DiscoveryRequest> for StreamEndpoints {
 
 /// One stream. An answer is made only when the connection has room, so a slow Envoy costs no memory.
 struct Watcher {
-    directory: ListingCache,
-    catalog: watch::Receiver<Listings>,
+    cache: ListingCache,
+    listings: watch::Receiver<Listings>,
     requests: Streaming<DiscoveryRequest>,
     names: BTreeSet<String>,
     /// The listing behind each name in the last answer.
@@ -110,14 +110,14 @@ impl Watcher {
     async fn next(&mut self) -> Result<Option<DiscoveryResponse>, Status> {
         loop {
             tokio::select! {
-                () = self.directory.consensus.closed() => return Ok(None),
+                () = self.cache.consensus.closed() => return Ok(None),
                 request = self.requests.message() => match request? {
                     Some(request) => self.take(request).await?,
                     None => return Ok(None),
                 },
-                Ok(()) = self.catalog.changed() => {}
+                Ok(()) = self.listings.changed() => {}
                 // A server that is cut off would hide failovers. Envoy keeps its endpoints and tries another server.
-                () = sleep(CHECK_EVERY) => if self.directory.is_stale() {
+                () = sleep(CHECK_EVERY) => if self.cache.is_stale() {
                     return Err(Status::unavailable("this server has no quorum; ask another one"));
                 },
             }
@@ -140,11 +140,11 @@ impl Watcher {
         if names == self.names {
             return Ok(());
         }
-        let confirmed = self.directory.confirm(Instant::now() + CHECK_EVERY).await;
-        self.catalog = self.directory.catalog();
+        let confirmed = self.cache.confirm(Instant::now() + CHECK_EVERY).await;
+        self.listings = self.cache.listings();
         // An older state would send Envoy back to an old primary.
         let known: u64 = request.version_info.parse().unwrap_or(0);
-        if !confirmed && self.catalog.borrow().revision.0 < known {
+        if !confirmed && self.listings.borrow().revision.0 < known {
             return Err(Status::unavailable(
                 "this server lags behind your version; ask another one",
             ));
@@ -156,10 +156,14 @@ impl Watcher {
 
     /// The next answer, if a name or a listing has changed.
     fn answer(&mut self) -> Option<DiscoveryResponse> {
-        let catalog = self.catalog.borrow_and_update();
-        let version_info = catalog.revision.0.to_string();
-        let found: Vec<_> = self.names.iter().map(|name| find(&catalog, name)).collect();
-        drop(catalog);
+        let listings = self.listings.borrow_and_update();
+        let version_info = listings.revision.0.to_string();
+        let found: Vec<_> = self
+            .names
+            .iter()
+            .map(|name| find(&listings, name))
+            .collect();
+        drop(listings);
         if found == self.sent {
             return None;
         }
@@ -194,12 +198,12 @@ impl Watcher {
 }
 
 /// Looks up `SERVICE`, `SERVICE/primary` or `SERVICE/replicas`.
-fn find(catalog: &Listings, name: &str) -> Option<(Arc<Listing>, Group)> {
+fn find(listings: &Listings, name: &str) -> Option<(Arc<Listing>, Group)> {
     let (service, group) = match name.split_once('/') {
         Some((service, group)) => (service, Group::named(group)?),
         None => (name, Group::Default),
     };
-    Some((catalog.find(service)?.clone(), group))
+    Some((listings.find(service)?.clone(), group))
 }
 
 /// If most endpoints are marked unhealthy, Envoy sends writes to all endpoints. So this lists only usable instances.

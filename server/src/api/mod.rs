@@ -8,12 +8,12 @@ pub(crate) mod budget;
 mod calls;
 mod command;
 mod copies;
-pub(crate) mod directory;
 mod discovery;
 mod envoy;
 mod gate;
 pub(crate) mod http;
 mod interests;
+pub(crate) mod listings;
 mod metrics;
 mod parse;
 mod portion;
@@ -47,7 +47,7 @@ pub async fn routes(
     hub: Arc<HeartbeatHub>,
     web: http::Mounted,
     backups: tokio::sync::watch::Receiver<Option<crate::config::backup::Schedule>>,
-) -> Result<(Routes, directory::ListingCache), tonic_reflection::server::Error> {
+) -> Result<(Routes, listings::ListingCache), tonic_reflection::server::Error> {
     let reads = Reads::start(consensus.clone());
     backup::start(consensus.clone(), reads.clone(), backups);
     let gate = gate::Gate::new(consensus.clone(), reads.clone());
@@ -56,7 +56,7 @@ pub async fn routes(
         consensus: consensus.clone(),
         reads: reads.clone(),
     });
-    let directory = directory::ListingCache::new(consensus.clone(), reads.clone());
+    let listings = listings::ListingCache::new(consensus.clone(), reads.clone());
     let verdicts = Arc::new(admin::HealthRounds::new(
         consensus.clone(),
         control.clone(),
@@ -89,7 +89,7 @@ pub async fn routes(
         DiscoveryServer::from_arc(discovery).max_decoding_message_size(REQUEST_BYTES_MAX),
     )
     .add_service(AdminServer::from_arc(admin).max_decoding_message_size(REQUEST_BYTES_MAX))
-    .add_service(envoy::Service(directory.clone()))
+    .add_service(envoy::Service(listings.clone()))
     .add_service(CopiesServer::new(copies).max_decoding_message_size(REQUEST_BYTES_MAX))
     .add_service(SessionServer::new(session).max_decoding_message_size(REQUEST_BYTES_MAX))
     .add_service(access.max_decoding_message_size(access::REQUEST_BYTES_MAX))
@@ -100,7 +100,7 @@ pub async fn routes(
     .add_service(reflection().build_v1alpha()?);
     let routes = http::beside(gate.around(grpc), consensus, reads, web);
     let routes = routes.into_axum_router().route("/metrics", scrape);
-    Ok((routes.layer(count).into(), directory))
+    Ok((routes.layer(count).into(), listings))
 }
 
 async fn health() -> HealthServer<impl Health> {

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
 use super::accept;
-use crate::api::directory::ListingCache;
+use crate::api::listings::ListingCache;
 use crate::config::ports::Dns;
 use zone::Zone;
 
@@ -19,14 +19,14 @@ const QUERY_BYTES_MAX: usize = 1_500;
 
 struct Port {
     config: Dns,
-    directory: ListingCache,
+    listings: ListingCache,
 }
 
 /// Opens the port and serves it on the current runtime, with at most `files` TCP connections.
-pub(crate) async fn start(config: Dns, directory: ListingCache, files: usize) -> io::Result<()> {
+pub(crate) async fn start(config: Dns, listings: ListingCache, files: usize) -> io::Result<()> {
     let udp = UdpSocket::bind(config.listen).await?;
     let tcp = accept::listen(udp.local_addr()?)?;
-    let port = Arc::new(Port { config, directory });
+    let port = Arc::new(Port { config, listings });
     tokio::spawn(port.clone().serve_udp(udp));
     tokio::spawn(accept::accept(tcp, (files, 0), move |stream, _| {
         Box::pin(port.clone().serve_tcp(stream))
@@ -64,17 +64,17 @@ impl Port {
     /// Returns the reply to a query. None if the bytes are not a query.
     fn answer(&self, bytes: &[u8], over_tcp: bool) -> Option<Vec<u8>> {
         let began = Instant::now();
-        let catalog = self.directory.catalog();
+        let listings = self.listings.listings();
         let zone = Zone {
             config: &self.config,
-            catalog: &catalog.borrow(),
-            is_stale: self.directory.is_stale(),
+            listings: &listings.borrow(),
+            is_stale: self.listings.is_stale(),
         };
         let (reply, code) = wire::reply(bytes, over_tcp, |question, reply| {
             zone.answer(question, reply)
         })?;
         let (meters, method) = (
-            self.directory.consensus.meters(),
+            self.listings.consensus.meters(),
             if over_tcp { "tcp" } else { "udp" },
         );
         meters.request("dns", method, &format!("{code:?}"), began.elapsed());

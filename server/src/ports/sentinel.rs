@@ -24,7 +24,7 @@ use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::time::{Instant, sleep};
 
 use super::accept;
-use crate::api::directory::{Listing, ListingCache, Listings};
+use crate::api::listings::{Listing, ListingCache, Listings};
 use crate::config::ports::Sentinel;
 use credentials::CredentialFiles;
 
@@ -45,7 +45,7 @@ type Event = (&'static str, String);
 /// The data that all connections share.
 struct Port {
     config: Sentinel,
-    directory: ListingCache,
+    listings: ListingCache,
     /// The events of each change of a service.
     events: broadcast::Sender<Arc<[Event]>>,
     turns: Semaphore,
@@ -57,13 +57,13 @@ struct Port {
 }
 
 /// Opens the port and serves it on the current runtime, with at most `files` connections.
-pub(crate) fn start(config: Sentinel, directory: ListingCache, files: usize) -> io::Result<()> {
+pub(crate) fn start(config: Sentinel, listings: ListingCache, files: usize) -> io::Result<()> {
     let mut credentials = CredentialFiles::read(config.clone()).map_err(io::Error::other)?;
     let listener = accept::listen(config.listen)?;
     let temporary = files.div_ceil(8);
     let port = Arc::new(Port {
         config,
-        directory,
+        listings,
         events: broadcast::Sender::new(CHANGES_MAX),
         turns: Semaphore::new(TURNS),
         down: watch::Sender::default(),
@@ -89,7 +89,7 @@ pub(crate) fn start(config: Sentinel, directory: ListingCache, files: usize) -> 
 
 /// Finds the servers that are down. Otherwise monitoring would count them as good Sentinels.
 async fn greet_others(port: Arc<Port>) {
-    let consensus = &port.directory.consensus;
+    let consensus = &port.listings.consensus;
     while !consensus.is_shutting_down() {
         sleep(GREET_EVERY).await;
         let mut down = BTreeMap::new();
@@ -119,9 +119,9 @@ impl Port {
     }
 
     /// The services that have or had a primary, under the clients' names.
-    fn listed(&self, catalog: &Listings) -> Vec<(String, Arc<Listing>)> {
+    fn listed(&self, listings: &Listings) -> Vec<(String, Arc<Listing>)> {
         let listed = |name: &str, service: &ServiceName| {
-            let listing = catalog
+            let listing = listings
                 .services
                 .get(service)
                 .filter(|it| it.primary.is_some())?;
@@ -132,7 +132,7 @@ impl Port {
                 .iter()
                 .filter_map(|(name, it)| listed(name, it))
                 .collect(),
-            None => catalog
+            None => listings
                 .services
                 .keys()
                 .filter_map(|it| listed(it.as_str(), it))

@@ -3,7 +3,7 @@
 use super::StartError;
 use super::limiter::Limit;
 use super::threads::Threads;
-use crate::api::directory::ListingCache;
+use crate::api::listings::ListingCache;
 use crate::config::ServerConfig;
 use crate::ports::{dns, sentinel};
 
@@ -15,7 +15,7 @@ const DNS_FILES: usize = 128;
 /// Returns the threads of the ports, if any port is configured. The ports take their files from `api`.
 pub(super) async fn start(
     config: &ServerConfig,
-    directory: ListingCache,
+    listings: ListingCache,
     api: &mut Limit,
 ) -> Result<Option<Threads>, StartError> {
     let dns = config.dns.clone().map(|it| (it, api.cede(DNS_FILES)));
@@ -30,13 +30,13 @@ pub(super) async fn start(
     let opened = threads.handle().spawn(async move {
         if let Some((config, files)) = dns {
             let failed = failed("dns", config.listen);
-            dns::start(config, directory.clone(), files)
+            dns::start(config, listings.clone(), files)
                 .await
                 .map_err(failed)?;
         }
         if let Some((config, files)) = sentinel {
             let failed = failed("sentinel", config.listen);
-            sentinel::start(config, directory, files).map_err(failed)?;
+            sentinel::start(config, listings, files).map_err(failed)?;
         }
         Ok(())
     });

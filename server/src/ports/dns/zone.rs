@@ -8,7 +8,7 @@ use simple_dns::{
     CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, ResourceRecord, TYPE,
 };
 
-use crate::api::directory::{Entry, Group, Listings, host_and_port};
+use crate::api::listings::{Entry, Group, Listings, host_and_port};
 use crate::config::ports::Dns;
 
 /// The most instances in one answer. This number always fits into a message over TCP.
@@ -16,7 +16,7 @@ const ENTRIES_MAX: usize = 100;
 
 pub(super) struct Zone<'a> {
     pub(super) config: &'a Dns,
-    pub(super) catalog: &'a Listings,
+    pub(super) listings: &'a Listings,
     pub(super) is_stale: bool,
 }
 
@@ -54,19 +54,19 @@ impl<'a> Zone<'a> {
 
     /// The service and the instances behind a name. None if the name does not exist.
     fn find<'l>(&self, labels: &[&'l str]) -> Option<(&'l str, Vec<&'a Entry>)> {
-        let catalog = self.catalog;
+        let listings = self.listings;
         // Many clients of SRV put `_PROTOCOL._tcp` before the name.
         let prefixes = labels.iter().take_while(|it| it.starts_with('_')).count();
         match labels[prefixes..] {
             // A resolver may read NXDOMAIN as "no name below exists either". So parent names get an empty answer.
             [] | ["service" | "instance"] => Some(("", Vec::new())),
-            [service, "instance"] => catalog.find(service).map(|_| (service, Vec::new())),
-            [service, "service"] => Some((service, catalog.find(service)?.group(Group::Default))),
+            [service, "instance"] => listings.find(service).map(|_| (service, Vec::new())),
+            [service, "service"] => Some((service, listings.find(service)?.group(Group::Default))),
             [group, service, "service"] => {
-                Some((service, catalog.find(service)?.group(Group::named(group)?)))
+                Some((service, listings.find(service)?.group(Group::named(group)?)))
             }
             [node, service, "instance"] => {
-                let listing = catalog.find(service)?;
+                let listing = listings.find(service)?;
                 let mut all = listing
                     .primary
                     .iter()
@@ -138,7 +138,7 @@ impl<'a> Zone<'a> {
             mname: domain.clone(),
             rname: domain.clone(),
             // A serial may wrap around.
-            serial: self.catalog.revision.0 as u32,
+            serial: self.listings.revision.0 as u32,
             refresh: 3_600,
             retry: 600,
             expire: 86_400,

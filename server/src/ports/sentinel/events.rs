@@ -1,6 +1,6 @@
-//! Publishes the difference between what subscribers were told and what the catalog says.
+//! Publishes the difference between what subscribers were told and what the listings says.
 //!
-//! Queries read the same catalog. So a client that asks after an event never gets an older answer.
+//! Queries read the same listings. So a client that asks after an event never gets an older answer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,22 +10,22 @@ use tokio::time::timeout;
 
 use super::records::endpoint;
 use super::{Event, Port, queries};
-use crate::api::directory::{Listing, host_and_port};
+use crate::api::listings::{Listing, host_and_port};
 
-/// The polling interval. The catalog signals neither a new server nor that this server has caught up.
+/// The polling interval. The listings signals neither a new server nor that this server has caught up.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 pub(super) async fn publish(port: Arc<Port>) {
-    let mut catalog = port.directory.catalog();
-    let mut told = BTreeMap::from_iter(port.listed(&catalog.borrow()));
+    let mut listings = port.listings.listings();
+    let mut told = BTreeMap::from_iter(port.listed(&listings.borrow()));
     let mut told_servers = queries::other_servers(&port);
     loop {
-        let _quiet = timeout(LOOK_EVERY, catalog.changed()).await;
+        let _quiet = timeout(LOOK_EVERY, listings.changed()).await;
         // A restarted server replays old failovers, and some clients would follow each one. So publish nothing yet.
-        if !port.directory.has_caught_up() {
+        if !port.listings.has_caught_up() {
             continue;
         }
-        let listed = port.listed(&port.directory.catalog().borrow());
+        let listed = port.listed(&port.listings.listings().borrow());
         let (servers, quorum) = (queries::other_servers(&port), queries::counts(&port).quorum);
         let mut before = std::mem::take(&mut told);
         for (name, listing) in listed {

@@ -27,11 +27,11 @@ pub(super) async fn switch_over(
             "NOPERM use `tenure switchover`, or set sentinel.allow_failover on the servers".into(),
         );
     }
-    let leader = port.directory.consensus.leader();
+    let leader = port.listings.consensus.leader();
     let leader = leader.ok_or("NOQUORUM no server leads; try again shortly")?;
     let unreachable = |why| format!("ERR cannot reach {leader}: {why}");
     let endpoint = Endpoint::from_shared(format!("http://{}", leader.api)).map_err(unreachable)?;
-    let access = port.directory.consensus.access();
+    let access = port.listings.consensus.access();
     let security = access.map(|it| it.to_server(leader.id)).unwrap_or_default();
     let endpoint = endpoint.connect_timeout(CONNECT_WITHIN);
     // A lazy channel puts the handshakes under the time limit of the call.

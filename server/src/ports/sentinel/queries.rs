@@ -10,7 +10,7 @@ use super::records::{self, Counts};
 use super::resp::{Reply, Word, text};
 use super::verb::Question;
 use super::{Port, VERSION, failover, glob};
-use crate::api::directory::{Listing, Listings, host_and_port};
+use crate::api::listings::{Listing, Listings, host_and_port};
 
 /// The longest delay of an answer. Some clients wait only 100 ms for a Sentinel.
 const ANSWER_WITHIN: Duration = Duration::from_millis(60);
@@ -24,25 +24,25 @@ const QUORUM_WITHIN: Duration = Duration::from_millis(500);
 async fn settle(port: &Port, service: Option<&ServiceName>, within: Duration) {
     let began = Instant::now();
     let until = began + ANSWER_WITHIN;
-    if !port.directory.confirm(until).await {
+    if !port.listings.confirm(until).await {
         // Some clients ask all servers and take the first answer. A server without a quorum must lose that race.
         return sleep_until(until).await;
     }
     // A client that gets the old primary fails and sleeps. The new primary is often only milliseconds away.
-    let settled = |catalog: &Listings| {
-        let listing = service.and_then(|it| catalog.services.get(it));
+    let settled = |listings: &Listings| {
+        let listing = service.and_then(|it| listings.services.get(it));
         listing.is_none_or(|it| !it.is_changing())
     };
-    let mut catalog = port.directory.catalog();
-    drop(timeout_at(began + within, catalog.wait_for(settled)).await);
+    let mut listings = port.listings.listings();
+    drop(timeout_at(began + within, listings.wait_for(settled)).await);
 }
 
 async fn find(port: &Port, name: &str, within: Duration) -> Option<(ServiceName, Arc<Listing>)> {
     let service = port.service(name)?;
     settle(port, Some(&service), within).await;
     let listing = port
-        .directory
-        .catalog()
+        .listings
+        .listings()
         .borrow()
         .services
         .get(&service)?
@@ -51,11 +51,11 @@ async fn find(port: &Port, name: &str, within: Duration) -> Option<(ServiceName,
 }
 
 fn listed(port: &Port) -> Vec<(String, Arc<Listing>)> {
-    port.listed(&port.directory.catalog().borrow())
+    port.listed(&port.listings.listings().borrow())
 }
 
 pub(super) fn counts(port: &Port) -> Counts {
-    let servers = port.directory.consensus.group().servers;
+    let servers = port.listings.consensus.group().servers;
     Counts {
         others: servers.len().saturating_sub(1),
         quorum: servers.iter().filter(|it| it.voter).count() / 2 + 1,
@@ -65,17 +65,17 @@ pub(super) fn counts(port: &Port) -> Counts {
 /// A server's id in Sentinel's form: 40 hex digits.
 fn id(port: &Port, server: ServerId) -> String {
     let mut cluster = Digest::new();
-    cluster.update(port.directory.consensus.cluster().as_bytes());
+    cluster.update(port.listings.consensus.cluster().as_bytes());
     format!("{:016x}{:024x}", cluster.value(), server.0)
 }
 
 pub(super) fn own_id(port: &Port) -> String {
-    id(port, port.directory.consensus.id())
+    id(port, port.listings.consensus.id())
 }
 
 /// The id and the endpoint of each other server.
 pub(super) fn other_servers(port: &Port) -> Vec<(String, String)> {
-    let (consensus, config) = (&port.directory.consensus, &port.config);
+    let (consensus, config) = (&port.listings.consensus, &port.config);
     let peers = consensus.group().servers.into_iter().map(|it| it.peer);
     let others = peers.filter(|peer| peer.id != consensus.id()).map(|peer| {
         let (host, _) = peer.api.rsplit_once(':').unwrap_or_default();
@@ -146,7 +146,7 @@ pub(super) async fn about(
 }
 
 async fn quorum(port: &Port) -> Result<Reply, String> {
-    if !port.directory.confirm(Instant::now() + QUORUM_WITHIN).await {
+    if !port.listings.confirm(Instant::now() + QUORUM_WITHIN).await {
         return Err(
             "NOQUORUM this server reaches no leader with a quorum; see `tenure status`".into(),
         );

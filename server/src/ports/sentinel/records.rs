@@ -7,7 +7,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use super::resp::{Reply, text};
-use crate::api::directory::{Listing, Standing, host_and_port};
+use crate::api::listings::{Listing, Standing, host_and_port};
 
 /// The number of other servers, and the size of a quorum.
 #[derive(Clone, Copy)]

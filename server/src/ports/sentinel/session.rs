@@ -75,7 +75,7 @@ impl Session {
             Err(error) => ("unknown", Err(error)),
         };
         let code = if result.is_ok() { "ok" } else { "error" };
-        let meters = self.port.directory.consensus.meters();
+        let meters = self.port.listings.consensus.meters();
         meters.request("sentinel", name, code, began.elapsed());
         if self.is_authenticated && result.is_ok() {
             // A client that finds no free slot stays in its temporary one. So it can still ask for the primary.
@@ -156,7 +156,7 @@ impl Session {
             _ => return Err("ERR syntax error".into()),
         };
         if !admitted {
-            if let Some(access) = self.port.directory.consensus.access() {
+            if let Some(access) = self.port.listings.consensus.access() {
                 let what = "the Sentinel port, with a wrong password";
                 access
                     .audit

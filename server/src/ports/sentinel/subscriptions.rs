@@ -43,7 +43,7 @@ impl Subscriptions {
                 "ERR a connection may have {SUBSCRIPTIONS_MAX} subscriptions of {NAME_BYTES_MAX} bytes each"
             ));
         }
-        let meters = port.directory.consensus.meters();
+        let meters = port.listings.consensus.meters();
         self.events
             .get_or_insert_with(|| (port.events.subscribe(), meters.watcher("sentinel")));
         let add = |name: &Word| {

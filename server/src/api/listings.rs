@@ -1,6 +1,6 @@
 //! The instances that clients should use. The Sentinel protocol, DNS and Envoy all answer from here.
 //!
-//! The directory is a copy of a small part of the state. So a crowd of strangers never holds the state's lock.
+//! The listing cache is a copy of a small part of the state. So a crowd of strangers never holds the state's lock.
 
 mod listing;
 
@@ -17,7 +17,7 @@ use super::read::Reads;
 use crate::consensus::Consensus;
 pub(crate) use listing::{Entry, Group, Listing, Standing, host_and_port};
 
-/// How often the directory checks whether a missing primary has become [`Standing::Down`].
+/// How often the listing cache checks whether a missing primary has become [`Standing::Down`].
 const TICK: Duration = Duration::from_millis(100);
 /// A state that no quorum has confirmed for this long is stale.
 const STALE_AFTER: Duration = Duration::from_secs(2);
@@ -29,13 +29,13 @@ pub(crate) struct Listings {
     pub(crate) services: BTreeMap<ServiceName, Arc<Listing>>,
 }
 
-/// Keeps the [`Listings`] current. Clones are cheap. The directory costs nothing before its first use.
+/// Keeps the [`Listings`] current. Clones are cheap. The listing cache costs nothing before its first use.
 #[derive(Clone)]
 pub(crate) struct ListingCache {
     pub(crate) consensus: Consensus,
     reads: Reads,
     progress: watch::Receiver<Progress>,
-    catalog: watch::Sender<Listings>,
+    listings: watch::Sender<Listings>,
     started: Arc<Once>,
 }
 
@@ -45,17 +45,17 @@ impl ListingCache {
             progress: consensus.reader().progress(),
             consensus,
             reads,
-            catalog: watch::Sender::default(),
+            listings: watch::Sender::default(),
             started: Arc::new(Once::new()),
         }
     }
 
-    /// The catalog, with all that this server has applied. The receiver wakes when a listing changes.
-    pub(crate) fn catalog(&self) -> watch::Receiver<Listings> {
+    /// The listings, with all that this server has applied. The receiver wakes when a listing changes.
+    pub(crate) fn listings(&self) -> watch::Receiver<Listings> {
         self.started
             .call_once(|| drop(tokio::spawn(self.clone().follow())));
         self.update();
-        self.catalog.subscribe()
+        self.listings.subscribe()
     }
 
     /// Waits until this server has all that was committed before the call. Returns false without a quorum.
@@ -76,8 +76,8 @@ impl ListingCache {
 
     fn update(&self) {
         let (reader, revision) = (self.consensus.reader(), self.progress.borrow().revision);
-        self.catalog
-            .send_if_modified(|catalog| catalog.advance(reader, revision));
+        self.listings
+            .send_if_modified(|listings| listings.advance(reader, revision));
     }
 
     async fn follow(mut self) {
@@ -88,7 +88,7 @@ impl ListingCache {
                 biased;
                 () = self.consensus.closed() => return,
                 now = tick.tick() => {
-                    self.catalog.send_if_modified(|catalog| catalog.expire(now));
+                    self.listings.send_if_modified(|listings| listings.expire(now));
                 }
                 Ok(()) = self.progress.changed() => self.update(),
             }
