@@ -42,7 +42,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Syncs of the log at {{ $labels.instance }} take {{ $value | humanizeDuration }}.
-          description: Each failover waits for the log. Give the data folder a disk of its own.
+          description: Each failover waits for the log. Give the data directory a disk of its own.
 
       # A service in epoch 0 is still being set up.
       - alert: TenureServiceDown
@@ -62,7 +62,7 @@ groups:
           description: See `tenure status`.
 
       - alert: TenureDiskTrouble
-        expr: max by (cluster, subject, code) (tenure_findings{code=~"disk_low|disk_full|folder_lost"})
+        expr: max by (cluster, subject, code) (tenure_findings{code=~"disk_low|disk_full|directory_lost"})
         for: 10s
         labels: { severity: critical }
         annotations:

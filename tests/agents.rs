@@ -181,7 +181,7 @@ async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
     .await;
     let config = |cluster: &str| AgentFile {
         cluster: cluster.to_owned(),
-        state_dir: site.folder.path().join(cluster),
+        state_dir: site.directory.path().join(cluster),
         ..site.agent_config(3)
     };
     let stranger = site.other_agent(config("elsewhere"), site.address(3)).await;

@@ -3,7 +3,7 @@
 
 mod attempt;
 mod configuration;
-mod folders;
+mod directories;
 mod full_disk;
 mod garbage;
 mod image;

@@ -58,7 +58,7 @@ fn reason(status: &Status) -> Option<Reason> {
 
 #[tokio::test]
 async fn each_call_gets_its_own_answer_also_beyond_the_limits_of_the_stream() {
-    let place = tempfile::tempdir().expect("a folder");
+    let place = tempfile::tempdir().expect("a directory");
     let mut servers = Servers::new(Options::servers(1), place.path()).await;
 
     let calls = opened(channel(servers.apis[0], &servers.admin.security())).await;
@@ -87,7 +87,7 @@ async fn each_call_gets_its_own_answer_also_beyond_the_limits_of_the_stream() {
 
 #[tokio::test]
 async fn a_bad_call_fails_alone_and_a_large_one_ends_the_stream() {
-    let place = tempfile::tempdir().expect("a folder");
+    let place = tempfile::tempdir().expect("a directory");
     let mut servers = Servers::new(Options::servers(1), place.path()).await;
     let call = |(method, bytes): (&str, usize)| v1::Call {
         id: 1,

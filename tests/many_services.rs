@@ -43,7 +43,7 @@ async fn agent(place: &Path, servers: &Servers, node: usize) -> Handle {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_services_are_registered_once_each() {
-    let place = tempfile::tempdir().expect("a folder");
+    let place = tempfile::tempdir().expect("a directory");
     let mut servers = Servers::new(Options::servers(1), place.path()).await;
     let (server, client) = (&servers.running[&0], servers.admin.client());
     let began = Instant::now();

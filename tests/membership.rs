@@ -254,14 +254,16 @@ async fn a_wiped_server_is_refused_and_told_what_to_do() {
         .make_registers("registers", 10)
         .await
         .expect("registers");
-    wait_for_bound_folders(&cluster).await;
+    wait_for_bound_directories(&cluster).await;
     let pump = Pump::start(&cluster, &registers, 4);
     pump.progress(200).await.expect("writes with three servers");
     let wiped = a_follower(&mut cluster).await;
     cluster.kill(wiped).expect("killed");
-    cluster.wipe(wiped).expect("its folder is gone");
-    cluster.expect_log("by another data folder");
-    cluster.launch(wiped).expect("started with an empty folder");
+    cluster.wipe(wiped).expect("its directory is gone");
+    cluster.expect_log("by another data directory");
+    cluster
+        .launch(wiped)
+        .expect("started with an empty directory");
     let code = cluster
         .wait_for_end(wiped)
         .await
@@ -270,7 +272,7 @@ async fn a_wiped_server_is_refused_and_told_what_to_do() {
     let log = cluster.servers()[wiped].log();
     let id = cluster.servers()[wiped].listed.id;
     for told in [
-        "by another data folder",
+        "by another data directory",
         &format!("tenure raft remove {id}"),
         "never used",
     ] {
@@ -298,8 +300,8 @@ async fn a_wiped_server_is_refused_and_told_what_to_do() {
     cluster.stop().await.expect("a clean end");
 }
 
-/// Waits until every server is bound to its data folder.
-async fn wait_for_bound_folders(cluster: &Cluster) {
+/// Waits until every server is bound to its data directory.
+async fn wait_for_bound_directories(cluster: &Cluster) {
     let client = cluster.connect(ClientOptions::default()).await;
     let client = client.expect("a client");
     let filter = Filter {
@@ -307,7 +309,7 @@ async fn wait_for_bound_folders(cluster: &Cluster) {
         ..Filter::default()
     };
     let bound = until(
-        "the data folder of each server in the state",
+        "the data directory of each server in the state",
         SETTLE_BOUND,
         async || {
             let listed = client
@@ -315,14 +317,14 @@ async fn wait_for_bound_folders(cluster: &Cluster) {
                 .list(&filter, Consistency::Linearizable)
                 .await;
             let records = listed.map_err(|error| error.to_string())?.records;
-            let is_bound = |record: &&Record| matches!(record, Record::Server(server) if server.folder_id.is_some());
+            let is_bound = |record: &&Record| matches!(record, Record::Server(server) if server.directory_id.is_some());
             match records.iter().filter(is_bound).count() {
                 3 => Ok(()),
                 other => Err(format!("{other} of 3 are known")),
             }
         },
     );
-    bound.await.expect("servers are bound to their folders");
+    bound.await.expect("servers are bound to their directories");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -193,8 +193,8 @@ async fn a_joining_node_is_removed_with_its_instance_of_copies() {
 #[tokio::test]
 async fn a_topology_file_is_compared_and_applied() {
     let dev = example().await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("topology.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("topology.toml");
     let example = std::fs::read_to_string(dev.site.cluster.dir().join("topology.toml")).unwrap();
     std::fs::write(&file, &example).unwrap();
     let path = file.to_str().unwrap();

@@ -81,8 +81,8 @@ fn the_bench_catches_an_acknowledgement_before_the_sync() {
 }
 
 #[test]
-fn the_bench_catches_a_folder_that_was_not_synced() {
-    let report = sweep_files(Fault::UnsyncedFolder);
+fn the_bench_catches_a_directory_that_was_not_synced() {
+    let report = sweep_files(Fault::UnsyncedDirectory);
     assert!(report.counts.broken > 0, "{:#?}", report);
 }
 
@@ -146,7 +146,7 @@ fn the_log_keeps_what_it_acknowledged_through_every_power_cut() {
 #[test]
 #[ignore = "slow"]
 fn the_bench_catches_a_log_on_a_disk_that_does_not_sync() {
-    for lie in ["file-sync", "folder-sync"] {
+    for lie in ["file-sync", "directory-sync"] {
         let (run, log) = (run_log(lie, 100), Log::new(plan(1, 100)));
         let report = sweep(&log, &Image::default(), &run.trace, ways).unwrap();
         println!("log, without {lie}: {}", report.counts);
@@ -244,16 +244,16 @@ fn the_log_survives_a_power_cut_during_recovery_from_a_kill() {
 #[ignore = "slow"]
 fn a_damaged_log_is_refused_and_left_alone() {
     let (run, log) = honest_log();
-    let folder = scratch().unwrap();
-    run.folder.write(folder.path()).unwrap();
-    let intact = log.open(folder.path()).unwrap();
+    let directory = scratch().unwrap();
+    run.directory.write(directory.path()).unwrap();
+    let intact = log.open(directory.path()).unwrap();
     let mut damaged = flips(
-        &run.folder,
+        &run.directory,
         &run.trace,
         "log",
         if full() { 4000 } else { 300 },
     );
-    damaged.extend(losses(&run.folder, &run.trace, "log"));
+    damaged.extend(losses(&run.directory, &run.trace, "log"));
     let (counts, wrong) = try_all(&log, &intact, &damaged).unwrap();
     println!("log: {counts}");
     assert_eq!(wrong, [""; 0]);
@@ -307,7 +307,7 @@ fn the_store_keeps_acknowledged_data_with_an_image_of_many_segments() {
         }
     };
     let report = sweep(&store, &Image::default(), &run.trace, some).unwrap();
-    let longest = run.folder.0.values().flatten().map(Pages::length).max();
+    let longest = run.directory.0.values().flatten().map(Pages::length).max();
     println!(
         "store, with an image of {longest:?} bytes: {}",
         report.counts
@@ -362,16 +362,16 @@ fn a_damaged_image_is_refused_or_rebuilt_and_never_trusted() {
         args: vec!["probe".into()],
     };
     let (run, store) = honest_store(trial);
-    let folder = scratch().unwrap();
-    run.folder.write(folder.path()).unwrap();
-    let intact = store.open(folder.path()).unwrap();
+    let directory = scratch().unwrap();
+    run.directory.write(directory.path()).unwrap();
+    let intact = store.open(directory.path()).unwrap();
     let mut damaged = flips(
-        &run.folder,
+        &run.directory,
         &run.trace,
         "image",
         if full() { 1000 } else { 15 },
     );
-    damaged.extend(losses(&run.folder, &run.trace, "image"));
+    damaged.extend(losses(&run.directory, &run.trace, "image"));
     let (counts, wrong) = try_all(&store, &intact, &damaged).unwrap();
     println!("store: {counts}");
     assert_eq!(wrong, [""; 0]);

@@ -23,7 +23,7 @@ use crate::join::{self, Membership};
 use crate::proxy::{Counters, Proxies};
 use crate::runner::{Control, EffectRunner, Effects, Runner, RunnerParts, Servers, pace};
 use crate::shared_state::SharedState;
-use crate::state::{Folder, StateFile, StateWriter, boot_id};
+use crate::state::{Directory, StateFile, StateWriter, boot_id};
 
 /// The most messages of instances that may wait for the runner.
 const MESSAGES_MAX: usize = 256;
@@ -50,7 +50,7 @@ pub(crate) struct KeptAcrossReloads {
 /// The configuration, drivers and channels that an agent needs to start.
 pub(crate) struct Startup {
     pub(crate) config: AgentConfig,
-    pub(crate) folder: Folder,
+    pub(crate) directory: Directory,
     pub(crate) lasting: Arc<KeptAcrossReloads>,
     pub(crate) drivers: BTreeMap<ServiceName, Box<dyn Driver>>,
     pub(crate) controls: mpsc::Receiver<Control>,
@@ -154,7 +154,7 @@ impl Startup {
     /// Joins the cluster. None if the agent is asked to stop first.
     async fn join(&mut self, client: &Client) -> Result<Option<Membership>, Error> {
         let boot = boot_id()?;
-        let joining = join::identity(&self.folder, &self.config, client, boot);
+        let joining = join::identity(&self.directory, &self.config, client, boot);
         tokio::pin!(joining);
         loop {
             tokio::select! {
@@ -178,7 +178,7 @@ impl Startup {
     ) -> Result<(), Error> {
         let (identity, member) = (&membership.identity, membership.identity.member());
         let services: Vec<ServiceName> = self.drivers.keys().cloned().collect();
-        let opened = StateFile::open(&self.folder, &identity.boot, member.node, services.len())?;
+        let opened = StateFile::open(&self.directory, &identity.boot, member.node, services.len())?;
         let (mut file, kept) = opened;
         let advertised = advertised(&self.config, questions.as_ref());
         let session = session()?;

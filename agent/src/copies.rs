@@ -87,7 +87,7 @@ async fn look(service: ServiceName, copy_driver: Arc<dyn CopyDriver>, book: Arc<
     }
     match copy_driver.capacity().await {
         Ok(capacity) => {
-            book.set_folder(capacity.folder);
+            book.set_directory(capacity.directory);
             book.set_load(capacity.load);
             if let Some((free, total)) = capacity.bytes {
                 book.set_space(free, total);

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use crate::config::AgentConfig;
 use crate::driver::prefetch_addresses;
 use crate::error::Error;
-use crate::state::{Folder, Identity};
+use crate::state::{Directory, Identity};
 
 /// The agent's place in the cluster.
 pub(crate) struct Membership {
@@ -49,14 +49,14 @@ pub(crate) fn login(config: &AgentConfig) -> Result<Option<Login>, Error> {
 /// server is needed. Otherwise the node joins now, and retries until it succeeds.
 ///
 /// # Errors
-/// [`Error`] if the folder or the servers belong to another node or another cluster.
+/// [`Error`] if the directory or the servers belong to another node or another cluster.
 pub(crate) async fn identity(
-    folder: &Folder,
+    directory: &Directory,
     config: &AgentConfig,
     client: &Client,
     boot: String,
 ) -> Result<Membership, Error> {
-    let known = Identity::read(folder, &config.cluster, config.node.as_str())?;
+    let known = Identity::read(directory, &config.cluster, config.node.as_str())?;
     if let Some(known) = known.as_ref().filter(|known| known.boot == boot) {
         tracing::info!(member = %known.member(), "continues as the same member");
         return Ok(Membership {
@@ -83,7 +83,7 @@ pub(crate) async fn identity(
         boot,
         lease: joined.longest_lease.max(earlier),
     };
-    identity.write(folder)?;
+    identity.write(directory)?;
     tracing::info!(member = %joined.member, node = %config.node, "joined");
     Ok(Membership {
         identity,

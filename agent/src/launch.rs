@@ -15,7 +15,7 @@ use crate::driver::{self, Driver};
 use crate::error::Error;
 use crate::proxy::Counters;
 use crate::runner::Control;
-use crate::state::Folder;
+use crate::state::Directory;
 
 /// How long [`run`] waits for other nodes to take over the roles before the agent ends.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
@@ -59,7 +59,7 @@ impl Launch {
     /// the cluster in the background, and retries until it succeeds. It ends when the handle is dropped.
     ///
     /// # Errors
-    /// [`Error`] if the folder or an address cannot be used, or if a driver is missing. A retry is safe, and
+    /// [`Error`] if the directory or an address cannot be used, or if a driver is missing. A retry is safe, and
     /// helps once the cause is gone.
     pub async fn start(mut self) -> Result<Handle, Error> {
         self.check_endpoints()?;
@@ -80,7 +80,7 @@ impl Launch {
         drivers: Drivers,
         lasting: Arc<KeptAcrossReloads>,
     ) -> Result<Handle, Error> {
-        let folder = Folder::open(self.config.state_dir())?;
+        let directory = Directory::open(self.config.state_dir())?;
         let (control, controls) = mpsc::channel(4);
         let (tell_left, left) = watch::channel(false);
         let (tell_member, member) = watch::channel(None);
@@ -88,7 +88,7 @@ impl Launch {
         let (tell_ready, ready) = oneshot::channel();
         let startup = Startup {
             config: self.config.clone(),
-            folder,
+            directory,
             lasting: lasting.clone(),
             drivers,
             controls,
@@ -132,7 +132,7 @@ impl Launch {
     /// Gives this node's instance of a service back to the operator, as [`Driver::release`] says. Starts no agent.
     ///
     /// # Errors
-    /// [`Error`] if an agent runs in this folder, the service is not configured, or the store refuses. A retry is safe.
+    /// [`Error`] if an agent runs in this directory, the service is not configured, or the store refuses. A retry is safe.
     pub async fn release(mut self, service: &ServiceName) -> Result<Vec<String>, Error> {
         let failed = |why: String| Error::Driver {
             service: service.clone(),
@@ -141,7 +141,7 @@ impl Launch {
         let driver = self.drivers()?.remove(service);
         let mut driver =
             driver.ok_or_else(|| failed("the agent's file does not name it".to_owned()))?;
-        let _locked = Folder::open(self.config.state_dir())?;
+        let _locked = Directory::open(self.config.state_dir())?;
         driver
             .release()
             .await

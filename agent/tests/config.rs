@@ -103,7 +103,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "state_dir = \"state\"",
         "state_dir = \"\"",
-        "state_dir = \"\": name a folder",
+        "state_dir = \"\": name a directory",
     ),
     (
         "listen = \"127.0.0.1:7420\"",

@@ -19,7 +19,7 @@ fn peer(endpoint: &Endpoint, settings: &str) -> Box<dyn Driver> {
     let instance = InstanceAt {
         service: ServiceName::new("web-server").unwrap(),
         endpoint: endpoint.clone(),
-        folder: "/nowhere".into(),
+        directory: "/nowhere".into(),
     };
     let settings = format!("every = '10ms'\nwithin = '10s'\n{settings}");
     parse(&BUILT_IN, "peer", instance, settings.parse().unwrap()).unwrap()
@@ -136,7 +136,7 @@ async fn the_check_of_a_silent_server_times_out() {
     let instance = InstanceAt {
         service: ServiceName::new("web-server").unwrap(),
         endpoint: web.endpoint.clone(),
-        folder: "/nowhere".into(),
+        directory: "/nowhere".into(),
     };
     let hasty = format!("{READY}\nwithin = '50ms'\nevery = '10ms'\nfall = 1");
     let mut driver = parse(&BUILT_IN, "peer", instance, hasty.parse().unwrap()).unwrap();
@@ -161,8 +161,8 @@ async fn a_tcp_check_needs_only_a_listener() {
 
 #[tokio::test]
 async fn a_check_program_reports_health_and_load() {
-    let folder = tempfile::tempdir().unwrap();
-    let state = folder.path().join("state");
+    let directory = tempfile::tempdir().unwrap();
+    let state = directory.path().join("state");
     std::fs::write(&state, "0").unwrap();
     let script = format!(
         "echo load=73; echo tired >&2; exit $(cat {})",

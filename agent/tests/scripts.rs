@@ -38,19 +38,19 @@ probe) echo sees=yes ;;
 fetch) echo "checksum=$TENURE_CHECKSUM"; echo size=5 ;;
 drop) echo missing=yes ;;
 verify) sleep 60 ;;
-room) echo "folder=$(pwd)"; echo load=250; echo data=one ;;
+room) echo "directory=$(pwd)"; echo load=250; echo data=one ;;
 *) echo "no verb: $1" >&2; exit 9 ;;
 esac
 "#;
 
 struct Store {
-    folder: TempDir,
+    directory: TempDir,
     driver: Box<dyn Driver>,
 }
 
-fn write_program(folder: &Path, text: &str) -> PathBuf {
-    let path = folder.join("store");
-    let source = folder.join("store.txt");
+fn write_program(directory: &Path, text: &str) -> PathBuf {
+    let path = directory.join("store");
+    let source = directory.join("store.txt");
     std::fs::write(&source, text).unwrap();
     // If this process wrote the program, a child of another test could inherit the open file, and `exec` would fail.
     let mut install = std::process::Command::new("install");
@@ -59,27 +59,27 @@ fn write_program(folder: &Path, text: &str) -> PathBuf {
 }
 
 fn store(text: &str, settings: &str) -> Store {
-    let folder = tempfile::tempdir().unwrap();
-    let program = write_program(folder.path(), text);
-    std::fs::write(folder.path().join("role"), "fenced").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let program = write_program(directory.path(), text);
+    std::fs::write(directory.path().join("role"), "fenced").unwrap();
     let instance = InstanceAt {
         service: ServiceName::new("store").unwrap(),
         endpoint: Endpoint::new("10.0.0.1:7000").unwrap(),
-        folder: folder.path().join("agent"),
+        directory: directory.path().join("agent"),
     };
     let table = format!(
         "program = [{:?}]\n{settings}",
         program.display().to_string()
     );
     let driver = parse(&BUILT_IN, "command", instance, table.parse().unwrap()).unwrap();
-    Store { folder, driver }
+    Store { directory, driver }
 }
 
 impl Store {
     /// The verb and its variables, without those that the script has inherited from this test.
     fn told(&self, verb: &str) -> String {
         let text =
-            std::fs::read_to_string(self.folder.path().join(format!("told-{verb}"))).unwrap();
+            std::fs::read_to_string(self.directory.path().join(format!("told-{verb}"))).unwrap();
         let inherited =
             |(name, value): (&str, &str)| std::env::var(name).as_deref() == Ok(value.trim_end());
         let lines = text.split_inclusive('\n');
@@ -139,7 +139,7 @@ async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
     );
     let room = copy_driver.capacity().await.unwrap();
     let (free, total) = room.bytes.unwrap();
-    assert!(0 < free && free <= total && room.folder != 0 && room.load == 250);
+    assert!(0 < free && free <= total && room.directory != 0 && room.load == 250);
 }
 
 #[tokio::test]
@@ -238,7 +238,7 @@ async fn the_error_of_a_failing_program_is_passed_on() {
 async fn a_store_that_has_restarted_unseen_is_neither_surveyed_nor_promoted() {
     let text = STORE.replace("run=first", "run=$(cat run)");
     let mut store = store(&text, "observe_every = '1m'");
-    let run = store.folder.path().join("run");
+    let run = store.directory.path().join("run");
     let promote = Action::Promote {
         epoch: Epoch(2),
         write_acks: 1,
@@ -253,7 +253,7 @@ async fn a_store_that_has_restarted_unseen_is_neither_surveyed_nor_promoted() {
         std::fs::write(&run, number.to_string()).unwrap();
         let said = store.fails(action.clone()).await;
         assert!(said.contains("has lost writes"), "{said}");
-        assert!(!store.folder.path().join("told-promote").exists());
+        assert!(!store.directory.path().join("told-promote").exists());
 
         store.driver.observe().await;
         store.driver.act(action).await.unwrap();
@@ -271,7 +271,7 @@ async fn the_output_must_be_valid_and_bounded() {
         said.contains("\"colour\" is not one of: history, offset"),
         "{said}"
     );
-    std::fs::remove_file(stranger.folder.path().join("store")).unwrap();
+    std::fs::remove_file(stranger.directory.path().join("store")).unwrap();
     let said = stranger.fails(Action::Measure).await;
     assert!(said.contains("cannot start"), "{said}");
 }
@@ -306,13 +306,13 @@ async fn a_program_that_times_out_is_killed_with_its_children() {
     let mut store = store(HANGING, "within = { measure = '300ms' }");
     let said = store.fails(Action::Measure).await;
     assert!(said.contains("was not answered within 300 ms"), "{said}");
-    all_gone(&store.folder.path().join("ids")).await;
+    all_gone(&store.directory.path().join("ids")).await;
 }
 
 #[tokio::test]
 async fn the_program_of_a_cancelled_action_is_killed() {
     let mut store = store(HANGING, "");
-    let ids = store.folder.path().join("ids");
+    let ids = store.directory.path().join("ids");
     {
         let mut promoting = store.driver.act(Action::Detach);
         let until = Instant::now() + BOUND;
@@ -346,7 +346,7 @@ async fn an_observation_is_refreshed_when_it_is_old_or_after_an_action() {
     let text = "#!/bin/sh\ncd \"$(dirname \"$0\")\"\necho x >> count\n\
                 [ \"$1\" = observe ] && echo role=writable\nexit 0\n";
     let mut store = store(text, "observe_every = '1m'");
-    let count = store.folder.path().join("count");
+    let count = store.directory.path().join("count");
     let runs = || std::fs::read_to_string(&count).unwrap().lines().count();
     store.driver.observe().await;
     store.driver.observe().await;

@@ -240,7 +240,7 @@ async fn repair(site: &mut Site, items: usize) -> String {
             .holders
             .iter()
             .zip(&old)
-            .any(|(now, was)| now.folder != was.folder)
+            .any(|(now, was)| now.directory != was.directory)
             .then_some(())
             .ok_or_else(String::new)
     })

@@ -15,15 +15,15 @@ pub struct Context<'a> {
     pub network: Network,
     /// The process group that ends with the bench.
     pub group: i32,
-    /// Holds the folders of all rounds.
+    /// Holds the directories of all rounds.
     pub dir: &'a Path,
 }
 
 impl Context<'_> {
-    /// Makes a folder for one system in one round, and a launcher that uses the folder.
+    /// Makes a directory for one system in one round, and a launcher that uses the directory.
     pub fn launcher(&self) -> Result<(TempDir, Launcher), Error> {
         let data = TempDir::with_prefix_in("round-", self.dir);
-        let data = data.map_err(Error::file("create a folder in", self.dir))?;
+        let data = data.map_err(Error::file("create a directory in", self.dir))?;
         let launcher = Launcher::new(data.path(), Some(self.group));
         Ok((data, launcher))
     }

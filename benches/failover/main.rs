@@ -56,7 +56,7 @@ fn main() -> ExitCode {
 /// Runs the bench and prints the report. `no_cut` is the reason why the bench cannot cut the network.
 async fn bench(options: &Options, no_cut: Option<String>) -> Result<(), Error> {
     let data = TempDir::with_prefix_in("failover-", &options.dir)
-        .map_err(Error::file("create a folder in", &options.dir))?;
+        .map_err(Error::file("create a directory in", &options.dir))?;
     let dir = data.path();
     let group = Group::begin(dir).map_err(Error::file("watch over", dir))?;
     let network = if options.inside {

@@ -29,7 +29,7 @@ pub struct Options {
     /// The tenure program, built in the same profile as this one.
     #[arg(long, value_name = "PATH", env = "TENURE_PROGRAM", default_value_os_t = beside("tenure"))]
     pub tenure: PathBuf,
-    /// Keep all data in a temporary folder below this one.
+    /// Keep all data in a temporary directory below this one.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     pub dir: PathBuf,
     /// Inflict each fault this many times; 20 by default for MariaDB.
@@ -245,7 +245,7 @@ impl Options {
     }
 }
 
-/// A program in the folder that this one was started from.
+/// A program in the directory that this one was started from.
 fn beside(name: &str) -> PathBuf {
     let own = std::env::current_exe().unwrap_or_default();
     own.with_file_name(name)

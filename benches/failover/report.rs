@@ -385,7 +385,7 @@ mod tests {
         for value in [1.5, 2.5] {
             report.add("tenure", Fault::Stop, Metric::Notice, value);
         }
-        let dir = tempfile::tempdir().expect("a temp folder");
+        let dir = tempfile::tempdir().expect("a temp directory");
         let path = dir.path().join("report.json");
         report.write_json(&path).expect("written");
         let text = std::fs::read_to_string(path).expect("read back");

@@ -99,8 +99,8 @@ impl Measured for Mariadb {
         let mut all = Vec::new();
         for (number, host) in (1..).zip(&context.network.hosts) {
             let name = format!("mariadbd-{number}");
-            let folder = launcher.dir.join(&name);
-            let files = Files { folder };
+            let directory = launcher.dir.join(&name);
+            let files = Files { directory };
             let process = launcher.process(host, &name, &program(), arguments(&files));
             let store = Self::new(&template, files, host.free_address()?, number, process, "");
             let store = store.map_err(Error::failed("copying the template"))?;

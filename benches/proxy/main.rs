@@ -56,7 +56,7 @@ fn main() -> ExitCode {
 }
 
 async fn bench(options: &Options) -> Result<(), Error> {
-    let data = tempfile::tempdir().map_err(Error::failed("making a folder"))?;
+    let data = tempfile::tempdir().map_err(Error::failed("making a directory"))?;
     let group = Group::begin(data.path()).map_err(Error::file("watch over", data.path()))?;
     let launcher = Launcher::new(data.path(), Some(group.id()));
     let (tenure, host, hosts) = (&options.tenure, &Host::LOOPBACK, [Host::LOOPBACK; NODES]);

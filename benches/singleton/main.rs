@@ -68,7 +68,7 @@ type Wrapper<'a> = &'a dyn Fn(&str) -> Vec<String>;
 fn main() -> ExitCode {
     let options = Options::parse();
     // The runtime's threads must inherit the namespace.
-    let data = tempfile::tempdir().map_err(Error::failed("making a folder"));
+    let data = tempfile::tempdir().map_err(Error::failed("making a directory"));
     let done = data.and_then(|data| {
         enter_new(data.path()).map_err(Error::failed("making a namespace"))?;
         bounded(

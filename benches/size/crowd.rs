@@ -133,7 +133,7 @@ async fn attend(client: &Client, agent: usize) {
     let mut member = LightMember::start(client, node, vec![service.clone()], Observed::Peer);
     if agent < PER_SERVICE {
         let store = HolderStatus {
-            folder: node.0,
+            directory: node.0,
             free: None,
             total: None,
             load: 0,

@@ -67,7 +67,7 @@ struct Options {
     /// The tenure program; by default the one beside this bench.
     #[arg(long, value_name = "PATH", env = "TENURE_PROGRAM")]
     tenure: Option<PathBuf>,
-    /// Keep all data in a temporary folder below this one.
+    /// Keep all data in a temporary directory below this one.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     dir: PathBuf,
     /// End the bench after this many seconds.
@@ -114,7 +114,7 @@ fn say_times(what: &str, samples: &[f64]) {
 
 async fn bench(options: &Options) -> Result<(), Error> {
     let data = TempDir::with_prefix_in("size-", &options.dir);
-    let data = data.map_err(Error::file("create a folder in", &options.dir))?;
+    let data = data.map_err(Error::file("create a directory in", &options.dir))?;
     let dir = data.path();
     let group = Group::begin(dir).map_err(Error::file("watch over", dir))?;
     let machine = Machine::look(dir).map_err(Error::file("time fdatasync in", dir))?;

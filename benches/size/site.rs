@@ -147,7 +147,7 @@ impl Site {
                     checksum: tenure_client::copies::Checksum::new(&[1; 8]).ok(),
                     size: 1 << 20,
                     holders,
-                    folders: Vec::new(),
+                    directories: Vec::new(),
                 });
             }
             for answer in copies

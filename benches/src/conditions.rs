@@ -135,8 +135,8 @@ mod tests {
 
     #[test]
     fn the_conditions_of_this_machine_are_read() {
-        let dir = tempfile::tempdir().expect("a temp folder");
-        let machine = Machine::look(dir.path()).expect("the folder can be written");
+        let dir = tempfile::tempdir().expect("a temp directory");
+        let machine = Machine::look(dir.path()).expect("the directory can be written");
         assert!(machine.cores >= 1);
         assert_ne!(machine.kernel, "unknown");
         assert!(machine.fdatasync_growing_ms.is_finite());

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 /// A script that waits until the bench's end of the pipe closes, then kills the group and removes
-/// the folder. It first leaves the group by `setsid`, so that it survives the kill. It ignores
+/// the directory. It first leaves the group by `setsid`, so that it survives the kill. It ignores
 /// SIGHUP, which the kernel sends to an orphaned group with a stopped member.
 const WATCH: &str = r#"trap '' HUP; cat >/dev/null
 exec setsid sh -c 'kill -s KILL -- "-$1"; exec rm -rf -- "$2"' sh "$$" "$1""#;
@@ -21,14 +21,14 @@ pub struct Group {
 
 impl Group {
     /// Starts the group with its watchdog. After the bench ends, the watchdog kills the group and
-    /// removes `folder`.
+    /// removes `directory`.
     ///
     /// # Errors
     /// `sh` cannot be started; retrying is safe.
-    pub fn begin(folder: &Path) -> io::Result<Self> {
+    pub fn begin(directory: &Path) -> io::Result<Self> {
         let watcher = Command::new("sh")
             .args(["-c", WATCH, "sh"])
-            .arg(folder.canonicalize()?)
+            .arg(directory.canonicalize()?)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -61,19 +61,19 @@ mod tests {
     use crate::process::Process;
 
     #[test]
-    fn remaining_processes_are_killed_and_the_folder_is_removed() {
-        let parent = tempfile::tempdir().expect("a temp folder");
-        let folder = parent.path().join("it's data");
-        std::fs::create_dir(&folder).expect("created");
-        std::fs::write(folder.join("file"), "x").expect("written");
-        let group = Group::begin(&folder).expect("sh starts");
+    fn remaining_processes_are_killed_and_the_directory_is_removed() {
+        let parent = tempfile::tempdir().expect("a temp directory");
+        let directory = parent.path().join("it's data");
+        std::fs::create_dir(&directory).expect("created");
+        std::fs::write(directory.join("file"), "x").expect("written");
+        let group = Group::begin(&directory).expect("sh starts");
         let log = parent.path().join("log");
         let mut left = Process::new("sleeper", Path::new("sleep"), vec!["60".into()], log)
             .in_group(group.id());
         left.start().expect("sleep starts");
         drop(group);
         let deadline = Instant::now() + Duration::from_secs(20);
-        while folder.exists() || left.check().is_ok() {
+        while directory.exists() || left.check().is_ok() {
             assert!(Instant::now() < deadline, "both should be gone within 20 s");
             std::thread::sleep(Duration::from_millis(1));
         }

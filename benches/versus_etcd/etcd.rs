@@ -86,7 +86,7 @@ impl Cluster {
 
     fn spawn(options: &Options, dir: &Path, secure: bool) -> Result<Self, BenchError> {
         let data = TempDir::with_prefix_in("etcd-", dir).map_err(|source| BenchError::Io {
-            what: "create a folder below",
+            what: "create a directory below",
             path: dir.to_path_buf(),
             source,
         })?;

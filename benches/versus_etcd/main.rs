@@ -59,7 +59,7 @@ async fn bench(options: &Options) -> Result<(), BenchError> {
         watchers::raise_descriptor_limit(options.watchers)?;
     }
     let data = TempDir::with_prefix_in("versus-etcd-", &options.dir)
-        .map_err(io_error("create a folder below", &options.dir))?;
+        .map_err(io_error("create a directory below", &options.dir))?;
     let machine =
         Machine::look(data.path()).map_err(io_error("time fdatasync below", data.path()))?;
     let mut systems = Vec::new();

@@ -22,7 +22,7 @@ pub struct Options {
     /// The tenure program, built in the same profile as this one.
     #[arg(long, value_name = "PATH", default_value_os_t = beside("tenure"))]
     pub tenure: PathBuf,
-    /// A folder on the disk to measure. The bench keeps all data in a temporary folder below it.
+    /// A directory on the disk to measure. The bench keeps all data in a temporary directory below it.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     pub dir: PathBuf,
     /// Which systems to measure, in this order in every round.
@@ -174,7 +174,7 @@ impl Options {
     }
 }
 
-/// A program in the folder that this one was started from.
+/// A program in the directory that this one was started from.
 fn beside(name: &str) -> PathBuf {
     let own = std::env::current_exe().unwrap_or_default();
     own.with_file_name(name)

@@ -266,7 +266,7 @@ mod tests {
         let mut report = report();
         report.add("a", "writes", "per s", 1.5);
         report.add("a", "writes", "per s", 2.5);
-        let dir = tempfile::tempdir().expect("a temp folder");
+        let dir = tempfile::tempdir().expect("a temp directory");
         let path = dir.path().join("report.json");
         report.write_json(&path).expect("written");
         let text = std::fs::read_to_string(path).expect("read back");

@@ -67,7 +67,7 @@ pub enum Cluster {
 }
 
 impl Cluster {
-    /// Starts three members with empty data folders below `dir` and waits until they serve.
+    /// Starts three members with empty data directories below `dir` and waits until they serve.
     pub async fn start(system: System, options: &Options, dir: &Path) -> Result<Self, BenchError> {
         let secure = matches!(system, System::EtcdTls | System::TenureTls);
         match system {

@@ -6,7 +6,7 @@ use tenure_client::Login;
 use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep};
 
-/// The folders that `init` and `join` write to.
+/// The directories that `init` and `join` write to.
 pub struct Home {
     /// For `server.toml`, `agent.toml` and `login.pem`.
     pub config: PathBuf,
@@ -15,7 +15,7 @@ pub struct Home {
 }
 
 impl Home {
-    /// `TENURE_DIR` if it is set. Otherwise the system's folders for root, and the user's own for others.
+    /// `TENURE_DIR` if it is set. Otherwise the system's directories for root, and the user's own for others.
     pub fn find() -> Self {
         if let Some(dir) =
             std::env::var_os("TENURE_DIR").and_then(|it| std::path::absolute(it).ok())
@@ -52,7 +52,7 @@ impl Home {
         self.config.join("agent.toml")
     }
 
-    /// The user that runs the server and the agent: the owner of the data folder. The packages make that folder.
+    /// The user that runs the server and the agent: the owner of the data directory. The packages make that directory.
     pub fn owner(&self) -> Option<u32> {
         Some(self.data.metadata().ok()?.uid())
     }
@@ -87,7 +87,7 @@ impl Home {
             [self.server(), self.agent()].contains(it)
                 || it.extension().is_some_and(|it| it == "password")
         };
-        // The owner may swap a folder for a link meanwhile. `chown` does not follow it, and a walk of our own would.
+        // The owner may swap a directory for a link meanwhile. `chown` does not follow it, and a walk of our own would.
         let mut chown = std::process::Command::new("chown");
         chown
             .args(["-R", "-h", "--from=0", "--reference"])

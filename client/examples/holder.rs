@@ -1,6 +1,6 @@
 //! The orders of a holder of your own: `holder NODE HOST:PORT`, for the service `notes` of the kind `copies`.
 //!
-//! Its data are in memory, so each start is a new folder. `fetch` stands for your service's own transfer.
+//! Its data are in memory, so each start is a new directory. `fetch` stands for your service's own transfer.
 
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
@@ -15,7 +15,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .zip(words.next())
         .ok_or("usage: holder NODE HOST:PORT")?;
     let options = HolderOptions::new(node.parse()?, "notes".parse()?, Endpoint::new(&endpoint)?);
-    let options = options.with_folder(UNIX_EPOCH.elapsed()?.as_micros().try_into()?);
+    let options = options.with_directory(UNIX_EPOCH.elapsed()?.as_micros().try_into()?);
     let mut holder = Holder::join(&Client::from_env().await?, options).await?;
     let mut copies = BTreeMap::<_, StoredCopy>::new();
     loop {

@@ -249,7 +249,7 @@ async fn a_report_that_is_refused_after_its_answer_was_lost_has_an_unknown_outco
         checksum: None,
         size: 0,
         holders: vec![NodeId(1)],
-        folders: Vec::new(),
+        directories: Vec::new(),
     }];
     assert!(copies.report(&report).await.unwrap()[0].is_err());
     cluster.lock().mishaps.push_back(fake::Mishap::LoseAnswer);

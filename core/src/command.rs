@@ -50,13 +50,13 @@ pub enum Command {
         /// Where clients reach it.
         #[n(2)] api: Endpoint,
     },
-    /// Binds a server to its data folder.
+    /// Binds a server to its data directory.
     #[n(5)] BindServer {
         /// The server to bind.
         #[n(0)] id: ServerId,
-        /// The random id of its data folder.
-        #[cbor(with = "crate::stored::folder_id")]
-        #[n(1)] folder_id: u128,
+        /// The random id of its data directory.
+        #[cbor(with = "crate::stored::directory_id")]
+        #[n(1)] directory_id: u128,
     },
     /// Records that a server was removed.
     #[n(6)] RetireServer {

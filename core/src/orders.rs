@@ -90,7 +90,7 @@ pub struct StoredCopy {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HolderStatus {
     /// The id of the holder's data. A new id means that all old data are gone. 0 if unknown.
-    pub folder: u64,
+    pub directory: u64,
     /// Bytes free for copies.
     pub free: Option<u64>,
     /// Bytes for copies in total, free or not.
@@ -119,7 +119,7 @@ impl HolderStatus {
             }
         };
         Self {
-            folder: self.folder,
+            directory: self.directory,
             orders: self.orders.iter().map(report).collect(),
             ..Self::default()
         }

@@ -69,8 +69,8 @@ codes! {
     BadInSyncSet = 20;
     /// The server's id belonged to a removed server.
     ServerIdUsed = 21;
-    /// The server's data folder is not the one that it was bound to.
-    FolderMismatch = 22;
+    /// The server's data directory is not the one that it was bound to.
+    DirectoryMismatch = 22;
     /// The client is not registered, or its registration was dropped. So it is unknown whether an earlier
     /// try was applied.
     UnknownClient = 23;

@@ -39,11 +39,11 @@ pub struct ServerRecord {
     #[n(1)] pub raft: Endpoint,
     /// Where clients reach it.
     #[n(2)] pub api: Endpoint,
-    /// The random id of its data folder. None before the folder was first seen. A server with another
-    /// folder has forgotten its votes, so it is refused. Clients get 0 in place of the id.
+    /// The random id of its data directory. None before the directory was first seen. A server with another
+    /// directory has forgotten its votes, so it is refused. Clients get 0 in place of the id.
     #[serde(skip)]
-    #[cbor(with = "crate::stored::optional_folder_id")]
-    #[n(3)] pub folder_id: Option<u128>,
+    #[cbor(with = "crate::stored::optional_directory_id")]
+    #[n(3)] pub directory_id: Option<u128>,
     /// Whether the server may take part in consensus.
     #[n(4)] pub status: ServerStatus,
     /// The revision that last changed this record.

@@ -483,14 +483,14 @@ impl State {
 
     fn holder(&self, service: &ServiceName, node: NodeId) -> Option<Record> {
         let holder = self.ledger(service)?.holder(node)?;
-        let (lost, folder) = (holder.is_lost(), holder.folder());
+        let (lost, directory) = (holder.is_lost(), holder.directory());
         let record = HolderRecord {
             service: service.clone(),
             node,
             lost,
-            folder,
+            directory,
         };
-        (lost || folder != 0).then(|| Record::Holder(Arc::new(record)))
+        (lost || directory != 0).then(|| Record::Holder(Arc::new(record)))
     }
 
     /// Records of stores, rebalances and items, in key order.
@@ -534,7 +534,7 @@ impl State {
             return;
         };
         // These calls cannot fail: `apply` and the stored image ensure that the record's node is a store.
-        drop(ledger.set_folder(record.node, record.folder));
+        drop(ledger.set_directory(record.node, record.directory));
         drop(if record.lost {
             ledger.lose(record.node)
         } else {
@@ -544,7 +544,7 @@ impl State {
 
     fn delete_holder(&mut self, service: &ServiceName, node: NodeId) {
         if let Some(ledger) = self.ledger_mut(service) {
-            drop(ledger.set_folder(node, 0));
+            drop(ledger.set_directory(node, 0));
             drop(ledger.regain(node));
         }
     }

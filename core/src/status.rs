@@ -122,8 +122,8 @@ pub enum Problem {
     SuccessorLags { node: NodeName, lag: Millis },
     /// An agent has replaced data that only its instance had. `tail` says where it saved them.
     DataReplaced { node: NodeName, tail: Note },
-    /// A server cannot find its data folder, for this reason.
-    FolderLost(String),
+    /// A server cannot find its data directory, for this reason.
+    DirectoryLost(String),
     /// This many more troubles of instances are not listed.
     MoreInstances(u32),
     /// A disk has little space left, in bytes.
@@ -292,7 +292,7 @@ impl LogState {
     }
 }
 
-/// The disk of a server's data folder.
+/// The disk of a server's data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskUsage {
     /// The bytes that the server can still write.

@@ -37,8 +37,8 @@ macro_rules! validated {
 
 pub(crate) use validated;
 
-/// The id of a data folder, as 16 bytes. The integers of CBOR have only 64 bits.
-pub(crate) mod folder_id {
+/// The id of a data directory, as 16 bytes. The integers of CBOR have only 64 bits.
+pub(crate) mod directory_id {
     use minicbor::bytes;
     use minicbor::decode::{self, Decoder};
     use minicbor::encode::{self, Encoder};
@@ -59,8 +59,8 @@ pub(crate) mod folder_id {
     }
 }
 
-/// The id of a data folder, or none.
-pub(crate) mod optional_folder_id {
+/// The id of a data directory, or none.
+pub(crate) mod optional_directory_id {
     use minicbor::bytes;
     use minicbor::decode::{self, Decoder};
     use minicbor::encode::{self, Encoder};

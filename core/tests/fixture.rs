@@ -110,7 +110,7 @@ impl World {
     /// - `sql` may lose 10: on a (primary in epoch 1), b (in sync), c and d (preference 0).
     /// - `safe` may lose nothing: on a (primary) and b (not in sync).
     /// - `web` (peers) is on a. `git` (copies) has no instance. `idle` is on b, without a primary.
-    /// - Servers: 1 is bound to folder 7, 2 is retired, 3 is not bound yet.
+    /// - Servers: 1 is bound to directory 7, 2 is retired, 3 is not bound yet.
     pub fn small() -> Self {
         let mut world = Self::empty();
         for name in ["a", "b", "c", "d", "e"] {
@@ -149,7 +149,7 @@ impl World {
         }
         world.must(Command::BindServer {
             id: ServerId(1),
-            folder_id: 7,
+            directory_id: 7,
         });
         world.must(Command::RetireServer { id: ServerId(2) });
         world.must(Command::SetPin {

@@ -7,10 +7,10 @@ use tenure_core::{
 
 use Expect::{Changes, Nothing, Rejects};
 
-fn bind(server: u64, folder_id: u128) -> Command {
+fn bind(server: u64, directory_id: u128) -> Command {
     Command::BindServer {
         id: ServerId(server),
-        folder_id,
+        directory_id,
     }
 }
 
@@ -34,10 +34,10 @@ fn servers_are_admitted_bound_and_retired_for_good() {
         ("bound", bind(3, 9), Changes("server 3")),
         ("bound as before", bind(1, 7), Nothing),
         (
-            "another folder",
+            "another directory",
             bind(1, 8),
             Rejects(
-                RejectCode::FolderMismatch,
+                RejectCode::DirectoryMismatch,
                 Subject::Server(ServerId(1)),
                 None,
             ),
@@ -63,13 +63,13 @@ fn servers_are_admitted_bound_and_retired_for_good() {
 }
 
 #[test]
-fn a_server_that_moves_keeps_its_folder() {
+fn a_server_that_moves_keeps_its_directory() {
     let mut world = World::small();
     world.must(admit(1, 9));
     let Some(Record::Server(server)) = world.state.get(&Key::Server(ServerId(1))) else {
         panic!("server 1 is there");
     };
-    assert_eq!(server.folder_id, Some(7));
+    assert_eq!(server.directory_id, Some(7));
     assert_eq!(server.raft, endpoint(7_009));
     assert_eq!(server.status, ServerStatus::Admitted);
 }

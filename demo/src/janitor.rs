@@ -25,12 +25,12 @@ pub struct Janitor {
     child: Child,
     /// The process group that every process of the site must join.
     pub group: i32,
-    /// The folder for all files of the site.
-    pub folder: PathBuf,
+    /// The directory for all files of the site.
+    pub directory: PathBuf,
 }
 
 impl Janitor {
-    /// Starts the janitor, and waits until it has made the folder.
+    /// Starts the janitor, and waits until it has made the directory.
     pub async fn start(tenure: &Path) -> io::Result<Self> {
         let mut child = Command::new(tenure)
             .args(["dev-part", "janitor"])
@@ -39,17 +39,17 @@ impl Janitor {
             .process_group(0)
             .spawn()?;
         let group = child.id().and_then(|id| i32::try_from(id).ok());
-        let folder = match child.stdout.take() {
+        let directory = match child.stdout.take() {
             Some(said) => BufReader::new(said).lines().next_line().await?,
             None => None,
         };
-        let (group, folder) = group
-            .zip(folder)
+        let (group, directory) = group
+            .zip(directory)
             .ok_or_else(|| io::Error::other("it ended at once"))?;
         Ok(Self {
             child,
             group,
-            folder: folder.into(),
+            directory: directory.into(),
         })
     }
 
@@ -74,16 +74,16 @@ pub fn work() -> Result<(), Error> {
         handle(SignalKind::interrupt())?,
     ];
     let made = tempfile::Builder::new().prefix("tenure-dev-").tempdir();
-    let folder = made.map_err(Error::system("make a temporary folder"))?;
-    say(&folder.path().to_string_lossy());
+    let directory = made.map_err(Error::system("make a temporary directory"))?;
+    say(&directory.path().to_string_lossy());
     // An error, too, means that the demo is gone.
     let _gone = io::copy(&mut io::stdin().lock(), &mut io::sink());
-    // A process that still runs could make new files while the folder is removed.
+    // A process that still runs could make new files while the directory is removed.
     let until = Instant::now() + ENDED_WITHIN;
     while kill_the_others() > 0 && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(10));
     }
-    folder.close().map_err(Error::system("remove the data"))
+    directory.close().map_err(Error::system("remove the data"))
 }
 
 /// Sends SIGKILL to the other running processes of the janitor's group, and counts them.

@@ -40,7 +40,7 @@ pub struct DemoOptions {
 /// A process of the demo that `tenure` has no command for. [`run`] starts it as `tenure dev-part ...`.
 #[derive(Debug, clap::Subcommand)]
 pub enum DemoProcess {
-    /// Make the demo's folder; when stdin closes, end the demo's processes and remove the folder
+    /// Make the demo's directory; when stdin closes, end the demo's processes and remove the directory
     Janitor,
     /// Run one instance of the stand-in
     Store {

@@ -43,23 +43,23 @@ impl Processes {
         })
     }
 
-    /// The folder for all files of the site.
-    pub fn folder(&self) -> &Path {
-        &self.janitor.folder
+    /// The directory for all files of the site.
+    pub fn directory(&self) -> &Path {
+        &self.janitor.directory
     }
 
-    /// Starts a process in the site's folder. It logs to `NAME.log` there.
+    /// Starts a process in the site's directory. It logs to `NAME.log` there.
     pub fn start(&mut self, name: &str, program: &Path, words: &[&str]) -> Result<(), Error> {
         let mut command = Command::new(program);
         command
             .args(words)
-            .current_dir(self.folder())
+            .current_dir(self.directory())
             .stdin(Stdio::null())
             .process_group(self.janitor.group);
         let mut keeper = Keeper {
             name: name.to_owned(),
             command,
-            log: log(self.folder(), name),
+            log: log(self.directory(), name),
             pids: self.pids.clone(),
         };
         let child = keeper.spawn();
@@ -76,7 +76,7 @@ impl Processes {
 
     /// Waits until any process has ended, and returns the error for a process that did not start.
     pub fn first_end(&self) -> impl Future<Output = Error> + use<> {
-        let (mut pids, folder) = (self.pids.subscribe(), self.folder().to_owned());
+        let (mut pids, directory) = (self.pids.subscribe(), self.directory().to_owned());
         let away = |pids: &Pids| {
             let found = pids.iter().find(|(_, pid)| pid.is_none());
             found.map(|(name, _)| name.clone())
@@ -84,24 +84,24 @@ impl Processes {
         async move {
             let ended = pids.wait_for(|pids| away(pids).is_some()).await;
             let name = ended.ok().and_then(|pids| away(&pids)).unwrap_or_default();
-            let text = fs::read_to_string(log(&folder, &name)).unwrap_or_default();
+            let text = fs::read_to_string(log(&directory, &name)).unwrap_or_default();
             let lines: Vec<&str> = text.lines().collect();
             let log = lines[lines.len().saturating_sub(LINES_TOLD)..].join("\n");
             Error::NotStarted { name, log }
         }
     }
 
-    /// Kills all processes, and removes the folder.
+    /// Kills all processes, and removes the directory.
     pub async fn stop(self) -> Result<(), Error> {
         drop(self.stop);
         self.keepers.join_all().await;
-        let what = format!("remove {}", self.janitor.folder.display());
+        let what = format!("remove {}", self.janitor.directory.display());
         self.janitor.finish().await.map_err(Error::system(what))
     }
 }
 
-fn log(folder: &Path, name: &str) -> PathBuf {
-    folder.join(format!("{name}.log"))
+fn log(directory: &Path, name: &str) -> PathBuf {
+    directory.join(format!("{name}.log"))
 }
 
 /// Keeps one process running.

@@ -228,7 +228,7 @@ impl Show<'_> {
                     site.servers().join(","),
                     site.ports.holder(1, driver).to_string(),
                 ])
-                .current_dir(site.processes.folder())
+                .current_dir(site.processes.directory())
                 .env_clear()
                 .envs(std::env::var_os("PATH").map(|it| ("PATH", it)))
                 .envs(["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|it| (it, "demo")))
@@ -315,7 +315,7 @@ impl Show<'_> {
              proxy     {proxy} leads to the primary{speaks}\n  \
              Sentinel  {sentinel} names the primary of \"{service}\"\n  \
              logs      {}\n\nTry these in a second terminal:",
-            self.site.processes.folder().display()
+            self.site.processes.directory().display()
         ));
         // Without `--server`, a command would go to the real cluster if this machine has a login of one.
         let tenure = format!(
@@ -332,7 +332,14 @@ impl Show<'_> {
         lines.push(format!("{tenure} copies status"));
         lines.push(format!("{tenure} copies get hello.txt - --service files"));
         if self.site.holders.contains(&"git") {
-            let into = quoted(&self.site.processes.folder().join("clone").to_string_lossy());
+            let into = quoted(
+                &self
+                    .site
+                    .processes
+                    .directory()
+                    .join("clone")
+                    .to_string_lossy(),
+            );
             lines.push(format!(
                 "git clone http://{}/hello.git {into}",
                 ports.holder(2, "git")

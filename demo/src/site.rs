@@ -94,7 +94,7 @@ pub struct Site {
 }
 
 impl Site {
-    /// Chooses the store and the ports, and makes the folder.
+    /// Chooses the store and the ports, and makes the directory.
     pub async fn prepare(options: &DemoOptions) -> Result<Self, Error> {
         let tenure = std::env::current_exe().map_err(Error::system("find this program"))?;
         let ports = Ports::choose(!options.free_ports).map_err(Error::system("find free ports"))?;
@@ -144,12 +144,12 @@ impl Site {
         for number in THREE {
             let node = format!("storage-{number}");
             let table = |driver: &&str| {
-                let (at, folder) = (
+                let (at, directory) = (
                     self.ports.holder(number, driver),
                     self.path(&format!("{node}/{driver}")),
                 );
                 format!(
-                    "\n[[services]]\nname = \"{driver}\"\ndriver = \"{driver}\"\nendpoint = \"{at}\"\nsettings.folder = {folder}\n"
+                    "\n[[services]]\nname = \"{driver}\"\ndriver = \"{driver}\"\nendpoint = \"{at}\"\nsettings.directory = {directory}\n"
                 )
             };
             let file =
@@ -229,15 +229,15 @@ impl Site {
         self.write(&format!("agent-{node}.toml"), &text)
     }
 
-    /// The path of a name in the site's folder, as TOML.
+    /// The path of a name in the site's directory, as TOML.
     fn path(&self, name: &str) -> toml::Value {
-        let path = self.processes.folder().join(name);
+        let path = self.processes.directory().join(name);
         path.to_string_lossy().as_ref().into()
     }
 
-    /// Writes a file of the site's folder, and returns its path.
+    /// Writes a file of the site's directory, and returns its path.
     pub fn write(&self, name: &str, text: &str) -> Result<String, Error> {
-        let path = self.processes.folder().join(name).display().to_string();
+        let path = self.processes.directory().join(name).display().to_string();
         fs::write(&path, text).map_err(Error::system(format!("write {path}")))?;
         Ok(path)
     }
@@ -258,8 +258,11 @@ fn has_git() -> bool {
 /// Finds a program as a shell does.
 pub fn on_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
-    let folders = std::env::split_paths(&path).filter(|folder| folder.is_absolute());
-    folders.map(|folder| folder.join(name)).find(|program| {
-        fs::metadata(program).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
-    })
+    let directories = std::env::split_paths(&path).filter(|directory| directory.is_absolute());
+    directories
+        .map(|directory| directory.join(name))
+        .find(|program| {
+            fs::metadata(program)
+                .is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+        })
 }

@@ -41,7 +41,7 @@ pub fn reported(wire: v1::ReportedItem) -> Result<Reported, CopiesRefusal> {
         checksum: checksum_from_wire(&wire.checksum)?,
         size: wire.size,
         holders: wire.holders.into_iter().map(NodeId).collect(),
-        folders: wire.folders,
+        directories: wire.directories,
     })
 }
 
@@ -54,7 +54,7 @@ impl From<&Reported> for v1::ReportedItem {
             checksum: checksum_to_wire(reported.checksum.as_ref()),
             size: reported.size,
             holders: ids(&reported.holders),
-            folders: reported.folders.clone(),
+            directories: reported.directories.clone(),
         }
     }
 }

@@ -5,14 +5,17 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
-/// Replaces a file by one that only its owner can read, and makes missing folders. A file of root with the mode 0640
+/// Replaces a file by one that only its owner can read, and makes missing directories. A file of root with the mode 0640
 /// stays readable for its group. The new file is durable when this returns.
 ///
 /// # Errors
 /// The system's error. A retry is safe.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut folders = DirBuilder::new();
-    folders.recursive(true).mode(0o700).create(folder(path))?;
+    let mut directories = DirBuilder::new();
+    directories
+        .recursive(true)
+        .mode(0o700)
+        .create(directory(path))?;
     let new = path.with_added_extension("new");
     // A planted file or link at this path must not receive a secret.
     let _missing = fs::remove_file(&new);
@@ -34,7 +37,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     rename(&file, &new, path)
 }
 
-/// Makes `file`, which was written at `from`, durable under the name `to` in the same folder.
+/// Makes `file`, which was written at `from`, durable under the name `to` in the same directory.
 ///
 /// # Errors
 /// The system's error. The file may have either name then.
@@ -42,10 +45,10 @@ pub fn rename(file: &File, from: &Path, to: &Path) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(from, to)?;
     // Without this sync, a power cut could undo the rename.
-    File::open(folder(to))?.sync_all()
+    File::open(directory(to))?.sync_all()
 }
 
-fn folder(path: &Path) -> &Path {
-    let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
-    folder.unwrap_or(Path::new("."))
+fn directory(path: &Path) -> &Path {
+    let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
+    directory.unwrap_or(Path::new("."))
 }

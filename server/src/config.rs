@@ -145,7 +145,7 @@ impl ServerConfig {
     }
 
     /// Opens the image in a separate process first, so that a corrupt image cannot crash the server.
-    /// `program` gets two arguments: `probe-image` and the folder.
+    /// `program` gets two arguments: `probe-image` and the directory.
     #[must_use]
     pub fn with_probe(mut self, program: PathBuf) -> ServerConfig {
         self.probe = Some(program);

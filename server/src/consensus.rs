@@ -278,7 +278,7 @@ impl Consensus {
         checkpoint::write(self).await
     }
 
-    /// The disk of this server's data folder. The error says why the folder cannot be found.
+    /// The disk of this server's data directory. The error says why the directory cannot be found.
     pub(crate) fn disk(&self) -> Result<tenure_core::DiskUsage, String> {
         self.0.space.disk()
     }

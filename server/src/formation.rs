@@ -28,27 +28,27 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The reason why this server must not take part, and what to do.
 pub(crate) async fn form_once(
     own: u64,
-    folder_id: u128,
+    directory_id: u128,
     servers: &[Peer],
     raft: &Raft,
     links: &Arc<Links>,
     mark: Option<PathBuf>,
 ) -> Result<(), String> {
     let Some(mark) = mark.filter(|_| !servers.is_empty()) else {
-        return form(own, folder_id, servers, raft, links).await;
+        return form(own, directory_id, servers, raft, links).await;
     };
     if mark.exists() {
         return match raft.is_initialized().await {
             Ok(false) => Err(format!(
                 "server {own} has lost its log: {} shows that it belonged to a cluster, and it founds no second one. \
-                 Put its data folder back. If that is lost, run `tenure raft remove {own}` at the others, and join with \
-                 an empty folder. If no other server is left, run `tenure restore` (docs/trouble.md)",
+                 Put its data directory back. If that is lost, run `tenure raft remove {own}` at the others, and join with \
+                 an empty directory. If no other server is left, run `tenure restore` (docs/trouble.md)",
                 mark.display()
             )),
             Ok(true) | Err(_) => Ok(()),
         };
     }
-    form(own, folder_id, servers, raft, links).await?;
+    form(own, directory_id, servers, raft, links).await?;
     // The Raft core answers before its first entry is durable.
     let mut metrics = raft.data_metrics();
     while metrics.borrow_and_update().last_applied.is_none() {
@@ -65,7 +65,7 @@ pub(crate) async fn form_once(
 
 /// Forms the cluster, unless this server or another one already belongs to a cluster.
 ///
-/// A server that lost its data folder could begin a second history. So no server forms a cluster alone: a
+/// A server that lost its data directory could begin a second history. So no server forms a cluster alone: a
 /// majority of the list, this server included, must report neither log nor vote. A single answer from a
 /// server with a history prevents the formation.
 ///
@@ -75,7 +75,7 @@ pub(crate) async fn form_once(
 /// The reason why this server must not take part, and what to do.
 async fn form(
     own: u64,
-    folder_id: u128,
+    directory_id: u128,
     servers: &[Peer],
     raft: &Raft,
     links: &Arc<Links>,
@@ -94,7 +94,7 @@ async fn form(
             Ok(true) | Err(_) => return Ok(()),
         }
         let answers = ask(own, servers, links).await;
-        check_welcome(own, folder_id, &answers)?;
+        check_welcome(own, directory_id, &answers)?;
         let formed = answers.iter().any(|(_, hello)| hello.formed);
         let unformed = answers.iter().filter(|(_, hello)| !hello.formed).count() + 1;
         if formed && !waiting {
@@ -125,8 +125,8 @@ async fn ask(own: u64, servers: &[Peer], links: &Arc<Links>) -> Vec<(u64, Hello)
 }
 
 /// Checks what the others know of this server. Fails when this server was removed, or has lost its data
-/// folder.
-fn check_welcome(own: u64, folder_id: u128, answers: &[(u64, Hello)]) -> Result<(), String> {
+/// directory.
+fn check_welcome(own: u64, directory_id: u128, answers: &[(u64, Hello)]) -> Result<(), String> {
     for (peer, hello) in answers {
         if hello.retired {
             return Err(format!(
@@ -136,12 +136,12 @@ fn check_welcome(own: u64, folder_id: u128, answers: &[(u64, Hello)]) -> Result<
             ));
         }
         if hello
-            .known_folder_id
-            .is_some_and(|known| known != folder_id)
+            .known_directory_id
+            .is_some_and(|known| known != directory_id)
         {
             return Err(format!(
-                "server {peer} knows server {own} by another data folder: this folder is new and lacks the \
-                 votes that server {own} gave. Put the right folder back. If it is lost, run `tenure raft \
+                "server {peer} knows server {own} by another data directory: this directory is new and lacks the \
+                 votes that server {own} gave. Put the right directory back. If it is lost, run `tenure raft \
                  remove {own}`. Then add this server under an id that was never used, with `join = true` \
                  instead of the list of [[servers]]"
             ));

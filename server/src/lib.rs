@@ -37,13 +37,13 @@ pub use recovery::{KeySource, RestorePlan};
 pub use tenure_proto::{identity::unseal, secret::passphrase};
 pub use tenure_storage::{Backup, Label, NewBackup};
 
-/// Tries to open and read the state's image in `folder`. A damaged image may crash the process, so run this
+/// Tries to open and read the state's image in `directory`. A damaged image may crash the process, so run this
 /// in a separate one: see [`ServerConfig::with_probe`].
 ///
 /// # Errors
 /// A sentence that says what is damaged and what to do. A retry cannot help.
-pub fn probe_image(folder: &std::path::Path) -> Result<(), String> {
-    tenure_storage::probe_image(folder).map_err(|error| error.to_string())
+pub fn probe_image(directory: &std::path::Path) -> Result<(), String> {
+    tenure_storage::probe_image(directory).map_err(|error| error.to_string())
 }
 
 /// The result of a gRPC call.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_proto::net::{self, Listener};
 use tenure_storage::{
-    Checkpoints, DataFolder, FolderHistory, FolderOwner, ImageProbe, LogOptions, OpenError,
-    Storage, StorageError, StorageOptions, accept_folder, work,
+    Checkpoints, DataDirectory, DirectoryHistory, DirectoryOwner, ImageProbe, LogOptions,
+    OpenError, Storage, StorageError, StorageOptions, accept_directory, work,
 };
 use thiserror::Error;
 use tokio::sync::watch;
@@ -47,10 +47,10 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Why a server did not start. Correct the cause before a retry, unless an address was only briefly in use.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// The data folder could not be opened.
+    /// The data directory could not be opened.
     #[error(transparent)]
-    Folder(#[from] OpenError),
-    /// The contents of the data folder could not be opened.
+    Directory(#[from] OpenError),
+    /// The contents of the data directory could not be opened.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The server cannot listen on an address.
@@ -80,21 +80,21 @@ pub enum StartError {
 pub struct Server;
 
 impl Server {
-    /// Accepts a data folder although it is a copy. The server must not run.
+    /// Accepts a data directory although it is a copy. The server must not run.
     ///
     /// # Errors
-    /// [`StartError::Folder`]; a retry is safe.
-    pub fn accept_folder(config: &ServerConfig) -> Result<(), StartError> {
-        let identity = FolderOwner {
+    /// [`StartError::Directory`]; a retry is safe.
+    pub fn accept_directory(config: &ServerConfig) -> Result<(), StartError> {
+        let identity = DirectoryOwner {
             cluster: config.cluster.clone(),
             server: config.server.0,
         };
-        // Opening the folder locks it, and checks that it belongs to this server.
-        let folder = DataFolder::open(&config.data_dir, identity)?;
-        Ok(accept_folder(folder.path())?)
+        // Opening the directory locks it, and checks that it belongs to this server.
+        let directory = DataDirectory::open(&config.data_dir, identity)?;
+        Ok(accept_directory(directory.path())?)
     }
 
-    /// Opens the data folder, joins the group and serves. Returns once the ports are open. A new cluster
+    /// Opens the data directory, joins the group and serves. Returns once the ports are open. A new cluster
     /// forms afterwards.
     ///
     /// # Errors
@@ -124,7 +124,7 @@ impl Server {
         let id = config.server.0;
         let raft_threads = Threads::new("raft", id, RAFT_THREADS)?;
         let api_threads = Threads::new("api", id, API_THREADS)?;
-        let folder = opened.folder.clone();
+        let directory = opened.directory.clone();
         let parts = assemble(config.clone(), own, opened, raft_listener);
         let parts = raft_threads.handle().spawn(parts).await;
         let parts = parts.unwrap_or_else(|error| Err(StartError::Consensus(error.to_string())))?;
@@ -161,7 +161,7 @@ impl Server {
             api_threads,
             port_threads,
             raft_threads,
-            _folder: folder,
+            _directory: directory,
         })
     }
 }
@@ -203,12 +203,12 @@ struct Addresses {
 async fn open(config: &ServerConfig) -> Result<Opened, StartError> {
     let config = config.clone();
     let opened = work::blocking(move || {
-        let identity = FolderOwner {
+        let identity = DirectoryOwner {
             cluster: config.cluster.clone(),
             server: config.server.0,
         };
-        let folder = DataFolder::open(&config.data_dir, identity)?;
-        let mut past = FolderHistory::open(&folder)?;
+        let directory = DataDirectory::open(&config.data_dir, identity)?;
+        let mut past = DirectoryHistory::open(&directory)?;
         let probe = config
             .probe
             .map_or(ImageProbe::None, |program| ImageProbe::Command {
@@ -224,14 +224,14 @@ async fn open(config: &ServerConfig) -> Result<Opened, StartError> {
                 ..LogOptions::default()
             },
         };
-        let store = Storage::open(&folder, options)?;
+        let store = Storage::open(&directory, options)?;
         let level = store.reader.read(|state| state.settings().feature_level);
         if level > tenure_core::Settings::FEATURE_LEVEL_SUPPORTED {
             return Err(StartError::Sealed(level));
         }
         past.begin(store.log.reader().durable_batch())?;
         Ok(Opened {
-            folder,
+            directory,
             store,
             past,
         })
@@ -290,8 +290,8 @@ pub struct Running {
     port_threads: Option<Threads>,
     control_thread: Threads,
     raft_threads: Threads,
-    /// Holds the folder's lock. Dropped last, so that no other process opens the folder while this server uses it.
-    _folder: DataFolder,
+    /// Holds the directory's lock. Dropped last, so that no other process opens the directory while this server uses it.
+    _directory: DataDirectory,
 }
 
 impl Running {
@@ -354,7 +354,7 @@ impl Running {
             port_threads,
             control_thread,
             raft_threads,
-            _folder,
+            _directory,
             ..
         } = self;
         let id = consensus.id();

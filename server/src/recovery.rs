@@ -1,4 +1,4 @@
-//! Makes a stopped server the only one of its cluster, with a state from a backup, a data folder or a topology.
+//! Makes a stopped server the only one of its cluster, with a state from a backup, a data directory or a topology.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use tenure_core::access::Fingerprint;
 use tenure_core::{Endpoint, Note, Restore, ServerStatus, State, Timestamp, Topology};
 use tenure_proto::identity::{PrivateKey, unseal};
 use tenure_proto::{net::Security, secret};
-use tenure_storage::{Backup, FolderOwner, Label, types::ServerAddr};
+use tenure_storage::{Backup, DirectoryOwner, Label, types::ServerAddr};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{ServerConfig, clock};
@@ -18,12 +18,12 @@ use crate::{ServerConfig, clock};
 /// How long an old server may take to say whether it has a quorum.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// Where the keys of the authorities come from, if the server's folder lacks them.
+/// Where the keys of the authorities come from, if the server's directory lacks them.
 #[derive(Debug, Clone, Default)]
 pub struct KeySource {
     /// Decrypts the keys in the backup.
     pub passphrase: Option<String>,
-    /// The file of keys in the data folder that is restored.
+    /// The file of keys in the data directory that is restored.
     pub file: Option<PathBuf>,
     /// Whether to begin a new authority instead. Every node and login must then join again.
     pub is_new: bool,
@@ -36,7 +36,7 @@ pub struct RestorePlan {
     pub state: State,
     /// The API addresses of the earlier servers. Agents know only these.
     pub old_servers: BTreeSet<String>,
-    /// Where the earlier content of the data folder will be.
+    /// Where the earlier content of the data directory will be.
     pub aside: PathBuf,
     /// The keys of authorities to write. Empty if the server has what it needs.
     keys: Vec<PrivateKey>,
@@ -145,7 +145,7 @@ impl RestorePlan {
         &self.address.api
     }
 
-    /// Writes the data folder. Blocks the thread.
+    /// Writes the data directory. Blocks the thread.
     ///
     /// # Errors
     /// The server runs, or the disk fails. A retry is safe.
@@ -155,15 +155,15 @@ impl RestorePlan {
             if self.keys.is_empty() {
                 return Ok(());
             }
-            let folder = config.authority_keys_file().with_file_name("");
-            if folder.exists() {
+            let directory = config.authority_keys_file().with_file_name("");
+            if directory.exists() {
                 fs::create_dir_all(aside)?;
-                fs::rename(folder, aside.join("access"))?;
+                fs::rename(directory, aside.join("access"))?;
             }
             let text: String = self.keys.iter().map(PrivateKey::pem).collect();
             secret::write(&config.authority_keys_file(), text.as_bytes())
         };
-        let identity = FolderOwner {
+        let identity = DirectoryOwner {
             cluster: config.cluster.clone(),
             server: config.server.0,
         };
@@ -222,7 +222,7 @@ fn find_keys(
     if keys.is_empty() {
         return Err(io::Error::other(
             "the authority's key is missing: put `access/authority.pem` of any old server into this server's data \
-             folder. If it is lost, give --new-authority; every node and login must then join again",
+             directory. If it is lost, give --new-authority; every node and login must then join again",
         ));
     }
     Ok(keys)

@@ -223,7 +223,7 @@ fn silent(member: Member) -> Status {
 fn duplicate(member: Member, ago: Duration) -> Status {
     let why = format!(
         "another agent speaks for {member} and was heard {} ms ago: two agents have the same node name or a \
-         copied state folder; give each its own",
+         copied state directory; give each its own",
         ago.as_millis()
     );
     status(Code::AlreadyExists, because(Reason::Unspecified, why))

@@ -53,7 +53,7 @@ async fn a_crashed_leader_is_replaced_and_comes_back() {
     cluster.write("a").await;
     drop(cluster.running.remove(&old));
     cluster.write("b").await;
-    eventually("the folder is unlocked", || async {
+    eventually("the directory is unlocked", || async {
         let me = &cluster.peers[usize::try_from(old - 1).expect("small")];
         tenure_server::Server::start(cluster.config(old, me))
             .await

@@ -81,7 +81,7 @@ async fn the_raft_port_drops_strangers_and_keeps_servers() {
         cluster: "test".into(),
         from: 2,
         to: 1,
-        folder_id: vec![2; 16].into(),
+        directory_id: vec![2; 16].into(),
         reached: Some(pb::Reached::default()),
         ..pb::Identity::default()
     };

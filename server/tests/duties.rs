@@ -16,7 +16,9 @@ async fn a_new_cluster_binds_its_servers_before_the_last_one_starts() {
     eventually("two servers are bound", || async {
         let bound = reader.read(|state| {
             let servers = state.servers().values();
-            servers.filter(|server| server.folder_id.is_some()).count()
+            servers
+                .filter(|server| server.directory_id.is_some())
+                .count()
         });
         (bound == 2).then_some(())
     })

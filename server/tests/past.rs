@@ -1,4 +1,4 @@
-//! Servers that come back with an older copy of their data folder.
+//! Servers that come back with an older copy of their data directory.
 #![allow(missing_docs)]
 
 use crate::support;
@@ -12,7 +12,7 @@ use tenure_core::ServerId;
 use tenure_server::{Server, StartError};
 
 fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("folder");
+    fs::create_dir_all(to).expect("directory");
     for entry in fs::read_dir(from).expect("list") {
         let entry = entry.expect("entry");
         let to = to.join(entry.file_name());
@@ -24,7 +24,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Puts the copy in the place of a server's folder.
+/// Puts the copy in the place of a server's directory.
 fn put_back(cluster: &Cluster, id: u64, copied: &Path) {
     fs::remove_dir_all(cluster.data_dir(id)).expect("removed");
     copy(copied, &cluster.data_dir(id));
@@ -32,7 +32,7 @@ fn put_back(cluster: &Cluster, id: u64, copied: &Path) {
 
 fn accept(cluster: &Cluster, id: u64) {
     let me = &cluster.peers[usize::try_from(id - 1).expect("small")];
-    Server::accept_folder(&cluster.config(id, me)).expect("accepted");
+    Server::accept_directory(&cluster.config(id, me)).expect("accepted");
 }
 
 async fn start(cluster: &Cluster, id: u64) -> Result<tenure_server::Running, StartError> {
@@ -40,7 +40,7 @@ async fn start(cluster: &Cluster, id: u64) -> Result<tenure_server::Running, Sta
     Server::start(cluster.config(id, me)).await
 }
 
-/// Starts three servers and copies server 3's folder. Then commits changes that only servers 2 and 3 have.
+/// Starts three servers and copies server 3's directory. Then commits changes that only servers 2 and 3 have.
 async fn with_old_copy() -> (Cluster, tempfile::TempDir) {
     let mut cluster = Cluster::formed(3).await;
     cluster.write("early").await;
@@ -122,7 +122,7 @@ async fn servers_that_all_lost_power_recover_without_an_operator() {
         // Drop the servers without a shutdown, as in a crash.
         cluster.running.clear();
         for id in 1..=3 {
-            let running = eventually("the folder is unlocked", || async {
+            let running = eventually("the directory is unlocked", || async {
                 start(&cluster, id).await.ok()
             })
             .await;
@@ -146,15 +146,15 @@ async fn only_one_of_two_servers_with_the_same_id_survives() {
     cluster.start(3).await;
     cluster.write("b").await;
     cluster.sees(3, "b").await;
-    // The twin has server 3's id, a copy of its folder, and the same list of servers. It listens on other ports.
+    // The twin has server 3's id, a copy of its directory, and the same list of servers. It listens on other ports.
     let twin = support::peer(3);
     let text = cluster.config_text(3, &twin, "test");
-    let folder = format!("{:?}", kept.path());
-    let text = text.replace(&format!("{:?}", cluster.data_dir(3)), &folder);
+    let directory = format!("{:?}", kept.path());
+    let text = text.replace(&format!("{:?}", cluster.data_dir(3)), &directory);
     let config = tenure_server::ServerConfig::parse(Path::new("twin.toml"), &text).expect("valid");
     let refused = Server::start(config.clone()).await.err().expect("a copy");
     assert!(refused.to_string().contains("is a copy"), "{refused}");
-    Server::accept_folder(&config).expect("accepted");
+    Server::accept_directory(&config).expect("accepted");
     let second = Server::start(config).await.expect("starts");
     let ended = tokio::time::timeout(BOUND, second.wait()).await;
     ended.expect("stops by itself").expect_err("refused");

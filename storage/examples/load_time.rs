@@ -18,7 +18,7 @@ use tenure_core::{
 };
 use tenure_storage::format::encode_command;
 use tenure_storage::types::{Entry, EntryPayload, Payload, log_id};
-use tenure_storage::{DataFolder, FolderOwner, Storage, StorageOptions};
+use tenure_storage::{DataDirectory, DirectoryOwner, Storage, StorageOptions};
 
 type Outcome = Result<(), Box<dyn Error>>;
 
@@ -61,12 +61,12 @@ fn all(arguments: &[String]) -> Outcome {
 }
 
 fn open(path: &Path) -> Result<Storage, Box<dyn Error>> {
-    let identity = FolderOwner {
+    let identity = DirectoryOwner {
         cluster: "load-time".into(),
         server: 1,
     };
-    let folder = DataFolder::open(path.join("data"), identity)?;
-    Ok(Storage::open(&folder, StorageOptions::default())?)
+    let directory = DataDirectory::open(path.join("data"), identity)?;
+    Ok(Storage::open(&directory, StorageOptions::default())?)
 }
 
 fn measure(path: &Path) -> Outcome {

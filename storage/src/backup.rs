@@ -21,7 +21,7 @@ use tenure_core::{LogIndex, Record, Settings, State, Timestamp};
 use crate::format::Meta;
 use crate::image::{Entries, part};
 use crate::snapshot::chunk::{self, Kind};
-use crate::{SnapshotData, SnapshotError, folder};
+use crate::{SnapshotData, SnapshotError, directory};
 
 const MAGIC: [u8; 8] = *b"TENUREBK";
 const VERSION: u16 = 1;
@@ -143,7 +143,7 @@ impl NewBackup {
         self.file.sync_all().map_err(|why| named(&self.path, why))?;
         let (label, _) = read(&self.partial, take)?;
         fs::rename(&self.partial, &self.path).map_err(|why| named(&self.path, why))?;
-        folder::sync_folder(folder::parent(&self.path)).map_err(io::Error::other)?;
+        directory::sync_directory(directory::parent(&self.path)).map_err(io::Error::other)?;
         Ok(label)
     }
 }

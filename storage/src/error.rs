@@ -7,9 +7,9 @@ use std::sync::Arc;
 use thiserror::Error;
 
 /// What to do about files that can be neither trusted nor repaired.
-const REPLACE_SERVER: &str = "Nothing was changed. Put back an intact copy of the data folder that is \
+const REPLACE_SERVER: &str = "Nothing was changed. Put back an intact copy of the data directory that is \
      no older than this one, or remove this server from the cluster and add it again with an empty \
-     folder and a new server id.";
+     directory and a new server id.";
 
 /// The operating system returned an error for a file operation.
 #[derive(Debug, Clone, Error)]
@@ -17,7 +17,7 @@ const REPLACE_SERVER: &str = "Nothing was changed. Put back an intact copy of th
 pub struct DiskError {
     /// The operation, as a verb.
     pub what: &'static str,
-    /// The file or folder on which the operation failed.
+    /// The file or directory on which the operation failed.
     pub path: PathBuf,
     /// The operating system's answer.
     #[source]
@@ -75,36 +75,36 @@ impl Damage {
     }
 }
 
-/// Why a data folder was not opened. Only [`OpenError::Disk`] may leave a change in the folder.
+/// Why a data directory was not opened. Only [`OpenError::Disk`] may leave a change in the directory.
 ///
 /// A retry does not help, except after [`OpenError::InUse`] when the other server has stopped.
 #[derive(Debug, Clone, Error)]
 pub enum OpenError {
-    /// Another process has the folder open.
+    /// Another process has the directory open.
     #[error(
-        "{} is in use by another server. Stop that server, or give this server its own folder",
+        "{} is in use by another server. Stop that server, or give this server its own directory",
         path.display()
     )]
     InUse {
-        /// The data folder.
+        /// The data directory.
         path: PathBuf,
     },
-    /// The folder holds files, but no identity of Tenure.
+    /// The directory holds files, but no identity of Tenure.
     #[error(
-        "{} is not a data folder of Tenure, and not empty: it contains {found:?}. Name an empty or \
-         a new folder",
+        "{} is not a data directory of Tenure, and not empty: it contains {found:?}. Name an empty or \
+         a new directory",
         path.display()
     )]
     NotOurs {
-        /// The folder that is not empty.
+        /// The directory that is not empty.
         path: PathBuf,
-        /// The name of one entry in the folder.
+        /// The name of one entry in the directory.
         found: String,
     },
-    /// The folder was made for a server of another cluster.
+    /// The directory was made for a server of another cluster.
     #[error(
         "{} belongs to cluster {found:?}, but this server is configured for cluster {expected:?}. \
-         Correct the cluster's name in the configuration, or name another folder",
+         Correct the cluster's name in the configuration, or name another directory",
         path.display()
     )]
     WrongCluster {
@@ -115,10 +115,10 @@ pub enum OpenError {
         /// The cluster in this server's configuration.
         expected: String,
     },
-    /// The folder was made for another server of the cluster.
+    /// The directory was made for another server of the cluster.
     #[error(
         "{} belongs to server {found}, but this server is configured as server {expected}. Correct \
-         the server id in the configuration, or name another folder; the id of a folder never changes",
+         the server id in the configuration, or name another directory; the id of a directory never changes",
         path.display()
     )]
     WrongServer {
@@ -132,7 +132,7 @@ pub enum OpenError {
     /// The file does not begin like our files of this kind.
     #[error(
         "{} is not a file of Tenure: byte 0 starts with {found}, expected {expected}. Name another \
-         folder, or put the right file back",
+         directory, or put the right file back",
         path.display()
     )]
     Foreign {
@@ -159,48 +159,48 @@ pub enum OpenError {
         /// The newest version this program reads.
         known: u16,
     },
-    /// The folder is ours, but lacks a part that is never removed.
+    /// The directory is ours, but lacks a part that is never removed.
     #[error("{} is missing, and with it acknowledged votes and entries. {REPLACE_SERVER}", path.display())]
     Missing {
-        /// The missing file or folder.
+        /// The missing file or directory.
         path: PathBuf,
     },
     /// Other users may read a file, and this server may not change that.
     #[error(
         "other users can read {}, and this server may not change that: another user owns it. Give the \
-         whole data folder to the user that runs the server (`chown -R`)",
+         whole data directory to the user that runs the server (`chown -R`)",
         path.display()
     )]
     Exposed {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
     },
-    /// The folder is a copy.
+    /// The directory is a copy.
     #[error(
-        "{} is a copy of server {server}'s data folder. It may lack votes and changes that were \
-         acknowledged after it was copied. Start server {server} with its original folder. If that \
-         folder was moved here after the last stop, accept it: `tenure server --config FILE \
-         --accept-folder moved`. Otherwise run `tenure raft remove {server}` and add a server with an \
-         empty folder and a new id",
+        "{} is a copy of server {server}'s data directory. It may lack votes and changes that were \
+         acknowledged after it was copied. Start server {server} with its original directory. If that \
+         directory was moved here after the last stop, accept it: `tenure server --config FILE \
+         --accept-directory moved`. Otherwise run `tenure raft remove {server}` and add a server with an \
+         empty directory and a new id",
         path.display()
     )]
     Copied {
-        /// The data folder.
+        /// The data directory.
         path: PathBuf,
-        /// The server that the folder belongs to.
+        /// The server that the directory belongs to.
         server: u64,
     },
-    /// Another server has seen a later log position of this server than the folder contains.
+    /// Another server has seen a later log position of this server than the directory contains.
     #[error(
         "{} is older than server {server} was: {why}. It lacks votes and changes that were \
-         acknowledged. Start server {server} with its latest data folder, or run `tenure raft remove \
-         {server}` and add a server with an empty folder and a new id",
+         acknowledged. Start server {server} with its latest data directory, or run `tenure raft remove \
+         {server}` and add a server with an empty directory and a new id",
         path.display()
     )]
     Outdated {
-        /// The data folder.
+        /// The data directory.
         path: PathBuf,
-        /// The server that the folder belongs to.
+        /// The server that the directory belongs to.
         server: u64,
         /// Which server has seen which log position.
         why: String,

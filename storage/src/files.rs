@@ -42,8 +42,10 @@ pub(crate) fn wait_for_free_file<T>(mut open: impl FnMut() -> io::Result<T>) -> 
 }
 
 /// Whether enough files are free for a checkpoint. A checkpoint cannot be repeated once it has begun.
-pub(crate) fn enough_are_free(folder: &Path) -> bool {
-    let opened: io::Result<Vec<File>> = (0..CHECKPOINT_FILES).map(|_| File::open(folder)).collect();
+pub(crate) fn enough_are_free(directory: &Path) -> bool {
+    let opened: io::Result<Vec<File>> = (0..CHECKPOINT_FILES)
+        .map(|_| File::open(directory))
+        .collect();
     // The checkpoint itself reports any other error.
     opened.map_or_else(|error| !is_exhausted(&error), |_| true)
 }

@@ -90,26 +90,26 @@ fn rows(tree: u64) -> String {
 }
 
 impl Image {
-    /// Opens the image in `folder`, which must exist. Creates the image when the folder is empty. Completes a
+    /// Opens the image in `directory`, which must exist. Creates the image when the directory is empty. Completes a
     /// checkpoint whose journal is complete, and discards any other journal.
     ///
     /// # Errors
     /// See [`ImageError`]; [`ImageError::is_damage`] tells whether a rebuild would help.
-    pub fn open(folder: &Path, store: u128, trial: &ImageProbe) -> Result<Self, ImageError> {
-        ready::prepare(folder)?;
-        let db = if db::exists(folder) {
-            trial.run(folder)?;
-            let db = Db::open(folder)?;
+    pub fn open(directory: &Path, store: u128, trial: &ImageProbe) -> Result<Self, ImageError> {
+        ready::prepare(directory)?;
+        let db = if db::exists(directory) {
+            trial.run(directory)?;
+            let db = Db::open(directory)?;
             check_owner(&db, store)?;
             db
         } else {
-            let db = Db::open(folder)?;
+            let db = Db::open(directory)?;
             db.put(OWNER, store.to_le_bytes().to_vec())?;
             db.make_durable()?;
             db
         };
         let meta = checkpoint::recover(&db)?;
-        mark::check(folder, meta.as_ref().map_or(0, |meta| meta.checkpoint))?;
+        mark::check(directory, meta.as_ref().map_or(0, |meta| meta.checkpoint))?;
         let trees = tree_numbers(&db);
         let current = meta.as_ref().map(|meta| meta.tree);
         let image = Self {
@@ -131,7 +131,7 @@ impl Image {
         Ok(image)
     }
 
-    /// The image's folder.
+    /// The image's directory.
     pub(crate) fn path(&self) -> &Path {
         self.db.path()
     }
@@ -257,7 +257,7 @@ impl Writer {
     }
 }
 
-/// Checks that the image was written in this data folder.
+/// Checks that the image was written in this data directory.
 ///
 /// The database silently forgets everything after the first damaged byte. If it has forgotten its owner, it
 /// has forgotten everything.

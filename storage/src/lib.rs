@@ -5,7 +5,7 @@
 //! Durable means that `fdatasync` has returned, and the disk was told to keep the data. This is durable when
 //! the call returns:
 //!
-//! - [`DataFolder::open`](DataFolder::open): the folder, its identity and an empty log.
+//! - [`DataDirectory::open`](DataDirectory::open): the directory, its identity and an empty log.
 //! - [`LogStore::open`](LogStore::open): everything that it found and reports, including what a
 //!   crash had left in doubt.
 //! - `save_vote`: the vote, and everything queued before it.
@@ -29,9 +29,9 @@
 //! that is not.
 
 mod backup;
+mod directory;
 mod error;
 mod files;
-mod folder;
 pub mod format;
 mod image;
 mod live;
@@ -48,8 +48,10 @@ pub mod work;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use backup::{Backup, Label, NewBackup};
+pub use directory::{
+    DataDirectory, DirectoryHistory, DirectoryOwner, Reached, Seen, accept_directory,
+};
 pub use error::{Damage, DiskError, OpenError};
-pub use folder::{DataFolder, FolderHistory, FolderOwner, Reached, Seen, accept_folder};
 pub use image::{ImageError, ImageProbe, probe_image};
 pub use live::Progress;
 pub use log_store::{LogReader, LogStore};

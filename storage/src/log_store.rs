@@ -10,8 +10,8 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use tokio::sync::oneshot;
 
+use crate::directory::DataDirectory;
 use crate::error::{DiskError, OpenError};
-use crate::folder::DataFolder;
 use crate::lock;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 use crate::wal::disk::{Disk, RealDisk};
@@ -51,19 +51,19 @@ pub struct LogStore {
     /// The number of operations queued since the log was opened.
     ops: u64,
     ticket: u32,
-    /// Keeps the folder locked.
-    _folder: Option<DataFolder>,
+    /// Keeps the directory locked.
+    _directory: Option<DataDirectory>,
 }
 
 impl LogStore {
-    /// Opens the log of a data folder. The folder stays locked while the log is open.
+    /// Opens the log of a data directory. The directory stays locked while the log is open.
     ///
     /// # Errors
     ///
     /// Refuses a log that is neither intact nor torn by a crash, before it writes a byte. The error names file
     /// and offset. See [`OpenError`].
-    pub fn open(folder: &DataFolder) -> Result<LogStore, OpenError> {
-        LogStore::open_with(folder, WalOptions::default())
+    pub fn open(directory: &DataDirectory) -> Result<LogStore, OpenError> {
+        LogStore::open_with(directory, WalOptions::default())
     }
 
     /// [`LogStore::open`] with other options.
@@ -71,10 +71,18 @@ impl LogStore {
     /// # Errors
     ///
     /// As [`LogStore::open`].
-    pub fn open_with(folder: &DataFolder, options: WalOptions) -> Result<LogStore, OpenError> {
+    pub fn open_with(
+        directory: &DataDirectory,
+        options: WalOptions,
+    ) -> Result<LogStore, OpenError> {
         let disk = Arc::new(RealDisk);
-        let mut log = LogStore::open_on(disk, &folder.log_dir(), folder.folder_id(), options)?;
-        log._folder = Some(folder.clone());
+        let mut log = LogStore::open_on(
+            disk,
+            &directory.log_dir(),
+            directory.directory_id(),
+            options,
+        )?;
+        log._directory = Some(directory.clone());
         Ok(log)
     }
 
@@ -107,7 +115,7 @@ impl LogStore {
             writer: Some(writer),
             ops: 0,
             ticket: 0,
-            _folder: None,
+            _directory: None,
         })
     }
 

@@ -1,4 +1,4 @@
-//! Reads the state of a stopped server, and gives a data folder a new state.
+//! Reads the state of a stopped server, and gives a data directory a new state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,12 +9,12 @@ use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader};
 use tenure_core::{LogIndex, State};
 
-use crate::folder::{self, CONTENT};
+use crate::directory::{self, CONTENT};
 use crate::format::decode_command;
 use crate::image::{Changes, Image};
 use crate::types::{Membership, ServerAddr, StoredMembership, Vote, log_id};
 use crate::{
-    Backup, DataFolder, FolderOwner, ImageProbe, Label, LogOptions, LogStore, Storage,
+    Backup, DataDirectory, DirectoryOwner, ImageProbe, Label, LogOptions, LogStore, Storage,
     StorageOptions,
 };
 
@@ -22,16 +22,16 @@ use crate::{
 const ENTRIES_AT_ONCE: u64 = 1_000;
 
 impl Backup {
-    /// Reads the state in the data folder of a stopped server, or in a copy of one. Blocks the thread.
+    /// Reads the state in the data directory of a stopped server, or in a copy of one. Blocks the thread.
     ///
     /// Only entries that the server knew as committed count. A later leader may have overruled the others.
     ///
     /// # Errors
-    /// The folder is in use, damaged, or no data folder.
-    pub async fn of_folder(path: &Path) -> io::Result<Self> {
-        let folder = DataFolder::open_any(path).map_err(io::Error::other)?;
+    /// The directory is in use, damaged, or no data directory.
+    pub async fn of_directory(path: &Path) -> io::Result<Self> {
+        let directory = DataDirectory::open_any(path).map_err(io::Error::other)?;
         let mut store =
-            Storage::open(&folder, StorageOptions::default()).map_err(io::Error::other)?;
+            Storage::open(&directory, StorageOptions::default()).map_err(io::Error::other)?;
         let mut state = store.reader.read(State::clone);
         let committed = store.log.read_committed().await?.map_or(0, |it| it.index);
         for first in (state.applied().0 + 1..=committed).step_by(ENTRIES_AT_ONCE as usize) {
@@ -46,7 +46,7 @@ impl Backup {
                 }
             }
         }
-        let FolderOwner { cluster, server } = folder.identity().clone();
+        let DirectoryOwner { cluster, server } = directory.identity().clone();
         let label = Label {
             cluster,
             server,
@@ -57,28 +57,28 @@ impl Backup {
     }
 }
 
-/// Makes the data folder at `path` that of a cluster's only server, with this state. Blocks the thread.
+/// Makes the data directory at `path` that of a cluster's only server, with this state. Blocks the thread.
 ///
-/// The earlier content moves into the new folder `aside`, on the same disk. `prepare` runs before any of it moves. After a
-/// crash in between, the folder has no identity: no server starts with it, and the call can be repeated.
+/// The earlier content moves into the new directory `aside`, on the same disk. `prepare` runs before any of it moves. After a
+/// crash in between, the directory has no identity: no server starts with it, and the call can be repeated.
 ///
 /// # Errors
-/// The folder is in use, or the disk fails.
+/// The directory is in use, or the disk fails.
 pub async fn restore(
     path: &Path,
     aside: &Path,
-    (identity, address): (FolderOwner, ServerAddr),
+    (identity, address): (DirectoryOwner, ServerAddr),
     state: &State,
     prepare: impl FnOnce() -> io::Result<()>,
 ) -> io::Result<()> {
-    folder::create_folders(path).map_err(io::Error::other)?;
-    let _lock = folder::lock_folder(path).map_err(io::Error::other)?;
+    directory::create_directories(path).map_err(io::Error::other)?;
+    let _lock = directory::lock_directory(path).map_err(io::Error::other)?;
     let new = path.join("restoring");
     if new.exists() {
         fs::remove_dir_all(&new)?;
     }
     fill(
-        &DataFolder::open(&new, identity).map_err(io::Error::other)?,
+        &DataDirectory::open(&new, identity).map_err(io::Error::other)?,
         address,
         state,
     )
@@ -91,18 +91,18 @@ pub async fn restore(
 
 fn shift(from: &Path, to: &Path, names: impl IntoIterator<Item = &'static str>) -> io::Result<()> {
     for name in names.into_iter().filter(|it| from.join(it).exists()) {
-        folder::create_folders(to).map_err(io::Error::other)?;
+        directory::create_directories(to).map_err(io::Error::other)?;
         fs::rename(from.join(name), to.join(name))?;
         [to, from]
             .into_iter()
-            .try_for_each(folder::sync_folder)
+            .try_for_each(directory::sync_directory)
             .map_err(io::Error::other)?;
     }
     Ok(())
 }
 
-async fn fill(folder: &DataFolder, address: ServerAddr, state: &State) -> io::Result<()> {
-    let (server, term) = (folder.identity().server, state.era().floor());
+async fn fill(directory: &DataDirectory, address: ServerAddr, state: &State) -> io::Result<()> {
+    let (server, term) = (directory.identity().server, state.era().floor());
     let last = log_id(term, state.applied().0);
     let alone = Membership::new(
         vec![BTreeSet::from([server])],
@@ -114,12 +114,16 @@ async fn fill(folder: &DataFolder, address: ServerAddr, state: &State) -> io::Re
         membership: StoredMembership::new(Some(last), alone.map_err(io::Error::other)?),
         rows: state.records().map(|it| (it.key(), Some(it))).collect(),
     };
-    let image = Image::open(&folder.image_dir(), folder.folder_id(), &ImageProbe::None);
+    let image = Image::open(
+        &directory.image_dir(),
+        directory.directory_id(),
+        &ImageProbe::None,
+    );
     image
         .and_then(|it| it.checkpoint(|| changes))
         .map_err(io::Error::other)?;
     let mut log = LogStore::open_with(
-        folder,
+        directory,
         LogOptions {
             on_thread: false,
             ..LogOptions::default()

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tenure_core::State;
 use thiserror::Error;
 
+use crate::directory::DataDirectory;
 use crate::error::OpenError;
-use crate::folder::DataFolder;
 use crate::image::{self, Image, ImageError, ImageProbe};
 use crate::live::Shared;
 use crate::log_store::LogStore;
@@ -67,7 +67,7 @@ pub struct Storage {
 }
 
 impl Storage {
-    /// Opens the log and the image of `folder`, and loads the state. Blocks the thread for a second or more
+    /// Opens the log and the image of `directory`, and loads the state. Blocks the thread for a second or more
     /// per million records.
     ///
     /// A damaged image is renamed to `image.damaged-N` if the log still has every entry. A new image then
@@ -75,11 +75,11 @@ impl Storage {
     ///
     /// # Errors
     /// [`StorageError`] says what is wrong and what to do about it.
-    pub fn open(folder: &DataFolder, options: StorageOptions) -> Result<Self, StorageError> {
-        let log = LogStore::open_with(folder, options.log)?;
+    pub fn open(directory: &DataDirectory, options: StorageOptions) -> Result<Self, StorageError> {
+        let log = LogStore::open_with(directory, options.log)?;
         let purged = log.purged();
-        let opened = open_image(folder, &options.probe, purged)?;
-        check_meets_log(folder, &opened.image, purged)?;
+        let opened = open_image(directory, &options.probe, purged)?;
+        check_meets_log(directory, &opened.image, purged)?;
         let image = Arc::new(opened.image);
         let shared = Arc::new(Shared::new(image.clone(), opened.state, options.events_max));
         Ok(Self {
@@ -119,42 +119,45 @@ struct Opened {
 }
 
 fn open_image(
-    folder: &DataFolder,
+    directory: &DataDirectory,
     probe: &ImageProbe,
     purged: Option<LogId>,
 ) -> Result<Opened, ImageError> {
-    let dir = folder.image_dir();
+    let dir = directory.image_dir();
     if !dir.is_dir() {
-        return rebuild(folder, purged, missing(folder));
+        return rebuild(directory, purged, missing(directory));
     }
-    match open_and_load(folder, probe) {
+    match open_and_load(directory, probe) {
         Ok((image, state)) => Ok(Opened {
             image,
             state,
             set_aside: None,
         }),
-        Err(damage) if damage.is_damage() => rebuild(folder, purged, damage),
+        Err(damage) if damage.is_damage() => rebuild(directory, purged, damage),
         Err(error) => Err(error),
     }
 }
 
-fn open_and_load(folder: &DataFolder, probe: &ImageProbe) -> Result<(Image, State), ImageError> {
-    let image = Image::open(&folder.image_dir(), folder.folder_id(), probe)?;
+fn open_and_load(
+    directory: &DataDirectory,
+    probe: &ImageProbe,
+) -> Result<(Image, State), ImageError> {
+    let image = Image::open(&directory.image_dir(), directory.directory_id(), probe)?;
     let state = image.load()?;
     Ok((image, state))
 }
 
-fn missing(folder: &DataFolder) -> ImageError {
+fn missing(directory: &DataDirectory) -> ImageError {
     ImageError::Damaged {
-        path: folder.image_dir(),
-        subject: "the folder".to_owned(),
+        path: directory.image_dir(),
+        subject: "the directory".to_owned(),
         what: "it is missing".to_owned(),
     }
 }
 
 /// Begins with an empty image, if the log has every entry to fill it.
 fn rebuild(
-    folder: &DataFolder,
+    directory: &DataDirectory,
     purged: Option<LogId>,
     damage: ImageError,
 ) -> Result<Opened, ImageError> {
@@ -164,9 +167,9 @@ fn rebuild(
             purged,
         });
     }
-    let aside = image::set_aside(&folder.image_dir())?;
+    let aside = image::set_aside(&directory.image_dir())?;
     tracing::warn!(%damage, aside = ?aside, "the image is rebuilt from the log");
-    let (image, state) = open_and_load(folder, &ImageProbe::None)?;
+    let (image, state) = open_and_load(directory, &ImageProbe::None)?;
     Ok(Opened {
         image,
         state,
@@ -176,7 +179,7 @@ fn rebuild(
 
 /// Checks that no entry is missing between the image and the log.
 fn check_meets_log(
-    folder: &DataFolder,
+    directory: &DataDirectory,
     image: &Image,
     purged: Option<LogId>,
 ) -> Result<(), ImageError> {
@@ -184,7 +187,7 @@ fn check_meets_log(
     match purged {
         Some(purged) if applied.is_none_or(|applied| applied.index < purged.index) => {
             Err(ImageError::BehindLog {
-                path: folder.image_dir(),
+                path: directory.image_dir(),
                 applied,
                 purged,
             })

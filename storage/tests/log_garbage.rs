@@ -57,7 +57,7 @@ fn closed_log() -> Files {
     disk.files()
 }
 
-/// What happens to a folder of files.
+/// What happens to a directory of files.
 #[derive(Debug, Clone)]
 enum Mishap {
     Edited(Index, Vec<Edit>),

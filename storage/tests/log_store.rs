@@ -13,14 +13,14 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
 use tenure_storage::internals::segment;
 use tenure_storage::types::{Entry, TypeConfig, Vote, log_id};
-use tenure_storage::{DataFolder, FolderOwner, LogError, LogStore};
+use tenure_storage::{DataDirectory, DirectoryOwner, LogError, LogStore};
 
-fn folder(path: &Path) -> DataFolder {
-    let identity = FolderOwner {
+fn directory(path: &Path) -> DataDirectory {
+    let identity = DirectoryOwner {
         cluster: "c".into(),
         server: 1,
     };
-    DataFolder::open(path, identity).expect("folder")
+    DataDirectory::open(path, identity).expect("directory")
 }
 
 fn in_memory() -> (MemoryDisk, LogStore) {
@@ -37,7 +37,7 @@ fn everything_is_back_after_a_restart_from_real_files() {
         .map(|i| entry(1 + i / 50, i, (i * 7 % 900) as usize))
         .collect();
     runtime().block_on(async {
-        let mut log = LogStore::open_with(&folder(temp.path()), small()).expect("open");
+        let mut log = LogStore::open_with(&directory(temp.path()), small()).expect("open");
         log.save_vote(&Vote::new_committed(4, 1))
             .await
             .expect("vote");
@@ -49,7 +49,7 @@ fn everything_is_back_after_a_restart_from_real_files() {
             .expect("committed");
         drop(log);
 
-        let mut log = LogStore::open_with(&folder(temp.path()), small()).expect("reopen");
+        let mut log = LogStore::open_with(&directory(temp.path()), small()).expect("reopen");
         assert_eq!(
             log.read_committed().await.expect("committed"),
             Some(log_id(4, 190))
@@ -84,16 +84,16 @@ fn everything_is_back_after_a_restart_from_real_files() {
 }
 
 #[test]
-fn the_log_keeps_the_folder_locked() {
+fn the_log_keeps_the_directory_locked() {
     let temp = tempfile::tempdir().expect("temp");
-    let log = LogStore::open(&folder(temp.path())).expect("open");
-    let identity = FolderOwner {
+    let log = LogStore::open(&directory(temp.path())).expect("open");
+    let identity = DirectoryOwner {
         cluster: "c".into(),
         server: 1,
     };
-    DataFolder::open(temp.path(), identity.clone()).expect_err("locked");
+    DataDirectory::open(temp.path(), identity.clone()).expect_err("locked");
     drop(log);
-    DataFolder::open(temp.path(), identity).expect("free");
+    DataDirectory::open(temp.path(), identity).expect("free");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use openraft::type_config::alias::SnapshotOf;
 use openraft::{EntryPayload, OptionalSend, StorageError};
 use tempfile::TempDir;
 use tenure_storage::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
-use tenure_storage::{DataFolder, FolderOwner, LogStore};
+use tenure_storage::{DataDirectory, DirectoryOwner, LogStore};
 
 #[derive(Debug, Clone, Default)]
 struct Applied {
@@ -99,12 +99,12 @@ struct Builder;
 impl StoreBuilder<TypeConfig, LogStore, NoMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, NoMachine), StorageError<TypeConfig>> {
         let temp = tempfile::tempdir().expect("temp");
-        let identity = FolderOwner {
+        let identity = DirectoryOwner {
             cluster: "suite".into(),
             server: 1,
         };
-        let folder = DataFolder::open(temp.path(), identity).expect("folder");
-        let log = LogStore::open_with(&folder, common::small()).expect("log");
+        let directory = DataDirectory::open(temp.path(), identity).expect("directory");
+        let log = LogStore::open_with(&directory, common::small()).expect("log");
         Ok((temp, log, NoMachine::default()))
     }
 }

@@ -3,7 +3,9 @@
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tenure_storage::types::TypeConfig;
-use tenure_storage::{DataFolder, FolderOwner, LogStore, StateMachine, Storage, StorageOptions};
+use tenure_storage::{
+    DataDirectory, DirectoryOwner, LogStore, StateMachine, Storage, StorageOptions,
+};
 
 struct Stores;
 
@@ -12,12 +14,12 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for Sto
         &self,
     ) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let temp = tempfile::tempdir().expect("temp");
-        let identity = FolderOwner {
+        let identity = DirectoryOwner {
             cluster: "suite".into(),
             server: 1,
         };
-        let folder = DataFolder::open(temp.path().join("data"), identity).expect("folder");
-        let store = Storage::open(&folder, StorageOptions::default()).expect("store");
+        let directory = DataDirectory::open(temp.path().join("data"), identity).expect("directory");
+        let store = Storage::open(&directory, StorageOptions::default()).expect("store");
         Ok((temp, store.log, store.machine))
     }
 }

@@ -278,7 +278,7 @@ async fn servers_that_all_went_back_recover_by_themselves() {
     site.paste(
         1..=3,
         &format!(
-            "{KILL_SERVER}; rm -r server; mv snapshot server; tenure server --accept-folder moved"
+            "{KILL_SERVER}; rm -r server; mv snapshot server; tenure server --accept-directory moved"
         ),
     )
     .await;
@@ -303,7 +303,7 @@ async fn scheduled_backups_are_kept_and_a_missing_one_is_a_warning() {
         "tenure backup --check $(ls backups/*.backup | tail -1); tenure status --wait",
     )
     .await;
-    // A server with another data folder leaves these backups alone.
+    // A server with another data directory leaves these backups alone.
     site.paste(1..=3, KILL_SERVER).await;
     site.paste(
         [1],

@@ -1,4 +1,4 @@
-//! Machines with a folder and a wall clock of their own, on which the command line runs.
+//! Machines with a directory and a wall clock of their own, on which the command line runs.
 
 use std::path::Path;
 use std::process::Command;
@@ -27,7 +27,7 @@ impl Machine {
             daemon: None,
             ahead: 0,
             sync_ms: 0,
-            dir: tempfile::tempdir().expect("a folder"),
+            dir: tempfile::tempdir().expect("a directory"),
         }
     }
 

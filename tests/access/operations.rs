@@ -396,7 +396,7 @@ async fn a_server_without_a_quorum_and_an_agent_without_a_server_are_ready_and_f
         printf 'cluster="c"\nservers=["127.0.0.1:1"]\nnode="n"\nstate_dir="%s/a"\n' ~ > agent.toml"#;
     site.paste([1], files).await;
     for process in ["server", "agent"] {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("notify");
         let systemd = UnixDatagram::bind(&path).expect("a socket");
         systemd

@@ -177,7 +177,7 @@ fn the_readme_leads_from_three_empty_machines_to_a_failover() {
             println!("no network namespaces on this machine: loopback addresses stand in");
             return runtime.block_on(follow(PAGE, &[Host::LOOPBACK; 3], &own_loopback()));
         }
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         enter_new(dir.path()).expect("a namespace");
         let network = Network::namespaces(3, None, dir.path()).expect("three machines");
         runtime.block_on(follow(PAGE, &network.hosts, "10.77.0."))

@@ -13,9 +13,9 @@ async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {
     assert!(refused.contains("cannot listen at 192.0.2.1"), "{refused}");
 
     let mut first = Machine::new().found().await;
-    let folder = first.dir.path().join("server");
+    let directory = first.dir.path().join("server");
     WAIT.eventually("the cluster", async || {
-        folder.join("access/formed").exists().then_some(())
+        directory.join("access/formed").exists().then_some(())
     })
     .await;
     let server = first.daemon.as_mut().expect("it runs");
@@ -29,7 +29,7 @@ async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {
     .await;
     first.run("status");
 
-    let entries = fs::read_dir(&folder).expect("a folder").flatten();
+    let entries = fs::read_dir(&directory).expect("a directory").flatten();
     for lost in entries
         .filter(|it| it.file_name() != "access")
         .map(|it| it.path())
@@ -38,7 +38,7 @@ async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {
             .or_else(|_| fs::remove_file(&lost))
             .expect("removed");
     }
-    first.until("status", "its data folder is gone").await;
+    first.until("status", "its data directory is gone").await;
     let status = first.try_run("status").expect_err("not well");
     assert!(status.starts_with("CRITICAL"), "{status}");
     first.daemon = None;

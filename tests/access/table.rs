@@ -38,12 +38,12 @@ fn methods() -> Vec<String> {
         "grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo".to_owned(),
     ];
     for package in ["tenure.v1", "tenure.raft.v1"] {
-        let folder = format!(
+        let directory = format!(
             "{}/../proto/proto/{}",
             env!("CARGO_MANIFEST_DIR"),
             package.replace('.', "/")
         );
-        for file in std::fs::read_dir(folder).expect("the protocol") {
+        for file in std::fs::read_dir(directory).expect("the protocol") {
             let text = std::fs::read_to_string(file.expect("a file").path()).expect("text");
             let mut service = "";
             for line in text.lines() {
@@ -82,7 +82,7 @@ fn request(method: &str) -> Vec<u8> {
         from: 3,
         to: 1,
         reached: Some(raft::Reached::default()),
-        folder_id: vec![3; 16].into(),
+        directory_id: vec![3; 16].into(),
         ..Default::default()
     });
     match method.rsplit('.').next().unwrap_or_default() {

@@ -214,8 +214,8 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         .await;
     for record in listed.expect("records").records {
         assert!(
-            !matches!(record, Record::Server(it) if it.folder_id > Some(0)),
-            "clients see the id of a data folder"
+            !matches!(record, Record::Server(it) if it.directory_id > Some(0)),
+            "clients see the id of a data directory"
         );
     }
 
@@ -232,7 +232,7 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         from: 9,
         to: 1,
         reached: Some(raft::Reached::default()),
-        folder_id: vec![9; 16].into(),
+        directory_id: vec![9; 16].into(),
         ..Default::default()
     });
     let link = raft::LinkRequest {

@@ -83,7 +83,7 @@ fn said(log: &Path) -> String {
     String::from_utf8_lossy(&fs::read(log).expect("the output")).into_owned()
 }
 
-/// A single server on its own ports. The caller supplies the data folder.
+/// A single server on its own ports. The caller supplies the data directory.
 pub struct Alone {
     /// The name of the server's cluster.
     pub cluster: String,
@@ -102,7 +102,7 @@ impl Alone {
         }
     }
 
-    /// Writes the server's configuration file beside the data folder, and returns its path.
+    /// Writes the server's configuration file beside the data directory, and returns its path.
     pub fn config(&self, data_dir: &Path) -> PathBuf {
         let path = data_dir.with_extension("alone.toml");
         fs::write(&path, self.text(data_dir)).expect("the configuration is written");
@@ -123,15 +123,15 @@ impl Alone {
     }
 }
 
-/// All files under a folder with their bytes.
-pub fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+/// All files under a directory with their bytes.
+pub fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("a folder") {
+    let mut directories = vec![directory.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(&directory).expect("a directory") {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else {
                 files.insert(path.clone(), fs::read(&path).expect("a file"));
             }
@@ -140,21 +140,22 @@ pub fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     files
 }
 
-/// Copies a folder with all that is in it.
+/// Copies a directory with all that is in it.
 pub fn copy(from: &Path, to: &Path) {
     for (path, bytes) in contents(from) {
-        let path = to.join(path.strip_prefix(from).expect("it lies in the folder"));
-        fs::create_dir_all(path.parent().expect("a file lies in a folder")).expect("a folder");
+        let path = to.join(path.strip_prefix(from).expect("it lies in the directory"));
+        fs::create_dir_all(path.parent().expect("a file lies in a directory"))
+            .expect("a directory");
         fs::write(path, bytes).expect("a file");
     }
 }
 
-/// Starts a server on `folder`. The server must refuse to start, and must change no file.
+/// Starts a server on `directory`. The server must refuse to start, and must change no file.
 #[track_caller]
-pub fn refused(alone: &Alone, folder: &Path, texts: &[&str]) {
-    let before = contents(folder);
-    attempt(&alone.config(folder)).check(CRITICAL, texts);
-    let after = contents(folder);
+pub fn refused(alone: &Alone, directory: &Path, texts: &[&str]) {
+    let before = contents(directory);
+    attempt(&alone.config(directory)).check(CRITICAL, texts);
+    let after = contents(directory);
     for path in before.keys().chain(after.keys()) {
         let same = before.get(path) == after.get(path);
         assert!(same, "{} was changed, created or removed", path.display());

@@ -128,7 +128,7 @@ const WRONG: [(&str, &str, &[&str]); 23] = [
     (
         "data_dir = \"DATA\"",
         "data_dir = \"\"",
-        &["data_dir = \"\"", "a folder that only this server uses"],
+        &["data_dir = \"\"", "a directory that only this server uses"],
     ),
 ];
 
@@ -146,7 +146,7 @@ fn write(dir: &Path, text: &[u8]) -> Refusal {
 
 #[test]
 fn contradictions_are_refused_with_key_and_value() {
-    let dir = tempfile::tempdir().expect("a temp folder");
+    let dir = tempfile::tempdir().expect("a temp directory");
     let data = dir.path().join("data");
     let good = GOOD.replace("DATA", &data.display().to_string());
     for (right, wrong, texts) in WRONG {
@@ -161,12 +161,12 @@ fn contradictions_are_refused_with_key_and_value() {
             refusal.said
         );
     }
-    assert!(!data.exists(), "no data folder was made");
+    assert!(!data.exists(), "no data directory was made");
 }
 
 #[test]
 fn an_unreadable_configuration_is_refused() {
-    let dir = tempfile::tempdir().expect("a temp folder");
+    let dir = tempfile::tempdir().expect("a temp directory");
     write(dir.path(), b"\xff\xfe\x00binary").check(INVALID, &["cannot read the configuration"]);
     write(dir.path(), b"").check(INVALID, &["missing field"]);
     write(dir.path(), &[b'['; 200_000]).check(INVALID, &["server.toml"]);
@@ -179,15 +179,15 @@ fn an_unreadable_configuration_is_refused() {
             "No such file",
         ],
     );
-    let folder = dir.path().join("folder");
-    fs::create_dir(&folder).expect("a folder");
-    attempt(&folder).check(INVALID, &["cannot read the configuration", "directory"]);
+    let directory = dir.path().join("directory");
+    fs::create_dir(&directory).expect("a directory");
+    attempt(&directory).check(INVALID, &["cannot read the configuration", "directory"]);
 }
 
 #[test]
 fn a_port_in_use_is_named() {
     for what in ["raft", "api"] {
-        let dir = tempfile::tempdir().expect("a temp folder");
+        let dir = tempfile::tempdir().expect("a temp directory");
         let taken = TcpListener::bind("127.0.0.1:0").expect("some port is free");
         let address = taken.local_addr().expect("its address").to_string();
         let mut alone = Alone::new(1);

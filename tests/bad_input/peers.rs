@@ -85,15 +85,15 @@ async fn a_server_of_another_cluster_is_kept_out_and_both_say_why() {
     let (revision, _) = list(&client).await.expect("a list");
     assert!(revision >= written);
 
-    // Even with a corrected configuration, the server refuses its folder, which belongs to the
+    // Even with a corrected configuration, the server refuses its directory, which belongs to the
     // other cluster.
     cluster.kill(2).expect("killed");
     configure(&cluster, 2, "test", &own, cluster.forming());
     cluster.launch(2).expect("started");
     let code = cluster.wait_for_end(2).await;
-    assert_eq!(code.expect("it refuses the folder"), Some(CRITICAL));
+    assert_eq!(code.expect("it refuses the directory"), Some(CRITICAL));
     logged(&cluster, 2, "belongs to cluster \"another\"").await;
-    fs::remove_dir_all(cluster.servers()[2].data()).expect("the folder is removed");
+    fs::remove_dir_all(cluster.servers()[2].data()).expect("the directory is removed");
     cluster.launch(2).expect("started");
     cluster
         .wait_for_equal_digests()

@@ -18,13 +18,13 @@ use super::wire::connect;
 const CONNECTIONS: usize = 500;
 const STREAMS: usize = 2_000;
 
-fn identity(cluster: &str, from: u64, to: u64, folder_id: usize) -> Option<pb::Identity> {
+fn identity(cluster: &str, from: u64, to: u64, directory_id: usize) -> Option<pb::Identity> {
     Some(pb::Identity {
         feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
         cluster: cluster.to_owned(),
         from,
         to,
-        folder_id: vec![7; folder_id].into(),
+        directory_id: vec![7; directory_id].into(),
         ..pb::Identity::default()
     })
 }
@@ -42,14 +42,14 @@ async fn link(client: &mut RaftClient<Channel>, identity: Option<pb::Identity>) 
         .expect_err("a stranger is not let in")
 }
 
-/// Starts a cluster, and waits until every server is bound to its data folder.
+/// Starts a cluster, and waits until every server is bound to its data directory.
 async fn start(options: Options) -> Cluster {
     let mut cluster = Cluster::start(options.open()).await.expect("a cluster");
     let client = patient(&cluster).await.expect("a client");
     let bound =
-        |record: &Record| matches!(record, Record::Server(server) if server.folder_id.is_some());
+        |record: &Record| matches!(record, Record::Server(server) if server.directory_id.is_some());
     let known = until(
-        "all servers known by their folders",
+        "all servers known by their directories",
         SETTLE_BOUND,
         async || {
             let (_, records) = list(&client).await?;
@@ -59,7 +59,7 @@ async fn start(options: Options) -> Cluster {
             }
         },
     );
-    known.await.expect("the leader binds each to its folder");
+    known.await.expect("the leader binds each to its directory");
     cluster
         .wait_for_equal_digests()
         .await
@@ -80,7 +80,7 @@ async fn a_caller_that_is_not_a_server_of_the_cluster_is_told_why() {
             "looked for server 3 here, but this is server 1",
         ),
         (identity("test", 1, 1, 16), "this server's own id 1"),
-        (identity("test", 2, 1, 16), "another data folder"),
+        (identity("test", 2, 1, 16), "another data directory"),
         (identity("test", 2, 1, 3), "did not say which server it is"),
         (
             identity(&"x\u{1b}".repeat(1_000), 2, 1, 16),
@@ -146,7 +146,7 @@ async fn snapshots_of_strangers_are_refused() {
     let sent = [
         (vec![], "description"),
         (vec![data(vec![1])], "description"),
-        (vec![other(), data(vec![1; 100])], "another data folder"),
+        (vec![other(), data(vec![1; 100])], "another data directory"),
         (vec![unknown(), data(vec![0xa5; 100_000])], ""),
         (vec![unknown(), unknown()], ""),
         (vec![unknown(), data(vec![0; 64 << 20])], ""),

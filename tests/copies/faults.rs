@@ -167,16 +167,16 @@ async fn judge(
                 ));
             }
         }
-        for (at, folder) in repositories.into_iter().filter(|it| Some(it.0) != spared) {
-            let (mut git, folder) = (site.program("git"), folder.unwrap_or_default());
-            git.arg("--git-dir").arg(&folder).args([
+        for (at, directory) in repositories.into_iter().filter(|it| Some(it.0) != spared) {
+            let (mut git, directory) = (site.program("git"), directory.unwrap_or_default());
+            git.arg("--git-dir").arg(&directory).args([
                 "rev-list",
                 "--all",
                 "--objects",
                 "--verify-objects",
             ]);
             let output = git
-                .args(staged_tips(&folder, version))
+                .args(staged_tips(&directory, version))
                 .output()
                 .await
                 .expect("git runs");
@@ -381,7 +381,7 @@ async fn trial(run: &Seeded) {
 #[ignore = "needs root for namespaces, git"]
 fn every_fresh_copy_has_every_acknowledged_write() {
     let run = Seeded::from_env("TENURE_HOLDERS", 9, "cargo xtask stress copies faults");
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     // The runtime's threads must inherit the namespace, and the other tests must not.
     let inside = || {
         enter_new(dir.path()).expect("a namespace for the test");

@@ -111,7 +111,7 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
     let is_gone = async || {
         site.stores
             .iter()
-            .all(|it| it.folder_of(FILES, "a/big").is_none())
+            .all(|it| it.directory_of(FILES, "a/big").is_none())
             .then_some(())
             .ok_or_else(String::new)
     };
@@ -133,7 +133,7 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_folder_is_adopted_and_nothing_is_replaced() {
+async fn a_directory_is_adopted_and_nothing_is_replaced() {
     let site = start(Wanted::THREE).await;
     let said = site
         .shell(
@@ -240,7 +240,7 @@ async fn after_a_restore_one_command_brings_back_every_later_write() {
     let is_gone = async || {
         site.stores
             .iter()
-            .all(|it| it.folder_of(FILES, "removed").is_none())
+            .all(|it| it.directory_of(FILES, "removed").is_none())
             .then_some(())
             .ok_or_else(String::new)
     };
@@ -301,7 +301,7 @@ async fn after_a_restore_one_command_brings_back_every_later_write() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn another_cluster_touches_no_folder_until_its_ledger_is_rebuilt() {
+async fn another_cluster_touches_no_directory_until_its_ledger_is_rebuilt() {
     let (old, mut new) = (start(Wanted::THREE).await, start(Wanted::THREE).await);
     old.shell("echo 1 | tenure copies put one -", 0).await;
     for (from, to) in old.stores.iter().zip(&mut new.stores) {
@@ -488,7 +488,7 @@ async fn full_disks_refuse_a_write_and_go_on_serving() {
     for store in &mut site.stores[..2] {
         store.process.kill().expect("it ran");
         disks.push(SmallDisk::mount(&store.disk, 2));
-        store.make_folders();
+        store.make_directories();
         store.process.start().expect("it starts");
     }
     site.wait("a write reaches the new disks", async || {
@@ -529,7 +529,7 @@ async fn of_writers_with_one_condition_one_wins_also_with_the_same_data() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_folder_that_is_gone_is_not_made_again() {
+async fn a_directory_that_is_gone_is_not_made_again() {
     let mut site = start_with_production_timing(Wanted::THREE).await;
     site.shell(
         "echo 1 | tenure copies put one -; for n in 1 2 3; do mv store-$n unmounted-$n; done",
@@ -680,7 +680,7 @@ async fn a_rebuild_names_an_item_whose_disks_are_all_behind_the_ledger() {
         .iter_mut()
         .for_each(|it| it.process.start().expect("it starts"));
     let output = site
-        .wait("the holders list their folders", async || {
+        .wait("the holders list their directories", async || {
             let output = site.begin(&["copies", "rebuild"]).await.expect("it ends");
             if output.status.code() == Some(3) {
                 Err(format!("{output:?}"))

@@ -39,9 +39,9 @@ async fn git_works_over_http_and_bad_pushes_change_nothing() {
         .shell(&format!("git ls-remote {}", url(&site, 1, "team/app")), 0)
         .await;
     let disks = async || {
-        for (_, folder) in verdict::fresh(&site, GIT, "team/app").await.1 {
-            let folder = folder.expect("a fresh copy is on its disk");
-            assert_eq!(site.shell(&format!("git -C {folder:?} fsck --no-dangling --no-progress; git ls-remote {folder:?}"), 0).await, refs);
+        for (_, directory) in verdict::fresh(&site, GIT, "team/app").await.1 {
+            let directory = directory.expect("a fresh copy is on its disk");
+            assert_eq!(site.shell(&format!("git -C {directory:?} fsck --no-dangling --no-progress; git ls-remote {directory:?}"), 0).await, refs);
         }
         site.shell(
             "find store-? -type f -not -path '*/.tenure/*' | sort; tenure copies list",
@@ -211,11 +211,11 @@ async fn this_repository_outlives_a_holder_and_rot() {
     std::fs::remove_dir_all(&site.stores[dead].disk).expect("it can be removed");
     site.wait("three sound copies", async || {
         let (mut sound, now) = (0, verdict::fresh(&site, GIT, "tenure").await.1);
-        for folder in now.iter().filter_map(|it| it.1.as_ref()) {
+        for directory in now.iter().filter_map(|it| it.1.as_ref()) {
             sound += usize::from(
                 site.program("git")
                     .arg("--git-dir")
-                    .arg(folder)
+                    .arg(directory)
                     .arg("fsck")
                     .output()
                     .await

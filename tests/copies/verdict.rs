@@ -8,7 +8,7 @@ use testkit::site::holders::{FILES, Site};
 
 use super::traffic::is_write;
 
-/// The ledger's version of an item, and each fresh copy: its node's place in the site, and its folder.
+/// The ledger's version of an item, and each fresh copy: its node's place in the site, and its directory.
 pub async fn fresh(site: &Site, service: &str, item: &str) -> (u64, Vec<(usize, Option<PathBuf>)>) {
     let (copies, names) = (site.copies(service), [ItemName::new(item).expect("a name")]);
     let found = site
@@ -34,7 +34,7 @@ pub async fn fresh(site: &Site, service: &str, item: &str) -> (u64, Vec<(usize, 
             .iter()
             .position(|it| it.name == name.as_str())
             .expect("a node of the site");
-        (at, site.stores[at].folder_of(service, item))
+        (at, site.stores[at].directory_of(service, item))
     };
     (known.version, counts.map(|it| place(it.node)).collect())
 }
@@ -42,9 +42,9 @@ pub async fn fresh(site: &Site, service: &str, item: &str) -> (u64, Vec<(usize, 
 /// What the fresh copies of a file have under the ledger's version.
 pub async fn contents(site: &Site, item: &str) -> Vec<(usize, Option<Vec<u8>>)> {
     let (version, copies) = fresh(site, FILES, item).await;
-    let read = |folder: PathBuf| {
+    let read = |directory: PathBuf| {
         let mut files = Vec::from_iter(
-            std::fs::read_dir(folder)
+            std::fs::read_dir(directory)
                 .ok()?
                 .flatten()
                 .map(|it| it.path()),
@@ -59,7 +59,7 @@ pub async fn contents(site: &Site, item: &str) -> Vec<(usize, Option<Vec<u8>>)> 
     };
     copies
         .into_iter()
-        .map(|(at, folder)| (at, folder.and_then(read)))
+        .map(|(at, directory)| (at, directory.and_then(read)))
         .collect()
 }
 

@@ -60,9 +60,9 @@ async fn events_arrive_in_order_after_the_death_of_the_leader_and_of_all_servers
 #[tokio::test]
 #[ignore = "needs redis-server, python3"]
 async fn a_failover_reaches_a_program_and_is_one_trace() {
-    let (collector, folder) = (
+    let (collector, directory) = (
         Receiver::start(None).await,
-        tempfile::tempdir().expect("a folder"),
+        tempfile::tempdir().expect("a directory"),
     );
     // The first run hangs in a child process, the second one fails.
     let script = "cd $0; mkdir 1 && { sleep 600 & echo $! >child; wait; }; mkdir 2 && exit 1; \
@@ -71,12 +71,12 @@ async fn a_failover_reaches_a_program_and_is_one_trace() {
         "[traces]\nurl = 'http://127.0.0.1:{}/v1/traces'\n[[hooks]]\nname = 'proxy'\nevents = ['failover']\n\
          services = ['redis-server']\nprogram = ['sh', '-c', {script:?}, {:?}]\ntimeout = '2s'\n",
         collector.port,
-        folder.path(),
+        directory.path(),
     );
     let mut site = site(Options::servers(1), &more).await;
     let [old, ..] = site.whole().await;
     site.store(old).kill().expect("killed");
-    let read = |name: &str| fs::read_to_string(folder.path().join(name)).ok();
+    let read = |name: &str| fs::read_to_string(directory.path().join(name)).ok();
     let event = WAIT.eventually("the event", async || read("event")).await;
     let event: Value = serde_json::from_str(&event).expect("JSON");
     let (change, service) = (&event["change"], site.service());

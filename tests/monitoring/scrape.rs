@@ -176,7 +176,7 @@ impl Monitored for Site {
             .with_cluster("test".to_owned())
             .with_zone(None)
             .with_weight(None)
-            .with_folder(number);
+            .with_directory(number);
             let holder = Holder::join(&own, options).await.expect("a holder");
             holder.set_space(700_000, 1_000_000);
             holders.push(holder);
@@ -200,7 +200,7 @@ impl Monitored for Site {
             checksum: tenure_client::copies::Checksum::new(&[1; 8]).ok(),
             size: 1,
             holders: holders.iter().map(|it| it.member().node).collect(),
-            folders: Vec::new(),
+            directories: Vec::new(),
         };
         let answers = copies.report(&[report]).await.expect("an answer");
         assert!(answers[0].is_ok(), "{answers:?}");

@@ -105,7 +105,10 @@ impl Site {
 
     /// Runs `tenure adopt`, then the statements that it prints, and then `tenure adopt` again, which must end with `code`.
     async fn make_account(&self, node: u64, code: i32) -> String {
-        let (home, address) = (tempfile::tempdir().expect("a folder"), self.address(node));
+        let (home, address) = (
+            tempfile::tempdir().expect("a directory"),
+            self.address(node),
+        );
         let (file, given) = (home.path().join("agent.toml"), home.path().join("given"));
         let (state, ip) = (home.path().display(), address.ip());
         let text = format!(

@@ -192,7 +192,7 @@ pub async fn an_errant_transaction_that_no_log_has_is_never_erased(dialect: Dial
     site.purge(3).await;
     site.start_agent(3).await;
     match dialect {
-        // Its copy keeps the old data folder.
+        // Its copy keeps the old data directory.
         Dialect::MariaDb => site.all_alike().await,
         Dialect::MySql => {
             site.names(3, "its binary logs no longer have them all")

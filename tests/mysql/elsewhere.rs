@@ -15,7 +15,7 @@ impl Site {
     /// A site whose primary appears to run on another machine.
     async fn with_primary_elsewhere() -> Site {
         let mut site = Site::unattended(Plan::default().production_timing()).await;
-        let pid = site.stores[&PRIMARY].files.folder.join("pid");
+        let pid = site.stores[&PRIMARY].files.directory.join("pid");
         std::fs::remove_file(pid).expect("it has written one");
         for node in super::site::ALL {
             site.start_agent(node).await;
@@ -24,9 +24,9 @@ impl Site {
         site
     }
 
-    /// Writes a script beside the servers' folders, and returns its command line.
+    /// Writes a script beside the servers' directories, and returns its command line.
     fn program(&self, name: &str, text: &str) -> String {
-        let path = self.folder.path().join(name);
+        let path = self.directory.path().join(name);
         std::fs::write(&path, format!("set -eu\n{text}")).expect("written");
         format!("[\"sh\", {:?}]", path.display().to_string())
     }
@@ -93,7 +93,7 @@ async fn an_operator_program_fetches_the_backup_from_another_machine() {
 async fn an_operator_program_does_the_whole_copy() {
     let mut site = Site::with_primary_elsewhere().await;
     let load = site.busy().await;
-    let own = site.stores[&LATE].files.folder.clone();
+    let own = site.stores[&LATE].files.directory.clone();
     let copying = copying(&own);
     let copies = site.program("reclone", &format!("{}{copying}", site.backup_there()));
     site.told_how(format!("reclone = {copies}\n")).await;
@@ -122,7 +122,7 @@ async fn a_copy_that_lacks_a_table_is_noticed_although_the_agent_has_restarted()
         "INSERT INTO app.old VALUES (1), (2)",
     ];
     site.tell(PRIMARY, &table).await;
-    let own = site.stores[&LATE].files.folder.clone();
+    let own = site.stores[&LATE].files.directory.clone();
     let marker = own.join("copied-once");
     // The first copy loses the table, and its program does not end before the agent does.
     let script = format!(

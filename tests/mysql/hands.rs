@@ -250,7 +250,7 @@ impl Drop for Reader {
 impl Site {
     fn read_log(&self, node: u64) -> Reader {
         let address = self.address(node);
-        let to = self.folder.path().join("read-");
+        let to = self.directory.path().join("read-");
         let child = Command::new("mariadb-binlog")
             .args([
                 "--no-defaults",

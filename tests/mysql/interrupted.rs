@@ -18,7 +18,7 @@ impl Site {
         Endpoint::new(&self.address(node).to_string()).expect("an address")
     }
 
-    fn driver_folder(&self, node: u64) -> PathBuf {
+    fn driver_directory(&self, node: u64) -> PathBuf {
         let services = self.agent_config(node).state_dir.join("services");
         services.join(service().as_str())
     }
@@ -28,7 +28,7 @@ impl Site {
         let instance = InstanceAt {
             service: service(),
             endpoint: self.endpoint(node),
-            folder: self.driver_folder(node),
+            directory: self.driver_directory(node),
         };
         let settings = format!("password = {:?}", AGENT.password);
         (tenure_mysql::KIND.make)(instance, settings.parse().expect("TOML")).expect("valid")
@@ -194,7 +194,9 @@ pub async fn a_log_that_was_cut_halfway_gets_its_position_back(dialect: Dialect)
         Dialect::MySql => ("gtid_executed", site.reset_master().await),
     };
     let fork = shown(&site, 3, &format!("VARIABLES LIKE '{position}'")).await;
-    let path = site.driver_folder(3).join(format!("{}.journal", service()));
+    let path = site
+        .driver_directory(3)
+        .join(format!("{}.journal", service()));
     let read = || {
         serde_json::from_slice::<serde_json::Value>(&std::fs::read(&path).expect("a journal"))
             .expect("JSON")

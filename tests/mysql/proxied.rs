@@ -93,7 +93,7 @@ async fn pools_follow_the_primary_through_the_local_proxy_and_through_haproxy() 
         site.launch_agent(node, &tables).await;
     }
     site.serving().await;
-    let file = site.folder.path().join("haproxy.cfg");
+    let file = site.directory.path().join("haproxy.cfg");
     std::fs::write(&file, example).expect("written");
     let arguments = ["-n", "100", "-f", &file.to_string_lossy()];
     let mut haproxy = tools::process("haproxy", &arguments, file.with_extension("log"));

@@ -38,10 +38,10 @@ impl Site {
         .await;
     }
 
-    /// The inode of a server's data folder.
+    /// The inode of a server's data directory.
     pub fn data_of(&self, node: u64) -> u64 {
         let data = self.stores[&node].files.data();
-        // The folder is missing while it is being replaced.
+        // The directory is missing while it is being replaced.
         std::fs::metadata(data).map_or(0, |found| found.ino())
     }
 }

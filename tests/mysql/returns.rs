@@ -204,7 +204,7 @@ impl Site {
 /// Whether the primary's binary log has the row in one of these forms.
 fn is_logged(site: &Site, primary: u64, forms: &[Vec<u8>]) -> bool {
     let data = site.stores[&primary].files.data();
-    let entries = std::fs::read_dir(data).expect("a folder");
+    let entries = std::fs::read_dir(data).expect("a directory");
     let paths = entries.map(|entry| entry.expect("an entry").path());
     let mut logs = paths.filter(|path| {
         let name = path.file_name().and_then(|name| name.to_str());

@@ -17,7 +17,7 @@ use testkit::mariadb::link;
 use super::site::{ALL, Plan, Site, service};
 
 /// Writes a new authority, and its certificate for 127.0.0.1. The certificate expires in two and a half days.
-fn write_certificates(folder: &Path) {
+fn write_certificates(directory: &Path) {
     let [own, key] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -36,7 +36,7 @@ fn write_certificates(folder: &Path) {
     ] {
         let mut options = std::fs::File::options();
         options.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = options.open(folder.join(name)).expect("a file");
+        let mut file = options.open(directory.join(name)).expect("a file");
         file.write_all(pem.as_bytes()).expect("written");
     }
 }
@@ -44,7 +44,7 @@ fn write_certificates(folder: &Path) {
 impl Site {
     /// Runs statements over a server's Unix socket, which needs no TLS. Returns the first column.
     async fn locally(&self, node: u64, text: &str) -> Vec<String> {
-        let socket = self.stores[&node].files.folder.join("s");
+        let socket = self.stores[&node].files.directory.join("s");
         let options = OptsBuilder::default()
             .socket(socket.to_str())
             .user(Some(OPERATOR.name))
@@ -59,7 +59,7 @@ impl Site {
         let instance = InstanceAt {
             service: service(),
             endpoint: Endpoint::new(&self.address(1).to_string()).expect("an address"),
-            folder: self.folder.path().join("stranger"),
+            directory: self.directory.path().join("stranger"),
         };
         let settings = format!(
             "password = {:?}\nconnect_within = '10s'\n{tls}",
@@ -72,8 +72,8 @@ impl Site {
     }
 
     /// Gives the running servers and agents another authority and another password.
-    async fn rotate(&self, folder: &Path) {
-        write_certificates(folder);
+    async fn rotate(&self, directory: &Path) {
+        write_certificates(directory);
         let reload = match self.plan.dialect {
             Dialect::MariaDb => "FLUSH LOCAL SSL",
             Dialect::MySql => "SET sql_log_bin = 0; ALTER INSTANCE RELOAD TLS",
@@ -96,7 +96,7 @@ impl Site {
 }
 
 pub async fn everything_works_where_tls_is_required(dialect: Dialect) {
-    let [own, foreign] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let [own, foreign] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     write_certificates(own.path());
     write_certificates(foreign.path());
     let at = own.path().display();

@@ -83,8 +83,13 @@ pub async fn three_empty_servers_become_a_primary_and_two_replicas_that_acknowle
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn an_instance_without_a_role_takes_no_writes() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut store = Mariadb::prepare(&Plan::default(), folder.path(), folder.path().join("1"), 1);
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut store = Mariadb::prepare(
+        &Plan::default(),
+        directory.path(),
+        directory.path().join("1"),
+        1,
+    );
     store.start().expect("started");
     store.wait_until_up(WAIT).await.expect("an answer");
     let refused = link::tell(store.address, WRITER, &TABLE).await;

@@ -40,10 +40,10 @@ impl Kind for Mariadb {
     // The new primary writes its epoch before the old one is compared with it.
     const AFTER_SWITCHOVER: &[&str] = &["behind"];
 
-    fn prepare(plan: &Plan, _: &Path, folder: PathBuf, node: u64) -> Self {
+    fn prepare(plan: &Plan, _: &Path, directory: PathBuf, node: u64) -> Self {
         let template = Template::of(plan.dialect, Path::new(env!("CARGO_TARGET_TMPDIR")));
         let template = template.unwrap_or_else(|error| panic!("{error}"));
-        let files = Files { folder };
+        let files = Files { directory };
         let address = Host::LOOPBACK.free_address().expect("a port");
         let process = Mariadb::process_of(plan.dialect, &files, node);
         let store = Mariadb::new(&template, files, address, node, process, plan.settings);

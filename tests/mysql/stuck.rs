@@ -63,9 +63,9 @@ fn ran(program: &str, arguments: &[&str]) -> Result<(), String> {
 }
 
 impl Frozen {
-    fn mount(folder: &Path) -> Frozen {
-        let (image, at) = (folder.join("image"), folder.join("disk"));
-        std::fs::create_dir(&at).expect("a folder");
+    fn mount(directory: &Path) -> Frozen {
+        let (image, at) = (directory.join("image"), directory.join("disk"));
+        std::fs::create_dir(&at).expect("a directory");
         let file = std::fs::File::create(&image).expect("a file");
         file.set_len(512 << 20).expect("room");
         let (image, place) = (image.display().to_string(), at.display().to_string());
@@ -115,7 +115,7 @@ impl Drop for Frozen {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd, root for loop devices"]
 async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
-    let place = tempfile::tempdir().expect("a folder");
+    let place = tempfile::tempdir().expect("a directory");
     let disk = Frozen::mount(place.path());
     let mut site = Site::of(Plan {
         first: Some(disk.at.join("mariadbd")),
@@ -155,8 +155,8 @@ async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_primary_whose_fence_fails_is_killed_before_its_stop_program_runs() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let record = |node: u64| folder.path().join(node.to_string());
+    let directory = tempfile::tempdir().expect("a directory");
+    let record = |node: u64| directory.path().join(node.to_string());
     let mut site = Site::unattended(Plan::default().production_timing()).await;
     for node in ALL {
         let pid = site.stores[&node].pid().expect("the server runs");

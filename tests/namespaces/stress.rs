@@ -30,7 +30,7 @@ fn busy_cores_and_stalls_of_leader_and_agents_move_nothing() {
         println!("{SEED}={seed}");
         let mut chance = Chance::new(seed);
         let length = Duration::from_secs(number(STRESS).unwrap_or(STRESS_S));
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let busy = occupy(dir.path());
         let begun = Moment::now();
         let mut stalls = 0;

@@ -61,7 +61,7 @@ pub struct Trial {
 /// Starts a settled site and runs `body`, on a thread in a new network namespace.
 pub fn run(wanted: Wanted, body: impl AsyncFnOnce(Trial) + Send + 'static) {
     let thread = std::thread::spawn(move || {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         enter_new(dir.path()).expect("a namespace for the test");
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)

@@ -250,7 +250,7 @@ async fn the_script_of_the_command_driver_never_runs_twice() {
     let ports = [(); 2].map(|()| HERE.free_address().expect("a port"));
     let mut agents = Vec::new();
     for (at, port) in ports.iter().enumerate() {
-        std::fs::create_dir(&workers.0[at]).expect("a folder");
+        std::fs::create_dir(&workers.0[at]).expect("a directory");
         let table = block(page, "toml").replace("10.0.0.1:8080", &port.to_string());
         let table = table.replace(
             "\"/etc/tenure/web.sh\", \"/srv/web\"",

@@ -293,7 +293,7 @@ async fn trial(network: Network) {
 #[ignore = "needs root for namespaces"]
 fn two_programs_never_run_at_once() {
     let thread = std::thread::spawn(|| {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         enter_new(dir.path()).expect("a namespace");
         let network = Network::namespaces(6, None, dir.path()).expect("six machines");
         let runtime = tokio::runtime::Builder::new_current_thread()

@@ -25,7 +25,7 @@ const APP: u64 = 4;
 impl Site {
     /// Starts a proxy to the primary at `address`, and one to a replica at a Unix socket.
     async fn start_proxies(&mut self, address: SocketAddr) {
-        let socket = self.folder.path().join("replica.sock");
+        let socket = self.directory.path().join("replica.sock");
         let tables = proxy(address, service().as_str(), "primary")
             + &proxy(socket.display(), service().as_str(), "replica");
         self.launch_agent(APP, &tables).await;
@@ -42,7 +42,7 @@ impl Site {
 
     /// Waits until the Unix socket leads to an instance with this role.
     async fn socket_leads_to(&self, role: &str) {
-        let url = format!("unix://{}/replica.sock", self.folder.path().display());
+        let url = format!("unix://{}/replica.sock", self.directory.path().display());
         let client = redis::Client::open(url).expect("a path");
         eventually(role, async || {
             let mut connection = client.get_multiplexed_async_connection().await.ok()?;

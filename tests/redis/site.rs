@@ -87,8 +87,8 @@ impl Conforms for Redis {
 impl Site {
     /// Starts a store without an agent, empty or from a snapshot.
     pub async fn spare_store(&self, snapshot: Option<&Path>) -> Redis {
-        let data = self.folder.path().join("spare");
-        let mut spare = Redis::prepare(&Plan::default(), self.folder.path(), data.clone(), 0);
+        let data = self.directory.path().join("spare");
+        let mut spare = Redis::prepare(&Plan::default(), self.directory.path(), data.clone(), 0);
         if let Some(snapshot) = snapshot {
             std::fs::copy(snapshot, data.join("dump.rdb")).expect("copied");
         }

@@ -24,7 +24,7 @@ pub enum Error {
     File {
         /// The file operation that failed.
         what: &'static str,
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The system's error.
         source: std::io::Error,

@@ -328,7 +328,7 @@ mod tests {
 
     #[test]
     fn a_dropped_process_is_gone() {
-        let dir = tempfile::tempdir().expect("a temp folder");
+        let dir = tempfile::tempdir().expect("a temp directory");
         let mut process = sleeper(dir.path());
         process.start().expect("sleep starts");
         let pid = Pid::from_child(process.child.as_ref().expect("started"));
@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     fn a_killed_process_starts_again() {
-        let dir = tempfile::tempdir().expect("a temp folder");
+        let dir = tempfile::tempdir().expect("a temp directory");
         let mut process = sleeper(dir.path());
         process.start().expect("sleep starts");
         process.kill().expect("killed");
@@ -349,7 +349,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_unexpected_exit_is_reported_with_the_output() {
-        let dir = tempfile::tempdir().expect("a temp folder");
+        let dir = tempfile::tempdir().expect("a temp directory");
         let args = vec!["-c".into(), "echo disk on fire; exit 3".into()];
         let mut process = Process::new("member", Path::new("sh"), args, dir.path().join("log"));
         process.start().expect("sh starts");
@@ -372,7 +372,7 @@ mod tests {
 
     #[test]
     fn a_missing_program_is_named() {
-        let dir = tempfile::tempdir().expect("a temp folder");
+        let dir = tempfile::tempdir().expect("a temp directory");
         let mut process = Process::new(
             "member",
             Path::new("/nonexistent/etcd"),

@@ -18,7 +18,7 @@ impl SmallDisk {
     /// When the mount fails. It needs root.
     #[must_use]
     pub fn mount(at: &Path, mib: u32) -> Self {
-        fs::create_dir_all(at).expect("a folder to mount on");
+        fs::create_dir_all(at).expect("a directory to mount on");
         let options = format!("size={mib}m");
         let mut mounting = Command::new("mount");
         mounting
@@ -68,7 +68,7 @@ impl Drop for SmallDisk {
         // Unmount lazily, because a failed test may have left a server running.
         let unmounted = Command::new("umount").arg("--lazy").arg(&self.at).status();
         assert!(unmounted.is_ok_and(|status| status.success()) || std::thread::panicking());
-        // The mount kept the cluster from removing its folder. If the cluster still exists, it
+        // The mount kept the cluster from removing its directory. If the cluster still exists, it
         // removes the rest itself.
         for emptied in self.at.ancestors().take(2) {
             let _not_empty = fs::remove_dir(emptied);

@@ -17,8 +17,10 @@ pub fn in_repository(path: &str) -> PathBuf {
 pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let own = ["python/bin", "node/node_modules/.bin", "conda/bin"].map(installed);
-    let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
-    let mut files = folders.chain(own).map(|folder| folder.join(program));
+    let directories = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
+    let mut files = directories
+        .chain(own)
+        .map(|directory| directory.join(program));
     files.find(|file| file.is_file())
 }
 

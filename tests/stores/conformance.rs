@@ -73,14 +73,14 @@ struct Trio<S> {
     struck: usize,
     acknowledged: Vec<u64>,
     writes: u64,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 fn endpoint(address: SocketAddr) -> Endpoint {
     Endpoint::new(&address.to_string()).expect("an endpoint")
 }
 
-fn driver_of<S: Kind>(store: &S, proxy: &FaultyProxy, folder: &TempDir) -> Box<dyn Driver> {
+fn driver_of<S: Kind>(store: &S, proxy: &FaultyProxy, directory: &TempDir) -> Box<dyn Driver> {
     let config: toml::Table = store.agent_config(S::SERVICE).parse().expect("TOML");
     let service = &config["services"][0];
     let mut settings: toml::Table = format!("{SETTINGS}\nendpoint = '{}'", proxy.address)
@@ -98,7 +98,7 @@ fn driver_of<S: Kind>(store: &S, proxy: &FaultyProxy, folder: &TempDir) -> Box<d
     let instance = InstanceAt {
         service: ServiceName::new(S::SERVICE).expect("a name"),
         endpoint: endpoint(store.address()),
-        folder: folder
+        directory: directory
             .path()
             .join(format!("agent-{}", store.address().port())),
     };
@@ -114,19 +114,19 @@ fn driver_of<S: Kind>(store: &S, proxy: &FaultyProxy, folder: &TempDir) -> Box<d
 impl<S: Conforms> Trio<S> {
     async fn start(plan: Plan) -> Self {
         super::site::log();
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let mut nodes = Vec::new();
         for node in 1..=3 {
             let mut store = S::prepare(
                 &plan,
-                folder.path(),
-                folder.path().join(format!("store-{node}")),
+                directory.path(),
+                directory.path().join(format!("store-{node}")),
                 node,
             );
             store.start().expect("it starts");
             let proxy = FaultyProxy::to(store.address()).await.expect("a port");
             nodes.push(Node {
-                driver: driver_of(&store, &proxy, &folder),
+                driver: driver_of(&store, &proxy, &directory),
                 proxy,
                 store,
             });
@@ -143,7 +143,7 @@ impl<S: Conforms> Trio<S> {
             struck: 0,
             acknowledged: Vec::new(),
             writes: 0,
-            folder,
+            directory,
         };
         trio.hand_over_to(0).await;
         trio
@@ -206,7 +206,7 @@ impl<S: Conforms> Trio<S> {
         let is_struck = node.proxy.disarm();
         self.struck += usize::from(is_struck);
         if is_struck && matches!(self.trouble, Some(Trouble::Restart(_))) {
-            node.driver = driver_of(&node.store, &node.proxy, &self.folder);
+            node.driver = driver_of(&node.store, &node.proxy, &self.directory);
             node.driver.observe().await;
             return None;
         }

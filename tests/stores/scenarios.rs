@@ -146,7 +146,7 @@ pub async fn without_servers_a_primary_serves_on_pledges<S: Kind>(mut site: Site
 
 /// Fills the primary's disk of `mib` MiB. The failover must have one of the `causes`.
 pub async fn the_disk_fills<S: Kind>(plan: Plan, mib: u32, causes: &[Cause]) {
-    let place = tempfile::tempdir().expect("a folder");
+    let place = tempfile::tempdir().expect("a directory");
     let disk = SmallDisk::mount(&place.path().join("disk"), mib);
     let first = Some(place.path().join("disk/store"));
     let mut site = Site::<S>::of(Plan {
@@ -191,7 +191,7 @@ pub async fn a_released_service_goes_on_without_tenure<S: Kind>(mut site: Site<S
 }
 
 pub async fn a_restore_from_before_a_move_disturbs_no_writer<S: Kind>(mut site: Site<S>) {
-    let (file, mut bytes) = (site.folder.path().join("backup"), Vec::new());
+    let (file, mut bytes) = (site.directory.path().join("backup"), Vec::new());
     let keep = |more: &[u8]| {
         bytes.extend_from_slice(more);
         Ok::<_, tenure_client::Error>(())

@@ -88,7 +88,7 @@ pub struct Plan {
     pub settings: &'static str,
     /// More settings for each agent's driver.
     pub agent: String,
-    /// Replaces the folder of node 1, for example with a folder on a small disk.
+    /// Replaces the directory of node 1, for example with a directory on a small disk.
     pub first: Option<PathBuf>,
     /// The number of servers beyond the first.
     pub more_servers: usize,
@@ -170,7 +170,7 @@ pub struct Site<S> {
     pub plan: Plan,
     follow: PrimaryWatcher,
     /// Holds all files. It is the last field, so it outlives the processes.
-    pub folder: TempDir,
+    pub directory: TempDir,
 }
 
 impl<S: Kind> Site<S> {
@@ -208,13 +208,13 @@ impl<S: Kind> Site<S> {
     /// Starts the stores and the server, and adds the service and the nodes. Starts no agent.
     pub async fn unattended(plan: Plan) -> Self {
         log();
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         // The stores come first, so that they boot while the server starts.
         let mut stores = BTreeMap::new();
         for node in ALL {
             let first = plan.first.clone().filter(|_| node == 1);
-            let data = first.unwrap_or(folder.path().join(format!("store-{node}")));
-            let store = S::prepare(&plan, folder.path(), data, node);
+            let data = first.unwrap_or(directory.path().join(format!("store-{node}")));
+            let store = S::prepare(&plan, directory.path(), data, node);
             let store = stores.entry(node).or_insert(store);
             store.start().expect("the store starts");
         }
@@ -223,7 +223,7 @@ impl<S: Kind> Site<S> {
             access: plan.access,
             ..Options::servers(1 + plan.more_servers)
         };
-        let servers = Servers::new(options, folder.path()).await;
+        let servers = Servers::new(options, directory.path()).await;
         for store in stores.values_mut() {
             store
                 .wait_until_up(S::WAIT)
@@ -241,7 +241,7 @@ impl<S: Kind> Site<S> {
             service,
             follow,
             plan,
-            folder,
+            directory,
         };
         site.declare().await;
         site
@@ -275,7 +275,7 @@ impl<S: Kind> Site<S> {
 
     /// The default configuration of a node's agent.
     pub fn agent_config(&self, node: u64) -> AgentFile {
-        AgentFile::new(node, &self.servers.apis, self.folder.path())
+        AgentFile::new(node, &self.servers.apis, self.directory.path())
     }
 
     /// Starts the agent of a node's store.
@@ -317,7 +317,7 @@ impl<S: Kind> Site<S> {
             Some(store) => store.launch(config),
             None => Launch::new(config),
         };
-        // A dropped agent may still hold the lock on its state folder.
+        // A dropped agent may still hold the lock on its state directory.
         let agent = S::WAIT.until("the start of an agent", async || {
             let started = launch(config.clone()).start().await;
             started.map_err(|error| error.to_string())
@@ -627,15 +627,15 @@ impl<S: Kind> Site<S> {
         self.stop().await;
     }
 
-    /// The matching files below an agent's state folder, sorted.
+    /// The matching files below an agent's state directory, sorted.
     pub fn agent_files(&self, node: u64, wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
-        let mut folders = vec![self.agent_config(node).state_dir];
+        let mut directories = vec![self.agent_config(node).state_dir];
         let mut found = Vec::new();
-        while let Some(folder) = folders.pop() {
-            for entry in std::fs::read_dir(folder).expect("a folder") {
+        while let Some(directory) = directories.pop() {
+            for entry in std::fs::read_dir(directory).expect("a directory") {
                 let path = entry.expect("an entry").path();
                 if path.is_dir() {
-                    folders.push(path);
+                    directories.push(path);
                 } else if wanted(&path) {
                     found.push(path);
                 }

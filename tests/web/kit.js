@@ -11,12 +11,12 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const PROGRAM = process.env.TENURE_PROGRAM;
 // How long anything may take on a busy machine.
 const BOUND_MS = 90e3;
-const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'tenure-web-'));
-const env = { PATH: process.env.PATH, HOME: folder, TMPDIR: folder, USER: 'alice' };
+const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'tenure-web-'));
+const env = { PATH: process.env.PATH, HOME: directory, TMPDIR: directory, USER: 'alice' };
 const children = [];
 process.on('exit', () => {
   children.forEach((child) => child.kill('SIGKILL'));
-  fs.rmSync(folder, { recursive: true, force: true, maxRetries: 10 });
+  fs.rmSync(directory, { recursive: true, force: true, maxRetries: 10 });
 });
 for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1));
 
@@ -91,4 +91,4 @@ async function browser() {
   return { page, errors, loaded, stop: () => chromium.close() };
 }
 
-module.exports = { browser, example, folder, open, post, request, run, sleep, start, until };
+module.exports = { browser, example, directory, open, post, request, run, sleep, start, until };

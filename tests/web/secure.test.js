@@ -6,7 +6,7 @@ const fs = require('node:fs');
 const { before, test } = require('node:test');
 const kit = require('./kit.js');
 
-const file = (name) => `${kit.folder}/${name}.pem`;
+const file = (name) => `${kit.directory}/${name}.pem`;
 const as = (name) => ({ ca, key: fs.readFileSync(file(name)), cert: fs.readFileSync(file(name)) });
 const PAUSE = { cluster: true, reason: 'a test' };
 let dev, admin, ca, base;

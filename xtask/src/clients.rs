@@ -69,7 +69,7 @@ fn unpack(tools: &Path) -> Result<(), String> {
             .arg(archive.path())
             .arg(&unpacked))?;
     }
-    // Without modules, Go treats the `v9` in an import path as a folder. A symlink provides that folder.
+    // Without modules, Go treats the `v9` in an import path as a directory. A symlink provides that directory.
     let version = unpacked.join("usr/share/gocode/src/github.com/redis/go-redis/v9");
     std::os::unix::fs::symlink(".", version).map_err(failed)?;
     fs::rename(unpacked, tools.join("debian")).map_err(failed)

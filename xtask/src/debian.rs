@@ -21,11 +21,11 @@ pub(crate) fn run(command: &mut Command) -> Result<String, String> {
     Err(format!("{program}: {said} ({})", output.status))
 }
 
-/// An `apt-get` for the unstable release, with its files in the folder `apt`.
+/// An `apt-get` for the unstable release, with its files in the directory `apt`.
 pub(crate) fn unstable(apt: &Path) -> Result<Command, String> {
     let failed = |error: io::Error| format!("{}: {error}", apt.display());
-    for folder in ["parts", "state/lists/partial", "cache/archives/partial"] {
-        fs::create_dir_all(apt.join(folder)).map_err(failed)?;
+    for directory in ["parts", "state/lists/partial", "cache/archives/partial"] {
+        fs::create_dir_all(apt.join(directory)).map_err(failed)?;
     }
     let source = format!("deb {} {RELEASE} main\n", mirror()?);
     fs::write(apt.join("sources.list"), source).map_err(failed)?;

@@ -281,11 +281,11 @@ impl Stores {
             for mut command in commands {
                 if let Some(package) = package.map(Package::Apart) {
                     package.ensure()?;
-                    let folder = package.prefix().display().to_string();
+                    let directory = package.prefix().display().to_string();
                     let path = std::env::var("PATH").unwrap_or_default();
                     command = match store {
-                        "mysql" => command.env("TENURE_MYSQL", folder),
-                        _ => command.env("PATH", format!("{folder}/bin:{path}")),
+                        "mysql" => command.env("TENURE_MYSQL", directory),
+                        _ => command.env("PATH", format!("{directory}/bin:{path}")),
                     };
                 }
                 timed(name, || command.stage(name))?;

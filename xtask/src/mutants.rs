@@ -64,9 +64,9 @@ pub struct Mutants {
     /// Only mutants whose name matches this expression
     #[arg(long, value_name = "REGEX")]
     only: Option<String>,
-    /// Keep the copy and its build in this folder, for the next run
+    /// Keep the copy and its build in this directory, for the next run
     #[arg(long)]
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     /// Only a part of the mutants, such as 1/8
     #[arg(long, value_name = "K/N")]
     shard: Option<String>,
@@ -94,12 +94,12 @@ impl Mutants {
 
     fn check(&self) -> Result<(), String> {
         let accepted = accepted(&read(&root().join(ACCEPTED))?)?;
-        let temporary = tempfile::tempdir().map_err(|why| format!("no folder: {why}"))?;
-        let folder = self.folder.as_deref().unwrap_or(temporary.path());
+        let temporary = tempfile::tempdir().map_err(|why| format!("no directory: {why}"))?;
+        let directory = self.directory.as_deref().unwrap_or(temporary.path());
         let mut mutants = woven::parse(&self.list()?, |file| read(&root().join(file)))?;
         let listed = mutants.len();
         println!("==> mutants: builds {listed} mutants");
-        let checks = woven::build(folder, &mut mutants)?;
+        let checks = woven::build(directory, &mut mutants)?;
         let search = Search {
             kinds: QUICK,
             seeds: None,

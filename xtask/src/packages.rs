@@ -15,7 +15,7 @@ pub enum Package {
     Npm(&'static str),
     /// `NAME=VERSION` of conda-forge, for `target/tools/conda`.
     Conda(&'static str),
-    /// Like `Conda`, in a folder of its own. So several versions of a program can stand side by side.
+    /// Like `Conda`, in a directory of its own. So several versions of a program can stand side by side.
     Apart(&'static str),
 }
 
@@ -34,7 +34,7 @@ impl Package {
         self.mark().exists()
     }
 
-    /// The folder into which a package of conda-forge goes.
+    /// The directory into which a package of conda-forge goes.
     #[must_use]
     pub fn prefix(self) -> PathBuf {
         root().join(self.place())
@@ -50,11 +50,11 @@ impl Package {
     fn mark(self) -> PathBuf {
         let name = self.pinned().replace('/', "-");
         // With one mark for both places, tests would run the system's Redis and report it as Valkey.
-        let folder = match self {
+        let directory = match self {
             Self::Apart(_) => self.prefix(),
             Self::Pip(_) | Self::Npm(_) | Self::Conda(_) => root().join("target/tools"),
         };
-        folder.join(format!("{name}.installed"))
+        directory.join(format!("{name}.installed"))
     }
 
     /// Installs the package, unless this version is installed. Retrying is safe.

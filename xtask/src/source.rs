@@ -21,7 +21,7 @@ const TEXT_ENDINGS: &[&str] = &[
 /// code and version control are left out.
 ///
 /// # Errors
-/// When a folder or file cannot be read, or a file is not UTF-8.
+/// When a directory or file cannot be read, or a file is not UTF-8.
 pub fn files(root: &Path) -> io::Result<Vec<SourceFile>> {
     let mut paths = Vec::new();
     walk(root, &mut paths)?;
@@ -39,22 +39,25 @@ pub fn files(root: &Path) -> io::Result<Vec<SourceFile>> {
         .collect()
 }
 
-fn walk(folder: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn walk(directory: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
         let kind = entry.file_type()?;
         if kind.is_dir() && !["target", ".git", "generated"].contains(&&*name) {
             walk(&entry.path(), found)?;
-        } else if kind.is_file() && is_text(&name, folder) {
+        } else if kind.is_file() && is_text(&name, directory) {
             found.push(entry.path());
         }
     }
     Ok(())
 }
 
-fn is_text(name: &str, folder: &Path) -> bool {
+fn is_text(name: &str, directory: &Path) -> bool {
     let ending = name.rsplit_once('.').map_or("", |(_, ending)| ending);
-    TEXT_ENDINGS.contains(&ending) || folder.file_name().is_some_and(|folder| folder == ".ci")
+    TEXT_ENDINGS.contains(&ending)
+        || directory
+            .file_name()
+            .is_some_and(|directory| directory == ".ci")
 }

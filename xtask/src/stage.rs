@@ -24,12 +24,15 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The root folder of the repository.
+/// The root directory of the repository.
 pub fn root() -> PathBuf {
     let manifest =
         std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
-    let folder = PathBuf::from(manifest);
-    folder.parent().map(Path::to_path_buf).unwrap_or(folder)
+    let directory = PathBuf::from(manifest);
+    directory
+        .parent()
+        .map(Path::to_path_buf)
+        .unwrap_or(directory)
 }
 
 /// A cargo command line: its arguments, and the variables set for it.

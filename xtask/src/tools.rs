@@ -208,7 +208,7 @@ fn apt_get(arguments: &[&str]) -> Result<String, String> {
 
 fn in_path(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    // The distribution puts servers here, and only root's `PATH` includes this folder.
-    let mut folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
-    folders.any(|folder| folder.join(program).is_file())
+    // The distribution puts servers here, and only root's `PATH` includes this directory.
+    let mut directories = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
+    directories.any(|directory| directory.join(program).is_file())
 }

@@ -1,4 +1,4 @@
-//! The documents name files, folders and headings that exist.
+//! The documents name files, directories and headings that exist.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -17,14 +17,14 @@ const README_LINES_MAX: usize = 150;
 
 /// File extensions that make a word with a slash a path, wherever it starts.
 const FILES: &[&str] = &[".rs", ".md", ".proto", ".toml", ".txt", ".html", ".sh"];
-/// Extensions that make a word a file of ours even without a folder. Not `.toml`: such names
+/// Extensions that make a word a file of ours even without a directory. Not `.toml`: such names
 /// are mostly those of our users' files.
 const FILES_BY_NAME: &[&str] = &[".rs", ".md", ".proto"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
-        .expect("the tests are a folder of the repository")
+        .expect("the tests are a directory of the repository")
         .to_path_buf()
 }
 
@@ -107,13 +107,13 @@ fn anchors(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// The broken links of a document. A link is relative to the folder of its document.
+/// The broken links of a document. A link is relative to the directory of its document.
 fn broken_links(repository: &Repository, document: &str, text: &str) -> Vec<String> {
-    let folder = Path::new(document).parent().unwrap_or(Path::new(""));
+    let directory = Path::new(document).parent().unwrap_or(Path::new(""));
     let leads = |(page, heading): &(String, String)| {
         let target = match page.as_str() {
             "" => Some(text.to_owned()),
-            page => std::fs::read(repository.root.join(folder).join(page))
+            page => std::fs::read(repository.root.join(directory).join(page))
                 .ok()
                 .map(|it| String::from_utf8_lossy(&it).into_owned()),
         };
@@ -140,7 +140,7 @@ fn missing(repository: &Repository, document: &str, text: &str) -> Vec<String> {
 /// Every page, as its path below the root and its text.
 fn documents(root: &Path) -> Vec<(String, String)> {
     let mut pages: Vec<String> = ROOT_PAGES.iter().map(|page| (*page).to_owned()).collect();
-    for entry in std::fs::read_dir(root.join("docs")).expect("the folder of pages") {
+    for entry in std::fs::read_dir(root.join("docs")).expect("the directory of pages") {
         let name = entry.expect("an entry").file_name();
         pages.push(format!("docs/{}", name.to_str().expect("a plain name")));
     }
@@ -180,7 +180,7 @@ fn a_name_that_points_nowhere_is_found() {
         "`no_such_file.rs`",
         "[x](docs/none.md)",
         "[x](CONTRIBUTING.md#no-such-heading)",
-        "`tests/no_such_folder/`",
+        "`tests/no_such_directory/`",
     ] {
         assert_eq!(missing(&repository, "x", lie).len(), 1, "{lie}");
     }

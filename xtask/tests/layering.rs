@@ -7,7 +7,7 @@ use toml::{Table, Value};
 use xtask::stage::root;
 use xtask::{gate, source};
 
-/// Each folder, and the folders that it may depend on, also for builds and tests. A test that needs
+/// Each directory, and the directories that it may depend on, also for builds and tests. A test that needs
 /// more belongs in `tests`.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("core", &[]),
@@ -75,7 +75,7 @@ const EVERYTHING: &[&str] = &[
     "xtask",
 ];
 
-/// A third-party crate, and the only folders whose manifests may name it.
+/// A third-party crate, and the only directories whose manifests may name it.
 const OWNED: &[(&str, &[&str])] = &[
     ("openraft", &["storage", "server", "tests"]),
     ("sled", &["storage"]),
@@ -111,7 +111,7 @@ struct Dependency {
 }
 
 struct Manifest {
-    folder: String,
+    directory: String,
     package: String,
     dependencies: Vec<Dependency>,
 }
@@ -130,12 +130,12 @@ fn manifests() -> Vec<Manifest> {
         .expect("the workspace lists its members");
     members
         .iter()
-        .map(|member| manifest(member.as_str().expect("a member is a folder")))
+        .map(|member| manifest(member.as_str().expect("a member is a directory")))
         .collect()
 }
 
-fn manifest(folder: &str) -> Manifest {
-    let table = read_toml(&root().join(folder).join("Cargo.toml"));
+fn manifest(directory: &str) -> Manifest {
+    let table = read_toml(&root().join(directory).join("Cargo.toml"));
     let package = table["package"]["name"]
         .as_str()
         .expect("a package has a name");
@@ -147,7 +147,7 @@ fn manifest(folder: &str) -> Manifest {
         }
     }
     Manifest {
-        folder: folder.to_owned(),
+        directory: directory.to_owned(),
         package: package.to_owned(),
         dependencies,
     }
@@ -189,14 +189,18 @@ fn every_crate_depends_on_what_its_row_allows_and_on_nothing_else_of_ours() {
     let manifests = manifests();
     let mut complaints = Vec::new();
     for manifest in &manifests {
-        let Some((_, allowed)) = MAY_DEPEND_ON.iter().find(|(f, _)| *f == manifest.folder) else {
-            complaints.push(format!("{} has no row in MAY_DEPEND_ON", manifest.folder));
+        let Some((_, allowed)) = MAY_DEPEND_ON.iter().find(|(f, _)| *f == manifest.directory)
+        else {
+            complaints.push(format!(
+                "{} has no row in MAY_DEPEND_ON",
+                manifest.directory
+            ));
             continue;
         };
         for dependency in &manifest.dependencies {
             let ours = manifests.iter().find(|m| m.package == dependency.package);
-            if let Some(ours) = ours.filter(|ours| !allowed.contains(&ours.folder.as_str())) {
-                let (from, to) = (&manifest.folder, &ours.folder);
+            if let Some(ours) = ours.filter(|ours| !allowed.contains(&ours.directory.as_str())) {
+                let (from, to) = (&manifest.directory, &ours.directory);
                 complaints.push(format!(
                     "{from} may not depend on {to} ({})",
                     dependency.table
@@ -214,12 +218,12 @@ fn each_crate_is_tested_by_plain_cargo_test_or_by_the_gate() {
     let usual = workspace["workspace"]["default-members"].as_array();
     let usual = usual.expect("the workspace lists its default members");
     for Manifest {
-        folder, package, ..
+        directory, package, ..
     } in manifests()
     {
         let is_tool = gate::TOOLS.contains(&package.as_str());
-        let is_default = usual.contains(&Value::from(folder.as_str()));
-        assert!(is_tool || is_default, "add {folder} to default-members");
+        let is_default = usual.contains(&Value::from(directory.as_str()));
+        assert!(is_tool || is_default, "add {directory} to default-members");
     }
 }
 
@@ -251,10 +255,10 @@ fn third_party_crates_stay_with_their_owners() {
                 .iter()
                 .find(|(name, _)| name == package)
                 .map(|(_, owners)| *owners);
-            if owners.is_some_and(|owners| !owners.contains(&manifest.folder.as_str())) {
+            if owners.is_some_and(|owners| !owners.contains(&manifest.directory.as_str())) {
                 complaints.push(format!(
                     "{} may not name {package} in {table}",
-                    manifest.folder
+                    manifest.directory
                 ));
             }
         }

@@ -26,7 +26,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<AgentConfig> {
         return checker.wrong("cluster", quoted(&file.cluster), error.to_string());
     }
     if file.state_dir.as_os_str().is_empty() {
-        let why = "name a folder that only this agent uses and that survives a reboot";
+        let why = "name a directory that only this agent uses and that survives a reboot";
         return checker.wrong("state_dir", "\"\"", why);
     }
     let listen = match &file.listen {
@@ -299,10 +299,10 @@ pub(super) fn check_driver(
 
 /// The instance that a service's driver is for.
 pub(crate) fn instance_at(state_dir: &Path, service: &ServiceConfig) -> InstanceAt {
-    let folder: PathBuf = state_dir.join("services").join(service.name.as_str());
+    let directory: PathBuf = state_dir.join("services").join(service.name.as_str());
     InstanceAt {
         service: service.name.clone(),
         endpoint: service.endpoint.clone(),
-        folder,
+        directory,
     }
 }

@@ -172,7 +172,7 @@ pub struct AgentConfig {
 }
 
 impl AgentConfig {
-    /// The id under which this node's agent has joined. This reads the agent's folder.
+    /// The id under which this node's agent has joined. This reads the agent's directory.
     #[must_use]
     pub fn joined_as(&self) -> Option<tenure_core::NodeId> {
         crate::state::Identity::id_in(&self.state_dir)

@@ -68,7 +68,7 @@ impl<N: Notes> Journal<N> {
     /// Reads the journal of an instance.
     #[must_use]
     pub fn of(instance: &InstanceAt) -> Self {
-        let file = StateFile::new(&instance.folder, &instance.service, "journal");
+        let file = StateFile::new(&instance.directory, &instance.service, "journal");
         let mut entries: Entries<N> = file.latest().cloned().unwrap_or_default();
         entries.is_lost |= file.was_unreadable();
         Self { entries, file }

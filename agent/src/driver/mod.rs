@@ -142,7 +142,7 @@ pub trait CopyDriver: Send + Sync {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Capacity {
     /// Identifies the stored data. If this number changes, all earlier data are gone. 0 if unknown.
-    pub folder: u64,
+    pub directory: u64,
     /// Free bytes and total bytes. None if unknown.
     pub bytes: Option<(u64, u64)>,
     /// The load, in thousandths of the capacity.
@@ -156,8 +156,8 @@ pub struct InstanceAt {
     pub service: ServiceName,
     /// The address at which clients and the other instances reach this instance.
     pub endpoint: Endpoint,
-    /// A folder for the driver's files. The driver creates it when needed.
-    pub folder: PathBuf,
+    /// A directory for the driver's files. The driver creates it when needed.
+    pub directory: PathBuf,
 }
 
 /// A kind of driver, as the key `driver` of a service names it.

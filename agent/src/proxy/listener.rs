@@ -65,7 +65,7 @@ impl Listener {
             fs::remove_file(path)?;
         }
         let listener = UnixListener::bind(path)?;
-        // The folder decides which users may connect.
+        // The directory decides which users may connect.
         fs::set_permissions(path, fs::Permissions::from_mode(0o666))?;
         Ok(Self::Unix(listener))
     }

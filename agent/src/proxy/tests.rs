@@ -273,9 +273,9 @@ fn a_primary_that_keeps_refusing_is_held_once() {
 
 #[tokio::test]
 async fn only_an_abandoned_socket_is_replaced() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let [used, file, left] =
-        ["used", "file", "left"].map(|it| format!("{}/{it}", folder.path().display()));
+        ["used", "file", "left"].map(|it| format!("{}/{it}", directory.path().display()));
     let _first = Listener::bind(&used).unwrap();
     std::fs::write(&file, "data").unwrap();
     let (kind, mode) = (rustix::fs::FileType::Socket, rustix::fs::Mode::RWXU);

@@ -18,7 +18,7 @@ use tenure_core::{NodeId, ServiceName};
 
 use super::envelope::{self, Kind, Unsealed};
 use super::record::{PLEDGERS_MAX, ROSTER_MEMBERS_MAX, Record};
-use super::{Folder, StateError};
+use super::{Directory, StateError};
 
 const FILE: &str = "kept";
 const KIND: Kind = Kind {
@@ -57,13 +57,13 @@ impl StateFile {
     /// # Errors
     /// [`StateError`] if the file cannot be opened, has no room, or has an unknown version.
     pub(crate) fn open(
-        folder: &Folder,
+        directory: &Directory,
         boot: &str,
         node: NodeId,
         services: usize,
     ) -> Result<(Self, Option<PersistentState>), StateError> {
-        let path = folder.file(FILE);
-        let latest = match folder.read(FILE)? {
+        let path = directory.file(FILE);
+        let latest = match directory.read(FILE)? {
             Some(bytes) => latest(&path, &bytes)?,
             None => None,
         };
@@ -77,7 +77,7 @@ impl StateFile {
         let count = u64::try_from(services.max(known)).unwrap_or(u64::MAX);
         let bytes = count.saturating_mul(SERVICE_BYTES) + REST_BYTES;
         let place = bytes.next_multiple_of(PAGE);
-        make_room(folder, place)?;
+        make_room(directory, place)?;
         let file = OpenOptions::new().write(true).open(&path);
         let file = Self {
             file: file.map_err(|why| StateError::disk("open", &path, why))?,
@@ -139,10 +139,10 @@ impl StateFile {
 
 /// Gives the file its full size now. So the agent can still save its state when the disk is full. If the
 /// slots had another size, their content is copied.
-fn make_room(folder: &Folder, place: u64) -> Result<(), StateError> {
-    let path = folder.file(FILE);
+fn make_room(directory: &Directory, place: u64) -> Result<(), StateError> {
+    let path = directory.file(FILE);
     let whole = place.saturating_mul(2);
-    let old = folder.read(FILE)?.unwrap_or_default();
+    let old = directory.read(FILE)?.unwrap_or_default();
     if u64::try_from(old.len()) == Ok(whole) {
         return Ok(());
     }
@@ -153,7 +153,7 @@ fn make_room(folder: &Folder, place: u64) -> Result<(), StateError> {
         bytes.resize(bytes.len().next_multiple_of(size(place)), 0);
     }
     bytes.resize(size(whole), 0);
-    folder.replace(FILE, &bytes)?;
+    directory.replace(FILE, &bytes)?;
     let file = OpenOptions::new().write(true).open(&path);
     let file = file.map_err(|why| StateError::disk("open", &path, why))?;
     match fallocate(&file, FallocateFlags::empty(), 0, whole) {
@@ -214,18 +214,18 @@ mod tests {
         }
     }
 
-    fn open(folder: &Folder, services: usize) -> (StateFile, Option<PersistentState>) {
-        StateFile::open(folder, "boot", NodeId(3), services).unwrap()
+    fn open(directory: &Directory, services: usize) -> (StateFile, Option<PersistentState>) {
+        StateFile::open(directory, "boot", NodeId(3), services).unwrap()
     }
 
     #[test]
     fn the_state_of_an_earlier_boot_is_set_apart() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
-        open(&folder, 1).0.write(&kept(4, &["a"])).unwrap();
-        let (file, state) = StateFile::open(&folder, "next boot", NodeId(3), 1).unwrap();
+        let directory = Directory::open(place.path()).unwrap();
+        open(&directory, 1).0.write(&kept(4, &["a"])).unwrap();
+        let (file, state) = StateFile::open(&directory, "next boot", NodeId(3), 1).unwrap();
         assert_eq!((file.synced, state), (kept(4, &["a"]), None));
-        let (other_node, _) = StateFile::open(&folder, "next boot", NodeId(4), 1).unwrap();
+        let (other_node, _) = StateFile::open(&directory, "next boot", NodeId(4), 1).unwrap();
         assert_eq!(other_node.synced, PersistentState::default());
     }
 
@@ -254,15 +254,15 @@ mod tests {
     #[test]
     fn the_terms_of_a_promotion_are_kept_where_they_are_known() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
-        let (mut file, _) = open(&folder, 1);
+        let directory = Directory::open(place.path()).unwrap();
+        let (mut file, _) = open(&directory, 1);
         let mut known = kept_by_rules();
         for service in known.services.values_mut() {
             service.terms = Some((2, true));
         }
         file.write(&known).unwrap();
-        assert_eq!(open(&folder, 1).1, Some(known));
-        let bytes = folder.read(FILE).unwrap().unwrap();
+        assert_eq!(open(&directory, 1).1, Some(known));
+        let bytes = directory.read(FILE).unwrap().unwrap();
         let text = String::from_utf8_lossy(&bytes);
         assert!(
             text.contains("\"surveyed\":1,\"terms\":[2,true]}"),
@@ -273,11 +273,11 @@ mod tests {
     #[test]
     fn golden_record_of_format_version_2() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
-        let (mut file, _) = open(&folder, 1);
+        let directory = Directory::open(place.path()).unwrap();
+        let (mut file, _) = open(&directory, 1);
         file.write(&kept_by_rules()).unwrap();
-        assert_eq!(open(&folder, 1).1, Some(kept_by_rules()));
-        let bytes = folder.read(FILE).unwrap().unwrap();
+        assert_eq!(open(&directory, 1).1, Some(kept_by_rules()));
+        let bytes = directory.read(FILE).unwrap().unwrap();
         assert_eq!(bytes.len(), 90_112);
         let (blank, place) = bytes.split_at(45_056);
         assert!(
@@ -301,14 +301,14 @@ mod tests {
     #[test]
     fn a_record_of_format_version_1_is_refused() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
+        let directory = Directory::open(place.path()).unwrap();
         let body = format!("{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{SERVICES}}}");
         let mut bytes = vec![0; 8_192];
         let head = b"TENUREAK\x01\x00\x9d\x00\x00\x00\x05\xd0\x80{";
         bytes[4_096..4_114].copy_from_slice(head);
         bytes[4_114..4_114 + body.len()].copy_from_slice(body.as_bytes());
-        std::fs::write(folder.file(FILE), bytes).unwrap();
-        let refused = StateFile::open(&folder, "boot", NodeId(3), 1);
+        std::fs::write(directory.file(FILE), bytes).unwrap();
+        let refused = StateFile::open(&directory, "boot", NodeId(3), 1);
         assert!(matches!(
             refused,
             Err(StateError::UnknownVersion { found: 1, .. })
@@ -318,8 +318,8 @@ mod tests {
     #[test]
     fn no_pledger_is_saved_if_there_are_too_many() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
-        let (mut file, _) = open(&folder, 1);
+        let directory = Directory::open(place.path()).unwrap();
+        let (mut file, _) = open(&directory, 1);
         let long = |node: u64| format!("{}.{node}:65535", "h".repeat(240));
         let whom = |count: u64| {
             let whom = (1..=count)
@@ -330,43 +330,43 @@ mod tests {
             }
         };
         file.write(&whom(128)).unwrap();
-        assert_eq!(open(&folder, 1).1, Some(whom(128)));
+        assert_eq!(open(&directory, 1).1, Some(whom(128)));
         file.write(&whom(129)).unwrap();
         let without = PersistentState {
             pledgers: BTreeMap::new(),
             ..kept_by_rules()
         };
-        assert_eq!(open(&folder, 1).1, Some(without));
+        assert_eq!(open(&directory, 1).1, Some(without));
     }
 
     #[test]
     fn the_latest_record_of_the_same_boot_and_node_is_read() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
-        let (mut file, nothing) = open(&folder, 2);
+        let directory = Directory::open(place.path()).unwrap();
+        let (mut file, nothing) = open(&directory, 2);
         assert_eq!(nothing, None);
         for epoch in 1..=5 {
             file.write(&kept(epoch, &["a", "b"])).unwrap();
-            let (reopened, found) = open(&folder, 2);
+            let (reopened, found) = open(&directory, 2);
             assert_eq!(found, Some(kept(epoch, &["a", "b"])));
             file = reopened;
         }
-        let other = StateFile::open(&folder, "another boot", NodeId(3), 2).unwrap();
+        let other = StateFile::open(&directory, "another boot", NodeId(3), 2).unwrap();
         assert_eq!(other.1, None);
-        let other = StateFile::open(&folder, "boot", NodeId(4), 2).unwrap();
+        let other = StateFile::open(&directory, "boot", NodeId(4), 2).unwrap();
         assert_eq!(other.1, None);
-        assert_eq!(open(&folder, 2).1, Some(kept(5, &["a", "b"])));
+        assert_eq!(open(&directory, 2).1, Some(kept(5, &["a", "b"])));
     }
 
     #[test]
     fn a_truncated_record_falls_back_to_the_previous_one() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
-        let (mut file, _) = open(&folder, 1);
+        let directory = Directory::open(place.path()).unwrap();
+        let (mut file, _) = open(&directory, 1);
         file.write(&kept(1, &["a"])).unwrap();
-        let one = folder.read(FILE).unwrap().unwrap();
+        let one = directory.read(FILE).unwrap().unwrap();
         file.write(&kept(2, &["a"])).unwrap();
-        let both = folder.read(FILE).unwrap().unwrap();
+        let both = directory.read(FILE).unwrap().unwrap();
         let differs = (0..one.len()).filter(|at| one[*at] != both[*at]);
         let differs: Vec<usize> = differs.collect();
         // The second record, cut off anywhere, as a kill may leave it.
@@ -374,46 +374,46 @@ mod tests {
             let mut torn = both.clone();
             let rest = *cut + 1..torn.len().min(differs[differs.len() - 1] + 1);
             torn[rest.clone()].copy_from_slice(&one[rest]);
-            std::fs::write(folder.file(FILE), &torn).unwrap();
-            assert_eq!(open(&folder, 1).1, Some(kept(1, &["a"])), "cut at {cut}");
+            std::fs::write(directory.file(FILE), &torn).unwrap();
+            assert_eq!(open(&directory, 1).1, Some(kept(1, &["a"])), "cut at {cut}");
         }
-        std::fs::write(folder.file(FILE), &both).unwrap();
-        assert_eq!(open(&folder, 1).1, Some(kept(2, &["a"])));
+        std::fs::write(directory.file(FILE), &both).unwrap();
+        assert_eq!(open(&directory, 1).1, Some(kept(2, &["a"])));
     }
 
     #[test]
     fn the_file_never_grows_after_it_was_opened() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
+        let directory = Directory::open(place.path()).unwrap();
         let names: Vec<String> = (0..400)
             .map(|at| format!("{}-{at:03}", "n".repeat(59)))
             .collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let (mut file, _) = open(&folder, 2);
+        let (mut file, _) = open(&directory, 2);
         file.write(&kept(1, &["a", "b"])).unwrap();
         let largest = kept(u64::MAX / 1_000, &names);
         let error = file.write(&largest).unwrap_err();
         assert!(matches!(error, StateError::Disk { .. }), "{error}");
         // More services were configured. The saved state is still there.
-        let (mut file, found) = open(&folder, names.len());
+        let (mut file, found) = open(&directory, names.len());
         assert_eq!(found, Some(kept(1, &["a", "b"])));
-        let size = || std::fs::metadata(folder.file(FILE)).unwrap().len();
+        let size = || std::fs::metadata(directory.file(FILE)).unwrap().len();
         let before = size();
         for _ in 0..3 {
             file.write(&largest).unwrap();
         }
         assert_eq!(size(), before);
-        assert_eq!(open(&folder, names.len()).1, Some(largest));
+        assert_eq!(open(&directory, names.len()).1, Some(largest));
     }
 
     #[test]
     fn a_corrupt_file_is_ignored_and_overwritten() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
-        std::fs::write(folder.file(FILE), b"something else entirely").unwrap();
-        let (mut file, found) = open(&folder, 1);
+        let directory = Directory::open(place.path()).unwrap();
+        std::fs::write(directory.file(FILE), b"something else entirely").unwrap();
+        let (mut file, found) = open(&directory, 1);
         assert_eq!(found, None);
         file.write(&kept(1, &["a"])).unwrap();
-        assert_eq!(open(&folder, 1).1, Some(kept(1, &["a"])));
+        assert_eq!(open(&directory, 1).1, Some(kept(1, &["a"])));
     }
 }

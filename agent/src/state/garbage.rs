@@ -11,7 +11,7 @@ use tenure_garble::{fewer_cases, frugally, garbled};
 
 use super::envelope::{self, Kind, Unsealed};
 use super::record::Record;
-use super::{Folder, Identity, StateError, StateFile};
+use super::{Directory, Identity, StateError, StateFile};
 
 fn identity() -> Identity {
     Identity {
@@ -85,18 +85,18 @@ fn kept() -> impl Strategy<Value = PersistentState> {
 }
 
 /// The bytes of a file to which an agent has written two records.
-fn file_of(records: [&PersistentState; 2]) -> (tempfile::TempDir, Folder, Vec<u8>) {
+fn file_of(records: [&PersistentState; 2]) -> (tempfile::TempDir, Directory, Vec<u8>) {
     let place = tempfile::tempdir().expect("the setup works");
-    let folder = Folder::open(place.path()).expect("the setup works");
-    let (mut file, _) = StateFile::open(&folder, "boot", NodeId(3), 4).expect("the setup works");
+    let directory = Directory::open(place.path()).expect("the setup works");
+    let (mut file, _) = StateFile::open(&directory, "boot", NodeId(3), 4).expect("the setup works");
     for kept in records {
         file.write(kept).expect("the setup works");
     }
-    let bytes = folder
+    let bytes = directory
         .read("kept")
         .expect("the file is readable")
         .expect("the file exists");
-    (place, folder, bytes)
+    (place, directory, bytes)
 }
 
 const KIND: Kind = Kind {
@@ -112,22 +112,22 @@ fn the_latest_intact_record_is_used() {
     let edits = proptest::collection::vec(tenure_garble::edit(), 0..3);
     let cases = (kept(), kept(), edits);
     fewer_cases(SYNC_COST, &cases, |(one, other, edits)| {
-        let (_place, folder, mut bytes) = file_of([&one, &other]);
+        let (_place, directory, mut bytes) = file_of([&one, &other]);
         edits.iter().for_each(|edit| edit.apply(&mut bytes));
-        fs::write(folder.file("kept"), &bytes).expect("the setup works");
-        match StateFile::open(&folder, "boot", NodeId(3), 4) {
+        fs::write(directory.file("kept"), &bytes).expect("the setup works");
+        match StateFile::open(&directory, "boot", NodeId(3), 4) {
             Ok((mut file, found)) => {
                 let known = found.is_none_or(|found| found == one || found == other);
                 prop_assert!(known);
                 if edits.is_empty() {
                     let again =
-                        StateFile::open(&folder, "boot", NodeId(3), 4).expect("the setup works");
+                        StateFile::open(&directory, "boot", NodeId(3), 4).expect("the setup works");
                     prop_assert_eq!(again.1, Some(other.clone()));
                 }
                 // The agent can still save its state.
                 file.write(&other).expect("the setup works");
                 let again =
-                    StateFile::open(&folder, "boot", NodeId(3), 4).expect("the setup works");
+                    StateFile::open(&directory, "boot", NodeId(3), 4).expect("the setup works");
                 prop_assert_eq!(again.1, Some(other));
             }
             Err(refused) => prop_assert!(refused.to_string().contains("kept"), "{}", refused),
@@ -139,15 +139,15 @@ fn the_latest_intact_record_is_used() {
 #[test]
 fn an_identity_is_the_one_that_was_written_or_refused() {
     let place = tempfile::tempdir().expect("the setup works");
-    let folder = Folder::open(place.path()).expect("the setup works");
-    identity().write(&folder).expect("the setup works");
-    let written = folder.read("identity").expect("the file is readable");
+    let directory = Directory::open(place.path()).expect("the setup works");
+    identity().write(&directory).expect("the setup works");
+    let written = directory.read("identity").expect("the file is readable");
     let cases = garbled(Just(written.expect("the file exists")).boxed());
     fewer_cases(SYNC_COST, &cases, |bytes| {
         let place = tempfile::tempdir().expect("the setup works");
-        let folder = Folder::open(place.path()).expect("the setup works");
-        fs::write(folder.file("identity"), &bytes).expect("the setup works");
-        match Identity::read(&folder, "site-1", "db-1") {
+        let directory = Directory::open(place.path()).expect("the setup works");
+        fs::write(directory.file("identity"), &bytes).expect("the setup works");
+        match Identity::read(&directory, "site-1", "db-1") {
             Ok(found) => prop_assert_eq!(found, Some(identity())),
             Err(refused) => prop_assert!(refused.to_string().contains("identity"), "{}", refused),
         }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tenure_core::{Incarnation, Member, Millis, NodeId};
 
 use super::envelope::{self, Kind, Unsealed};
-use super::{Folder, StateError};
+use super::{Directory, StateError};
 
 const FILE: &str = "identity";
 const KIND: Kind = Kind {
@@ -39,17 +39,17 @@ impl Identity {
         }
     }
 
-    /// Reads the identity. None if the node has never joined from this folder.
+    /// Reads the identity. None if the node has never joined from this directory.
     ///
     /// # Errors
     /// [`StateError`] if the file is damaged, or belongs to another cluster or node.
     pub(crate) fn read(
-        folder: &Folder,
+        directory: &Directory,
         cluster: &str,
         node: &str,
     ) -> Result<Option<Self>, StateError> {
-        let path = folder.file(FILE);
-        let Some(bytes) = folder.read(FILE)? else {
+        let path = directory.file(FILE);
+        let Some(bytes) = directory.read(FILE)? else {
             return Ok(None);
         };
         let identity: Self = match envelope::unseal(&path, KIND, &bytes)? {
@@ -76,7 +76,7 @@ impl Identity {
         Ok(Some(identity))
     }
 
-    /// The node's id in the folder `state_dir`, also while an agent runs. None if no identity can be read there.
+    /// The node's id in the directory `state_dir`, also while an agent runs. None if no identity can be read there.
     pub(crate) fn id_in(state_dir: &std::path::Path) -> Option<NodeId> {
         let path = state_dir.join(FILE);
         match envelope::unseal::<Self>(&path, KIND, &fs::read(&path).ok()?) {
@@ -89,10 +89,10 @@ impl Identity {
     ///
     /// # Errors
     /// [`StateError::Disk`]. A retry is safe.
-    pub(crate) fn write(&self, folder: &Folder) -> Result<(), StateError> {
+    pub(crate) fn write(&self, directory: &Directory) -> Result<(), StateError> {
         let sealed = envelope::seal(KIND, self);
-        let bytes = sealed.map_err(|why| StateError::disk("write", &folder.file(FILE), why))?;
-        folder.replace(FILE, &bytes)
+        let bytes = sealed.map_err(|why| StateError::disk("write", &directory.file(FILE), why))?;
+        directory.replace(FILE, &bytes)
     }
 }
 
@@ -136,18 +136,18 @@ mod tests {
     #[test]
     fn only_an_intact_and_matching_identity_is_accepted() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
-        let read = || Identity::read(&folder, "site-1", "db-1");
+        let directory = Directory::open(place.path()).unwrap();
+        let read = || Identity::read(&directory, "site-1", "db-1");
         assert_eq!(read(), Ok(None));
-        identity().write(&folder).unwrap();
+        identity().write(&directory).unwrap();
         assert_eq!(read(), Ok(Some(identity())));
-        let path = folder.file(FILE);
-        let other = Identity::read(&folder, "site-2", "db-1").unwrap_err();
+        let path = directory.file(FILE);
+        let other = Identity::read(&directory, "site-2", "db-1").unwrap_err();
         assert!(
             matches!(&other, StateError::OtherCluster { found, .. } if found == "site-1"),
             "{other}"
         );
-        let other = Identity::read(&folder, "site-1", "db-2").unwrap_err();
+        let other = Identity::read(&directory, "site-1", "db-2").unwrap_err();
         assert!(
             matches!(&other, StateError::OtherNode { found, .. } if found == "db-1"),
             "{other}"

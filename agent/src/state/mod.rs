@@ -1,35 +1,35 @@
 //! The agent's files: its identity, and the state that must outlive its process.
 
+mod directory;
 mod envelope;
 mod file;
-mod folder;
 #[cfg(test)]
 mod garbage;
 mod identity;
 mod record;
 mod writer;
 
+pub(crate) use directory::Directory;
 pub(crate) use file::StateFile;
-pub(crate) use folder::Folder;
 pub(crate) use identity::{Identity, boot_id};
 pub(crate) use writer::StateWriter;
 
 use std::path::{Path, PathBuf};
 
-/// Why the agent's folder cannot be used. Nothing was changed.
+/// Why the agent's directory cannot be used. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
     /// The system returned an error.
     #[error("cannot {what} {}: {why}", path.display())]
     Disk {
-        /// The operation that failed, such as "make the folder".
+        /// The operation that failed, such as "make the directory".
         what: &'static str,
-        /// The file or folder on which the operation failed.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
         /// The operating system's error.
         why: String,
     },
-    /// Another agent uses the folder.
+    /// Another agent uses the directory.
     #[error(
         "{} is in use by another agent: every agent needs a state_dir of its own, and one is enough \
          for a node", path.display()
@@ -44,7 +44,7 @@ pub enum StateError {
          whole state_dir to the user that runs the agent (`chown -R`)", path.display()
     )]
     Exposed {
-        /// The file or folder that another user owns.
+        /// The file or directory that another user owns.
         path: PathBuf,
     },
     /// A file is damaged.
@@ -71,7 +71,7 @@ pub enum StateError {
         /// The format version that this build reads.
         known: u16,
     },
-    /// The folder belongs to another cluster.
+    /// The directory belongs to another cluster.
     #[error(
         "{} belongs to cluster {found:?}, the configuration says {expected:?}: correct cluster or \
          state_dir", path.display()
@@ -84,7 +84,7 @@ pub enum StateError {
         /// The cluster of the configuration.
         expected: String,
     },
-    /// The folder belongs to another node.
+    /// The directory belongs to another node.
     #[error(
         "{} belongs to node {found:?}, the configuration says {expected:?}: correct node or state_dir",
         path.display()

@@ -168,7 +168,7 @@ fn next(shared: &Shared) -> Option<(u64, PersistentState)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Folder, StateFile};
+    use crate::state::{Directory, StateFile};
     use tenure_core::agent::PersistentService;
     use tenure_core::{Epoch, NodeId, ServiceName};
 
@@ -190,8 +190,8 @@ mod tests {
     #[tokio::test]
     async fn the_latest_state_is_written() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
-        let open = || StateFile::open(&folder, "boot", NodeId(1), 1).unwrap();
+        let directory = Directory::open(place.path()).unwrap();
+        let open = || StateFile::open(&directory, "boot", NodeId(1), 1).unwrap();
         let mut writer = writer(open().0);
         let bound = Duration::from_secs(30);
         for epoch in 1..=100 {
@@ -217,8 +217,8 @@ mod tests {
     #[test]
     fn a_failed_write_is_reported_and_retried() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::open(place.path()).unwrap();
-        let (file, _) = StateFile::open(&folder, "boot", NodeId(1), 1).unwrap();
+        let directory = Directory::open(place.path()).unwrap();
+        let (file, _) = StateFile::open(&directory, "boot", NodeId(1), 1).unwrap();
         let mut writer = writer(file);
         let huge = (0..400).map(|at| {
             let name = format!("{}-{at:03}", "n".repeat(59));

@@ -219,7 +219,7 @@ impl Adoption {
             let at = InstanceAt {
                 service: service.clone(),
                 endpoint: endpoint.clone(),
-                folder: config.state_dir().join("adopt"),
+                directory: config.state_dir().join("adopt"),
             };
             self.log_in(driver, &at, &file).await
         };

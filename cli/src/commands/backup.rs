@@ -48,7 +48,7 @@ Example:
   tenure restore site.backup --passphrase-file passphrase --address 10.0.0.1
   tenure restore topology.toml --cluster site-1 --address 10.0.0.1")]
 pub struct RestoreArgs {
-    /// A backup, a server's data folder, or a topology file that ends in .toml [default: this server's data folder]
+    /// A backup, a server's data directory, or a topology file that ends in .toml [default: this server's data directory]
     source: Option<PathBuf>,
     /// The server's configuration file; it is written if it is missing [default: that of `tenure init`]
     #[arg(long, value_name = "FILE")]
@@ -198,7 +198,7 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
     let recovery = RestorePlan::plan(config, backup, &keys, actor)
         .await
         .map_err(CommandError::fatal)?;
-    plan.push(format!("server {server} at {} becomes the only server; the earlier content of its folder stays in {}", recovery.api(), recovery.aside.display()));
+    plan.push(format!("server {server} at {} becomes the only server; the earlier content of its directory stays in {}", recovery.api(), recovery.aside.display()));
     plan.extend(consequences(&recovery, is_secure));
     plan.iter().for_each(|it| output::remark(it));
     if !args.yes && !agreed("this restore")? {
@@ -225,7 +225,9 @@ fn is_topology(source: &Path) -> bool {
 
 async fn read(source: &Path, cluster: Option<&str>) -> Result<Backup, CommandError> {
     if source.is_dir() {
-        return Backup::of_folder(source).await.map_err(CommandError::fatal);
+        return Backup::of_directory(source)
+            .await
+            .map_err(CommandError::fatal);
     }
     if !is_topology(source) {
         return Backup::read(source).map_err(CommandError::fatal);

@@ -27,7 +27,7 @@ const PLEDGE_PORT: u16 = 7421;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 This makes the cluster's authority, and writes server.toml. Root's files go to /etc/tenure and
-/var/lib/tenure, those of other users below their home. TENURE_DIR names another folder for both.
+/var/lib/tenure, those of other users below their home. TENURE_DIR names another directory for both.
 
 Example:
   tenure init site-1 --address 10.0.0.1")]
@@ -129,7 +129,7 @@ impl Joining<'_> {
     async fn server(&self) -> Result<Exit, CommandError> {
         if self.args.out.is_some() || self.args.again {
             return Err(CommandError::invalid(
-                "--out and --again are not for servers: a server joins with an empty folder",
+                "--out and --again are not for servers: a server joins with an empty directory",
             ));
         }
         let config = self.home.server();
@@ -348,7 +348,7 @@ pub(super) fn server_text(
 
 fn has_server(home: &Home) -> CommandError {
     CommandError::invalid(format!(
-        "this machine has a server already: to start over, remove {} and its data folder",
+        "this machine has a server already: to start over, remove {} and its data directory",
         home.server().display()
     ))
 }

@@ -151,13 +151,13 @@ enum Command {
     Agent(agent::AgentArgs),
     /// Run a program on exactly one of the machines that call this
     Run(crate::run::RunArgs),
-    /// Write the man pages into a folder; the packages have them
+    /// Write the man pages into a directory; the packages have them
     #[command(hide = true)]
     Manual {
-        /// An existing folder
-        folder: std::path::PathBuf,
+        /// An existing directory
+        directory: std::path::PathBuf,
     },
-    /// Check that the state image in a data folder is readable; the server starts this
+    /// Check that the state image in a data directory is readable; the server starts this
     #[command(hide = true)]
     ProbeImage(server::ProbeImageArgs),
 }
@@ -206,10 +206,10 @@ pub async fn run(cli: Cli, context: &Context) -> Result<Exit, CommandError> {
         Command::Support(args) => support::run(args, context).await,
         Command::Rehearse(args) => rehearse::run(args, context).await,
         Command::Adopt(args) => handed_over(adopt::run(args, context).await),
-        Command::Manual { folder } => clap_mangen::generate_to(Cli::command(), &folder)
+        Command::Manual { directory } => clap_mangen::generate_to(Cli::command(), &directory)
             .map(|()| Exit::Ok)
             .map_err(|why| {
-                CommandError::local(format!("cannot write to {}: {why}", folder.display()))
+                CommandError::local(format!("cannot write to {}: {why}", directory.display()))
             }),
         Command::Ui(args) => ui::run(args, context).await,
         Command::Switchover(args) => move_primary::switchover(args, context).await,

@@ -19,35 +19,35 @@ SIGTERM or SIGINT stops the server after it has handed leadership over. A second
 SIGHUP reloads hooks, traces and backups from the configuration; a bad file changes nothing.
 Exit codes: 0 stopped, 2 the server could not start or failed, 3 the configuration is invalid.
 
-A server does not start on a copied data folder, or on one that is older than the other servers remember.
-With such a folder it could vote twice, and the cluster could lose acknowledged changes. `--accept-folder`
-accepts the folder once, and exits.
+A server does not start on a copied data directory, or on one that is older than the other servers remember.
+With such a directory it could vote twice, and the cluster could lose acknowledged changes. `--accept-directory`
+accepts the directory once, and exits.
 
 Example:
   tenure server
-  tenure server --config /etc/tenure/server.toml --accept-folder moved")]
+  tenure server --config /etc/tenure/server.toml --accept-directory moved")]
 pub struct ServerArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Accept the data folder even though it is a copy, and exit
+    /// Accept the data directory even though it is a copy, and exit
     #[arg(long, value_enum, value_name = "WHY")]
-    accept_folder: Option<Copied>,
+    accept_directory: Option<Copied>,
     #[command(flatten)]
     daemon: DaemonArgs,
 }
 
-/// The reason why a data folder is a copy.
+/// The reason why a data directory is a copy.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Copied {
-    /// The folder was moved while the server was stopped, and no server has used it since
+    /// The directory was moved while the server was stopped, and no server has used it since
     Moved,
 }
 
-/// The folder to check.
+/// The directory to check.
 #[derive(Debug, Args)]
 pub struct ProbeImageArgs {
-    /// Folder of the state image
-    folder: PathBuf,
+    /// Directory of the state image
+    directory: PathBuf,
 }
 
 pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandError> {
@@ -67,11 +67,11 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
         ));
         return Ok(Exit::Ok);
     }
-    if let Some(Copied::Moved) = args.accept_folder {
-        Server::accept_folder(&config).map_err(CommandError::fatal)?;
+    if let Some(Copied::Moved) = args.accept_directory {
+        Server::accept_directory(&config).map_err(CommandError::fatal)?;
         Home::find().hand_over()?;
-        let folder = config.data_dir().display();
-        output::remark(&format!("{folder} is accepted; start the server"));
+        let directory = config.data_dir().display();
+        output::remark(&format!("{directory} is accepted; start the server"));
         return Ok(Exit::Ok);
     }
     let config = match std::env::current_exe() {
@@ -120,9 +120,9 @@ async fn serve(
     }
 }
 
-/// Checks the image in a folder. The server that started this process reads the exit code.
+/// Checks the image in a directory. The server that started this process reads the exit code.
 pub(super) fn probe_image(args: &ProbeImageArgs) -> Result<Exit, CommandError> {
-    tenure_server::probe_image(&args.folder).map_err(CommandError::fatal)?;
+    tenure_server::probe_image(&args.directory).map_err(CommandError::fatal)?;
     output::remark("the image is intact");
     Ok(Exit::Ok)
 }

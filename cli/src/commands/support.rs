@@ -48,7 +48,7 @@ const SHOWN: [&str; 21] = [
     "on_restart",
     "on_diverged",
     "login",
-    "folder",
+    "directory",
 ];
 
 /// Where to write.

@@ -24,7 +24,7 @@ struct Demo {
 
 impl Demo {
     fn start(adjust: impl FnOnce(&mut Command) -> &mut Command) -> Self {
-        let temporary = tempfile::tempdir().expect("a folder");
+        let temporary = tempfile::tempdir().expect("a directory");
         let mut command = tenure();
         adjust(command.args(["dev", "--free-ports"]));
         command.env("TMPDIR", temporary.path());
@@ -68,11 +68,12 @@ impl Demo {
 
     /// The processes that have the demo's `TMPDIR`, or work in it. Redis overwrites its environment.
     fn processes(&self) -> Vec<String> {
-        let folder = self.temporary.path().to_string_lossy();
+        let directory = self.temporary.path().to_string_lossy();
         let is_ours = |process: &std::path::Path| {
             let environment = std::fs::read(process.join("environ")).unwrap_or_default();
             let cwd = std::fs::read_link(process.join("cwd")).unwrap_or_default();
-            String::from_utf8_lossy(&environment).contains(&*folder) || cwd.starts_with(&*folder)
+            String::from_utf8_lossy(&environment).contains(&*directory)
+                || cwd.starts_with(&*directory)
         };
         let all = std::fs::read_dir("/proc").expect("Linux").flatten();
         let ours = all.filter(|it| is_ours(&it.path()));
@@ -81,7 +82,7 @@ impl Demo {
     }
 
     fn is_gone(&self) -> bool {
-        let mut files = std::fs::read_dir(self.temporary.path()).expect("a folder");
+        let mut files = std::fs::read_dir(self.temporary.path()).expect("a directory");
         self.processes().is_empty() && files.next().is_none()
     }
 
@@ -197,7 +198,7 @@ fn a_killed_demo_leaves_nothing_even_if_a_process_is_frozen() {
 
 #[test]
 fn a_store_that_does_not_start_ends_the_demo_with_its_log() {
-    let path = tempfile::tempdir().expect("a folder");
+    let path = tempfile::tempdir().expect("a directory");
     let source = path.path().join("script.txt");
     std::fs::write(&source, "#!/bin/sh\necho no luck\n").expect("a file");
     // If this process wrote the program, a child of another test could inherit the open file, and `exec` would fail.

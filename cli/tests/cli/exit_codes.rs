@@ -52,8 +52,8 @@ fn every_shell_gets_its_completion() {
 
 #[test]
 fn an_invalid_topology_file_is_reported_before_any_request() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("t.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("t.toml");
     std::fs::write(&file, "[services.s]\nkind = \"primry\"\n").unwrap();
     let path = file.to_str().unwrap();
     let output = run(&["--server", "127.0.0.1:1", "cluster", "plan", path]);
@@ -76,8 +76,8 @@ fn server(config: &Path) -> Output {
 
 #[test]
 fn a_server_that_cannot_start_says_why() {
-    let folder = tempfile::tempdir().unwrap();
-    let config = folder.path().join("server.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let config = directory.path().join("server.toml");
     let missing = server(&config);
     assert_eq!(missing.status.code(), Some(3));
     assert!(told(&missing).contains("server.toml"), "{}", told(&missing));
@@ -86,7 +86,7 @@ fn a_server_that_cannot_start_says_why() {
     let wrong = server(&config);
     assert_eq!(wrong.status.code(), Some(3), "{}", told(&wrong));
 
-    let foreign = folder.path().join("data");
+    let foreign = directory.path().join("data");
     std::fs::create_dir(&foreign).unwrap();
     std::fs::write(foreign.join("letter.txt"), "dear").unwrap();
     let text = format!(
@@ -111,13 +111,13 @@ fn agent(config: &Path) -> Output {
 
 #[test]
 fn an_agent_that_cannot_start_says_why() {
-    let folder = tempfile::tempdir().unwrap();
-    let config = folder.path().join("agent.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let config = directory.path().join("agent.toml");
     let missing = agent(&config);
     assert_eq!(missing.status.code(), Some(3));
     assert!(told(&missing).contains("agent.toml"), "{}", told(&missing));
 
-    let letter = folder.path().join("letter.txt");
+    let letter = directory.path().join("letter.txt");
     std::fs::write(&letter, "dear").unwrap();
     let text = |node: &str| {
         format!(

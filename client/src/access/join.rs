@@ -125,7 +125,7 @@ impl Invitation {
     }
 }
 
-/// Loads the key of an earlier attempt, or saves a new key. An unwritable folder fails before the invite is used up.
+/// Loads the key of an earlier attempt, or saves a new key. An unwritable directory fails before the invite is used up.
 fn waiting_key(path: &Path) -> io::Result<PrivateKey> {
     if !path.exists() {
         secret::write(path, PrivateKey::generate()?.pem().as_bytes())?;

@@ -31,7 +31,7 @@ use tenure_proto::v1;
 ///
 /// 1. Call [`Copies::locate`], or [`Copies::place`] for an item without data.
 /// 2. Write the data with a higher version to the nodes in `writable`.
-/// 3. Call [`Copies::report`] with a checksum, the nodes that have stored it durably, and their [`Locations::folders`].
+/// 3. Call [`Copies::report`] with a checksum, the nodes that have stored it durably, and their [`Locations::directories`].
 ///
 /// The write is done once the cluster accepts the report. The same log entry marks all other copies as stale,
 /// and the cluster updates them.

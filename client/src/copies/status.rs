@@ -61,9 +61,9 @@ pub struct HolderSummary {
     /// The load of the node, in thousandths of its capacity.
     #[serde(rename = "load_permille")]
     pub load: u32,
-    /// The id of its data folder. 0 if unknown.
+    /// The id of its data directory. 0 if unknown.
     #[serde(skip)]
-    pub folder: u64,
+    pub directory: u64,
 }
 
 fn null_if_empty<S: serde::Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
@@ -240,7 +240,7 @@ fn holder(wire: v1::HolderSummary) -> HolderSummary {
         free: wire.free_bytes,
         total: wire.total_bytes,
         load: wire.load_permille,
-        folder: wire.folder,
+        directory: wire.directory,
     }
 }
 

@@ -38,8 +38,8 @@ pub struct HolderAt {
     pub zone: Option<Zone>,
     /// The address of the node's instance of the service. None if the node has no instance.
     pub endpoint: Option<Endpoint>,
-    /// The id of its data folder. 0 if unknown.
-    pub folder: u64,
+    /// The id of its data directory. 0 if unknown.
+    pub directory: u64,
 }
 
 /// The locations of items.
@@ -55,11 +55,11 @@ pub struct Locations {
 }
 
 impl Locations {
-    /// The ids of these nodes' data folders, for [`Reported::folders`](super::Reported::folders).
+    /// The ids of these nodes' data directories, for [`Reported::directories`](super::Reported::directories).
     #[must_use]
-    pub fn folders(&self, nodes: &[NodeId]) -> Vec<u64> {
-        let folder = |node| self.holders.get(node).map_or(0, |it| it.folder);
-        nodes.iter().map(folder).collect()
+    pub fn directories(&self, nodes: &[NodeId]) -> Vec<u64> {
+        let directory = |node| self.holders.get(node).map_or(0, |it| it.directory);
+        nodes.iter().map(directory).collect()
     }
 
     /// The address of a node's instance.

@@ -37,7 +37,7 @@ pub(super) fn holders(wire: Vec<v1::Holder>) -> BTreeMap<NodeId, HolderAt> {
             name: NodeName::new(&wire.name).ok(),
             zone: Zone::new(&wire.zone).ok(),
             endpoint: Endpoint::new(&wire.endpoint).ok(),
-            folder: wire.folder,
+            directory: wire.directory,
         };
         (NodeId(wire.node), at)
     };

@@ -86,11 +86,11 @@ impl Entry {
 }
 
 impl OrderBook {
-    /// A book without orders. `folder` identifies the data of the holder; 0 means unknown.
+    /// A book without orders. `directory` identifies the data of the holder; 0 means unknown.
     #[must_use]
-    pub fn new(folder: u64) -> Self {
+    pub fn new(directory: u64) -> Self {
         let status = HolderStatus {
-            folder,
+            directory,
             ..HolderStatus::default()
         };
         Self {
@@ -223,9 +223,9 @@ impl OrderBook {
     }
 
     /// Sets the number that identifies the data: see [`OrderBook::new`].
-    pub fn set_folder(&self, folder: u64) {
+    pub fn set_directory(&self, directory: u64) {
         let mut state = self.lock();
-        state.status.folder = folder;
+        state.status.directory = directory;
         state.news = true;
     }
 

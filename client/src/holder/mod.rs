@@ -35,14 +35,14 @@ pub struct HolderOptions {
     pub service: ServiceName,
     /// The address of this process for readers, writers and other holders.
     pub endpoint: Endpoint,
-    /// Identifies the data of the process. Choose a number once for each data folder, and store it there. If
+    /// Identifies the data of the process. Choose a number once for each data directory, and store it there. If
     /// the number changes, the cluster treats all copies on the node as lost. 0 means unknown: the cluster
     /// then assumes that the copies are still there.
-    pub folder: u64,
+    pub directory: u64,
 }
 
 impl HolderOptions {
-    /// The options of a holder in any cluster, whose data folder has no number.
+    /// The options of a holder in any cluster, whose data directory has no number.
     #[must_use]
     pub fn new(node: NodeName, service: ServiceName, endpoint: Endpoint) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl HolderOptions {
             weight: None,
             service,
             endpoint,
-            folder: 0,
+            directory: 0,
         }
     }
 }
@@ -61,7 +61,7 @@ setters!(HolderOptions {
     with_cluster => cluster: String,
     with_zone => zone: Option<Zone>,
     with_weight => weight: Option<u32>,
-    with_folder => folder: u64,
+    with_directory => directory: u64,
 });
 
 /// Why a holder cannot continue.
@@ -76,9 +76,9 @@ pub enum HolderError {
         /// The cluster in the options.
         expected: String,
     },
-    /// The node was removed from the cluster. To join again, start the process with an empty folder.
+    /// The node was removed from the cluster. To join again, start the process with an empty directory.
     #[error(
-        "node {node} was removed from the cluster ({reason}): start with an empty folder to join again"
+        "node {node} was removed from the cluster ({reason}): start with an empty directory to join again"
     )]
     Removed {
         /// The name of the removed node.
@@ -122,7 +122,7 @@ impl Holder {
     /// [`HolderError`]; a retry cannot help.
     pub async fn join(client: &Client, options: HolderOptions) -> Result<Self, HolderError> {
         let member = join(client, &options).await?;
-        let book = Arc::new(OrderBook::new(options.folder));
+        let book = Arc::new(OrderBook::new(options.directory));
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         let session = since.map_or(1, |since| {
             u64::try_from(since.as_micros()).unwrap_or(u64::MAX)

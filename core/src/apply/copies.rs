@@ -37,7 +37,7 @@ pub(super) fn run(
         CopiesCommand::Regain { member } => turn(change, name, *member, false),
         CopiesCommand::Rebalance(step) => rebalance(change, name, *step),
         CopiesCommand::Empty { node, accept_loss } => empty(change, name, *node, *accept_loss),
-        CopiesCommand::Renew { member, folder } => renew(change, name, *member, *folder),
+        CopiesCommand::Renew { member, directory } => renew(change, name, *member, *directory),
         batch @ (CopiesCommand::Place(_)
         | CopiesCommand::Report(_)
         | CopiesCommand::Verify(_)
@@ -162,42 +162,48 @@ fn instance(
 fn turn(change: &mut Change<'_>, name: &ServiceName, of: Member, lost: bool) -> ApplyResult {
     let node = member(change, name, of)?;
     let holder = change.state.ledger(name).and_then(|it| it.holder(node.id));
-    let Some((was, folder)) = holder.map(|holder| (holder.is_lost(), holder.folder())) else {
+    let Some((was, directory)) = holder.map(|holder| (holder.is_lost(), holder.directory())) else {
         return Ok(None);
     };
     if was != lost {
-        put_holder(change, name, node.id, lost, folder);
+        put_holder(change, name, node.id, lost, directory);
     }
     Ok(None)
 }
 
-fn put_holder(change: &mut Change<'_>, name: &ServiceName, node: NodeId, lost: bool, folder: u64) {
-    if lost || folder != 0 {
+fn put_holder(
+    change: &mut Change<'_>,
+    name: &ServiceName,
+    node: NodeId,
+    lost: bool,
+    directory: u64,
+) {
+    if lost || directory != 0 {
         let service = name.clone();
         change.put(Record::Holder(Arc::new(HolderRecord {
             service,
             node,
             lost,
-            folder,
+            directory,
         })));
     } else {
         change.delete(&Key::Holder(name.clone(), node));
     }
 }
 
-fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, folder: u64) -> ApplyResult {
+fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, directory: u64) -> ApplyResult {
     let node = member(change, name, of)?.id;
-    if folder == 0 {
+    if directory == 0 {
         let reject = Reject::new(RejectCode::Invalid, Subject::instance(name, node));
-        return Err(reject.detail(Detail::FolderIdZero));
+        return Err(reject.detail(Detail::DirectoryIdZero));
     }
     let Some(ledger) = change.state.ledger_mut(name) else {
         return Ok(None);
     };
     let known = ledger
         .holder(node)
-        .map_or(0, crate::copies::HolderState::folder);
-    if known == folder {
+        .map_or(0, crate::copies::HolderState::directory);
+    if known == directory {
         return Ok(None);
     }
     let held = if known == 0 {
@@ -205,7 +211,7 @@ fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, folder: u64) -
     } else {
         ledger.items_on(node)
     };
-    drop(ledger.renew(node, folder));
+    drop(ledger.renew(node, directory));
     touch(change, name, held);
     change.touched.push(Key::Holder(name.clone(), node));
     Ok(None)

@@ -293,14 +293,14 @@ impl Restore {
                 api,
             },
         )?;
-        // The server gets a new data folder, and may get a new key.
+        // The server gets a new data directory, and may get a new key.
         if let Some(own) = state
             .servers
             .get(&server)
             .filter(|it| it.status == ServerStatus::Admitted)
         {
             let unbound = ServerRecord {
-                folder_id: None,
+                directory_id: None,
                 ..(**own).clone()
             };
             state.put(Record::Server(Arc::new(unbound)));

@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
     match command {
         Command::AdmitServer { id, raft, api } => admit(change, *id, raft, api),
-        Command::BindServer { id, folder_id } => bind(change, *id, *folder_id),
+        Command::BindServer { id, directory_id } => bind(change, *id, *directory_id),
         Command::RetireServer { id } => retire(change, *id),
         other => unreachable!("{other:?} is not a command on servers"),
     }
@@ -26,10 +26,10 @@ pub(super) fn admit(
     raft: &Endpoint,
     api: &Endpoint,
 ) -> ApplyResult {
-    let folder_id = match change.state.servers.get(&id) {
+    let directory_id = match change.state.servers.get(&id) {
         Some(known) if known.status == ServerStatus::Retired => return Err(used(id)),
         Some(known) if (&known.raft, &known.api) == (raft, api) => return Ok(None),
-        Some(known) => known.folder_id,
+        Some(known) => known.directory_id,
         None => {
             within_limit(Subject::Servers, change.state.servers.len(), SERVERS_MAX)?;
             None
@@ -39,7 +39,7 @@ pub(super) fn admit(
         id,
         raft: raft.clone(),
         api: api.clone(),
-        folder_id,
+        directory_id,
         status: ServerStatus::Admitted,
         modified: change.revision,
     };
@@ -47,14 +47,17 @@ pub(super) fn admit(
     Ok(None)
 }
 
-fn bind(change: &mut Change<'_>, id: ServerId, folder_id: u128) -> ApplyResult {
+fn bind(change: &mut Change<'_>, id: ServerId, directory_id: u128) -> ApplyResult {
     let known = admitted(change, id)?;
-    match known.folder_id {
-        Some(bound) if bound == folder_id => Ok(None),
-        Some(_) => Err(Reject::new(RejectCode::FolderMismatch, Subject::Server(id))),
+    match known.directory_id {
+        Some(bound) if bound == directory_id => Ok(None),
+        Some(_) => Err(Reject::new(
+            RejectCode::DirectoryMismatch,
+            Subject::Server(id),
+        )),
         None => {
             let server = ServerRecord {
-                folder_id: Some(folder_id),
+                directory_id: Some(directory_id),
                 modified: change.revision,
                 ..(*known).clone()
             };

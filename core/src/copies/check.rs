@@ -164,7 +164,7 @@ mod tests {
                 checksum: Checksum::new(&[1]).ok(),
                 size: 10,
                 holders: on,
-                folders: Vec::new(),
+                directories: Vec::new(),
             };
             assert!(ledger.report(&[reported]).unwrap()[0].is_ok());
         }

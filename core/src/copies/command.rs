@@ -96,7 +96,7 @@ pub enum CopiesCommand {
         /// The node, in the incarnation that reported the id.
         #[n(0)] member: Member,
         /// The id of the node's data; not 0.
-        #[n(1)] folder: u64,
+        #[n(1)] directory: u64,
     },
     /// Start, pause, resume or end a rebalance.
     #[n(11)] Rebalance(#[n(0)] RebalanceStep),

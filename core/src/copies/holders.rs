@@ -17,7 +17,7 @@ pub struct HolderState {
     pub(super) items: SlotSet,
     pub(super) fresh: u64,
     pub(super) fresh_bytes: u64,
-    pub(super) folder: u64,
+    pub(super) directory: u64,
 }
 
 impl HolderState {
@@ -53,8 +53,8 @@ impl HolderState {
 
     /// The id of its data, as the node last reported it. 0 before the first report.
     #[must_use]
-    pub fn folder(&self) -> u64 {
-        self.folder
+    pub fn directory(&self) -> u64 {
+        self.directory
     }
 
     /// Whether the node's fresh copies count towards the wanted number.
@@ -154,7 +154,7 @@ impl Holders {
             items: SlotSet::default(),
             fresh: 0,
             fresh_bytes: 0,
-            folder: 0,
+            directory: 0,
         });
         self.by_node.insert(node, number);
         Ok(())

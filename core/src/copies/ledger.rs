@@ -334,10 +334,14 @@ impl Ledger {
     }
 
     /// Restores the id of a node's data from its record. This changes no copy.
-    pub(crate) fn set_folder(&mut self, node: NodeId, folder: u64) -> Result<(), CopiesRefusal> {
+    pub(crate) fn set_directory(
+        &mut self,
+        node: NodeId,
+        directory: u64,
+    ) -> Result<(), CopiesRefusal> {
         let number = self.holders.number(node)?;
         if let Some(holder) = self.holders.get_mut(number) {
-            holder.folder = folder;
+            holder.directory = directory;
         }
         Ok(())
     }
@@ -347,13 +351,13 @@ impl Ledger {
     ///
     /// # Errors
     /// [`CopiesRefusal::NoSuchNode`].
-    pub fn renew(&mut self, node: NodeId, folder: u64) -> Result<(), CopiesRefusal> {
+    pub fn renew(&mut self, node: NodeId, directory: u64) -> Result<(), CopiesRefusal> {
         let number = self.holders.number(node)?;
-        let known = self.holders.get(number).map_or(0, HolderState::folder);
+        let known = self.holders.get(number).map_or(0, HolderState::directory);
         if let Some(holder) = self.holders.get_mut(number) {
-            holder.folder = folder;
+            holder.directory = directory;
         }
-        if known == 0 || known == folder {
+        if known == 0 || known == directory {
             return Ok(());
         }
         for slot in self.slots_of(number) {

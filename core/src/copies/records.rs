@@ -26,7 +26,7 @@ pub struct HolderRecord {
     /// Whether the node is lost. Its copies are then neither read nor counted.
     #[n(2)] pub lost: bool,
     /// The id of its data, as the node last reported it. 0 before the first report.
-    #[n(3)] pub folder: u64,
+    #[n(3)] pub directory: u64,
 }
 
 /// A running or paused rebalance.

@@ -272,7 +272,7 @@ impl PartialEq for Ledger {
     fn eq(&self, other: &Self) -> bool {
         let holders = |ledger: &Self| -> Vec<_> {
             let stand = |holder: &HolderState| {
-                let ways = (holder.is_lost(), holder.is_draining(), holder.folder());
+                let ways = (holder.is_lost(), holder.is_draining(), holder.directory());
                 (holder.node(), holder.zone().cloned(), holder.weight(), ways)
             };
             ledger.holders().map(stand).collect()

@@ -26,10 +26,10 @@ pub struct Reported {
     #[n(4)] pub size: u64,
     /// The nodes that have stored this version completely and durably.
     #[n(5)] pub holders: Vec<NodeId>,
-    /// For each of `holders`, the id of its data folder when the write began. A node that has another folder by now
-    /// does not count. With 0 or without an entry, the node counts whatever its folder.
+    /// For each of `holders`, the id of its data directory when the write began. A node that has another directory by now
+    /// does not count. With 0 or without an entry, the node counts whatever its directory.
     #[cbor(default, skip_if = "Vec::is_empty")]
-    #[n(6)] pub folders: Vec<u64>,
+    #[n(6)] pub directories: Vec<u64>,
 }
 
 /// The result of an accepted report.
@@ -189,9 +189,9 @@ impl Ledger {
         let mut usable = 0_usize;
         for (at, node) in report.holders.iter().enumerate() {
             let number = self.holder_number(&report.item, row, *node)?;
-            let now = self.holders.get(number).map(super::HolderState::folder);
+            let now = self.holders.get(number).map(super::HolderState::directory);
             let is_replaced = report
-                .folders
+                .directories
                 .get(at)
                 .is_some_and(|it| *it != 0 && Some(*it) != now);
             if !is_replaced && !holders.contains(&number) {
@@ -288,7 +288,7 @@ impl Ledger {
 
     /// Checks a report. Returns true for a new write, and false for nodes that caught up.
     fn check_report(&self, report: &Reported, row: &Row) -> Result<bool, CopiesRefusal> {
-        check_copies(report.holders.len().max(report.folders.len()))?;
+        check_copies(report.holders.len().max(report.directories.len()))?;
         let (item, actual) = (report.item.clone(), row.version);
         if report.version < actual || report.version == 0 {
             let given = report.version;

@@ -71,7 +71,7 @@ pub enum Detail {
     /// The request's number is below its own `first_incomplete`.
     #[n(27)] RequestTooOld,
     /// The id of a holder's data is 0.
-    #[n(28)] FolderIdZero,
+    #[n(28)] DirectoryIdZero,
     /// The leader heard another agent of the node this long ago.
     #[n(29)] AgentHeard(#[n(0)] Millis),
     /// The leader was elected this long ago, and may still hear another agent.

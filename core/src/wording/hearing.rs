@@ -21,7 +21,7 @@ impl fmt::Display for NodeTrouble {
             Self::SecondAgent { ago } => write!(
                 f,
                 "another agent tried to speak for it {} ago and was refused: two agents have this node \
-                 name, or a copied state folder; give each its own",
+                 name, or a copied state directory; give each its own",
                 seconds(ago)
             ),
         }

@@ -49,7 +49,7 @@ fn predicate(code: RejectCode) -> &'static str {
         RejectCode::NeverPrimary => "must never be primary (preference 0)",
         RejectCode::BadInSyncSet => "cannot have this in-sync set",
         RejectCode::ServerIdUsed => "was removed, and its id is never used again",
-        RejectCode::FolderMismatch => "now has another data folder",
+        RejectCode::DirectoryMismatch => "now has another data directory",
         RejectCode::UnknownClient => "is not registered (any more)",
         RejectCode::RequestSettled => "has settled this request already",
         RejectCode::RequestWindowFull => "has too many requests under way",
@@ -82,7 +82,7 @@ fn advice(reject: &Reject) -> &'static str {
         (RejectCode::NotInSync, _) => {
             "choose one of the in-sync set, or accept the loss explicitly"
         }
-        (RejectCode::FolderMismatch, _) => {
+        (RejectCode::DirectoryMismatch, _) => {
             "remove it, and add it again with an id that was never used"
         }
         (RejectCode::HolderHasCopies, _) => {
@@ -179,10 +179,10 @@ impl fmt::Display for Detail {
             Self::RequestTooOld => {
                 write!(f, "a request cannot be older than the first incomplete one")
             }
-            Self::FolderIdZero => write!(f, "the id of its data must not be 0"),
+            Self::DirectoryIdZero => write!(f, "the id of its data must not be 0"),
             Self::AgentHeard(ago) => write!(
                 f,
-                "it was heard {ago} ago; two agents have this node name, or a copied state folder: \
+                "it was heard {ago} ago; two agents have this node name, or a copied state directory: \
                  give each its own"
             ),
             Self::LeaderIsNew(ago) => write!(

@@ -30,7 +30,7 @@ impl fmt::Display for Problem {
             } => write!(
                 f,
                 "its log differs from the leader's: it has entry {entry}, server {leader}'s log ends at \
-                 {leader_entry}. Run `tenure raft remove {server}` and add a server with an empty folder \
+                 {leader_entry}. Run `tenure raft remove {server}` and add a server with an empty directory \
                  and a new id"
             ),
             Self::Behind { applied, committed } => write!(
@@ -133,7 +133,7 @@ impl fmt::Display for Problem {
             Self::DiskSlow(sync) => write!(
                 f,
                 "its disk takes {sync} or more for a sync, which delays elections and failovers; give its data \
-                 folder a faster disk"
+                 directory a faster disk"
             ),
             Self::TooFewVoters(voters) => write!(
                 f,
@@ -184,9 +184,9 @@ impl fmt::Display for Problem {
                  restart its agent",
                 aside(tail)
             ),
-            Self::FolderLost(why) => write!(
+            Self::DirectoryLost(why) => write!(
                 f,
-                "its data folder is gone ({why}), so it cannot start again; replace this server before you stop another"
+                "its data directory is gone ({why}), so it cannot start again; replace this server before you stop another"
             ),
             Self::MoreInstances(count) => {
                 write!(

@@ -32,7 +32,7 @@ fn commands() -> Vec<Command> {
         Command::SetSettings { expected, history_max: 9, clients_max: 9 },
         Command::RaiseFeatureLevel { from: 1, to: 1 },
         admit(9, 9),
-        Command::BindServer { id: ServerId(3), folder_id: 1 },
+        Command::BindServer { id: ServerId(3), directory_id: 1 },
         Command::RetireServer { id: ServerId(3) },
         add_node("x"),
         Command::UpdateNode { node: named("a"), expected, zone: None, labels: none(), weight: 1 },
@@ -75,7 +75,7 @@ fn all() -> Vec<(String, Command)> {
     let copies = [
         Copies::Place(none()), Copies::Report(none()), Copies::Remove(none()), Copies::Verify(none()),
         Copies::Accept(none()), Copies::Assign(none()), Copies::Drop(none()), Copies::Dropped(none()),
-        Copies::Lose { member }, Copies::Regain { member }, Copies::Renew { member, folder: 1 },
+        Copies::Lose { member }, Copies::Regain { member }, Copies::Renew { member, directory: 1 },
         Copies::Empty { node: NodeId(1), accept_loss: true }, Copies::Rebalance(RebalanceStep::Start),
     ];
     let invite = invite(99, AccessRole::Admin, "x", &[]);

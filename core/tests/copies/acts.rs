@@ -37,7 +37,7 @@ impl World {
             checksum: Some(sum(of)),
             size: self.dice.below(5_000),
             holders: holders.clone(),
-            folders: Vec::new(),
+            directories: Vec::new(),
         };
         let answers = self
             .step(true, "write", |ledger| ledger.report(&[reported]))
@@ -225,7 +225,7 @@ impl World {
             checksum: Some(sum(of)),
             size: 0,
             holders: vec![transfer.to],
-            folders: Vec::new(),
+            directories: Vec::new(),
         };
         let answers = self
             .step(false, "caught up", |ledger| ledger.report(&[reported]))

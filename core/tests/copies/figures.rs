@@ -38,7 +38,7 @@ fn write(of: u64, version: u64, holders: Vec<NodeId>) -> Reported {
         checksum,
         size: 1 << 20,
         holders,
-        folders: Vec::new(),
+        directories: Vec::new(),
     }
 }
 

@@ -76,7 +76,7 @@ fn wrote(item: &str, replaces: u64, holders: &[NodeId]) -> Reported {
         checksum: Some(sum(replaces + 1)),
         size: 1_000,
         holders: holders.to_vec(),
-        folders: Vec::new(),
+        directories: Vec::new(),
     }
 }
 

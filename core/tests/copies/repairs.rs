@@ -64,7 +64,7 @@ pub(super) fn carry_out(ledger: &mut Ledger, plan: &RepairPlan) {
             checksum,
             size: 0,
             holders,
-            folders: Vec::new(),
+            directories: Vec::new(),
         };
         let answers = ledger.report(&[report]).unwrap();
         assert!(answers[0].is_ok(), "{answers:?}");

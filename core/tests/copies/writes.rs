@@ -402,7 +402,7 @@ fn with_a() -> Ledger {
 fn a_write_needs_a_checksum_and_counts_no_disk_that_was_replaced() {
     let mut ledger = with_a();
     let write = Reported {
-        folders: vec![7; 3],
+        directories: vec![7; 3],
         ..wrote("a", 0, &nodes([1, 2, 3]))
     };
     let bare = Reported {

@@ -1,4 +1,4 @@
-//! One example of every reason, in the text files of this folder: its JSON, its sentence and its stored bytes.
+//! One example of every reason, in the text files of this directory: its JSON, its sentence and its stored bytes.
 //!
 //! To add an example, add a paragraph with its JSON, and run the test with `TENURE_WRITE_GOLDEN=1`. A sentence may
 //! change freely. Other JSON breaks clients, and other bytes break servers of another version.

@@ -69,7 +69,7 @@ impl Generator<'_> {
             2..4 => CopiesCommand::Regain { member },
             _ => CopiesCommand::Renew {
                 member,
-                folder: self.dice.below(3),
+                directory: self.dice.below(3),
             },
         }
     }
@@ -136,7 +136,7 @@ impl Generator<'_> {
             checksum: sum(self.dice),
             size: self.dice.below(100),
             holders,
-            folders: Vec::new(),
+            directories: Vec::new(),
         }
     }
 

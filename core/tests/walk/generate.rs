@@ -150,7 +150,7 @@ impl Generator<'_> {
             0..2 => admit(id.0, self.dice.below(2)),
             2..4 => Command::BindServer {
                 id,
-                folder_id: self.dice.below(2).into(),
+                directory_id: self.dice.below(2).into(),
             },
             _ => Command::RetireServer { id },
         }

@@ -21,19 +21,19 @@ const API: [&str; 8] = [
 ];
 const RAFT: [&str; 1] = ["tenure/raft/v1/raft.proto"];
 
-/// Writes generated code into a folder.
+/// Writes generated code into a directory.
 type Generate = fn(&Path) -> Result<(), Box<dyn Error>>;
 
-/// Each folder with generated code, and the function that fills it.
-const FOLDERS: [(&str, Generate); 2] = [
+/// Each directory with generated code, and the function that fills it.
+const DIRECTORIES: [(&str, Generate); 2] = [
     ("proto/src/generated", protocol),
     ("benches/versus_etcd/generated", bench),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    FOLDERS
+    DIRECTORIES
         .iter()
-        .try_for_each(|(folder, generate)| generate(&in_root(folder)))
+        .try_for_each(|(directory, generate)| generate(&in_root(directory)))
 }
 
 /// A path in the repository.
@@ -81,13 +81,13 @@ mod tests {
 
     #[test]
     fn the_generated_code_is_current() {
-        for (folder, generate) in FOLDERS {
+        for (directory, generate) in DIRECTORIES {
             let temp = tempfile::tempdir().expect("temp");
             generate(temp.path()).expect("generated");
             for entry in fs::read_dir(temp.path()).expect("list") {
                 let name = entry.expect("entry").file_name();
                 let new = fs::read(temp.path().join(&name)).expect("new");
-                let kept = fs::read(in_root(folder).join(&name)).unwrap_or_default();
+                let kept = fs::read(in_root(directory).join(&name)).unwrap_or_default();
                 assert!(
                     new == kept,
                     "{} is out of date: run `cargo run -p tenure-generate`",

@@ -41,7 +41,7 @@ impl TryFrom<v1::ServerRecord> for ServerRecord {
             id: server_id("id", wire.id)?,
             raft: field::endpoint("raft", &wire.raft)?,
             api: field::endpoint("api", &wire.api)?,
-            folder_id: wire.bound.then_some(0),
+            directory_id: wire.bound.then_some(0),
             status: status("status", wire.status)?,
             modified: Revision(wire.modified),
         })
@@ -54,8 +54,8 @@ impl From<&ServerRecord> for v1::ServerRecord {
             id: server.id.0,
             raft: server.raft.as_str().to_owned(),
             api: server.api.as_str().to_owned(),
-            // In an open cluster, a client with the folder's id could pose as the server. So the message omits the id.
-            bound: server.folder_id.is_some(),
+            // In an open cluster, a client with the directory's id could pose as the server. So the message omits the id.
+            bound: server.directory_id.is_some(),
             status: v1::ServerStatus::from(server.status).into(),
             modified: server.modified.0,
         }

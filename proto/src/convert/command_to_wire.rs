@@ -94,7 +94,7 @@ fn kind(asked: &Command) -> Result<Kind, NotOnWire> {
         Command::NoteReturn { .. } => Err(NotOnWire("the command that notes a return")),
         Command::BeginEra { .. } | Command::Adopt { .. } => Err(NotOnWire("a command that recovers from a lost log")),
         Command::AdmitServer { .. } => Err(NotOnWire("the command that admits a server")),
-        Command::BindServer { .. } => Err(NotOnWire("the command that binds a server to its folder")),
+        Command::BindServer { .. } => Err(NotOnWire("the command that binds a server to its directory")),
         Command::RetireServer { .. } => Err(NotOnWire("the command that retires a server")),
         Command::Copies { .. } => Err(NotOnWire("a command on copies, which has its own calls")),
         Command::Access(_) => Err(NotOnWire("a command on access, which has its own calls")),

@@ -91,7 +91,7 @@ impl TryFrom<v1::HolderStatus> for HolderStatus {
 
     fn try_from(wire: v1::HolderStatus) -> Result<Self, ParseError> {
         Ok(Self {
-            folder: wire.folder,
+            directory: wire.directory,
             free: wire.free_bytes,
             total: wire.total_bytes,
             load: wire.load_permille,
@@ -103,7 +103,7 @@ impl TryFrom<v1::HolderStatus> for HolderStatus {
 impl From<&HolderStatus> for v1::HolderStatus {
     fn from(holder: &HolderStatus) -> Self {
         Self {
-            folder: holder.folder,
+            directory: holder.directory,
             free_bytes: holder.free,
             total_bytes: holder.total,
             load_permille: holder.load,

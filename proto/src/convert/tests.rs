@@ -105,7 +105,7 @@ fn commands_between_servers_have_no_api_message() {
     };
     let bind = Command::BindServer {
         id: ServerId(1),
-        folder_id: 1,
+        directory_id: 1,
     };
     let promote = Command::Promote {
         service: sample::service(),

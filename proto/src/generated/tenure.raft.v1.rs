@@ -51,18 +51,18 @@ pub struct Identity {
     pub from: u64,
     #[prost(uint64, tag = "3")]
     pub to: u64,
-    /// The random id of the sender's data folder.
+    /// The random id of the sender's data directory.
     #[prost(bytes = "bytes", tag = "4")]
-    pub folder_id: ::prost::bytes::Bytes,
+    pub directory_id: ::prost::bytes::Bytes,
     /// The position of the sender's own log.
     #[prost(message, optional, tag = "5")]
     pub reached: ::core::option::Option<Reached>,
-    /// The latest log position that the sender has seen from the receiver. If the receiver's data folder does
+    /// The latest log position that the sender has seen from the receiver. If the receiver's data directory does
     /// not reach this position, it is an old copy, and the receiver refuses.
     #[prost(message, optional, tag = "6")]
     pub seen: ::core::option::Option<Seen>,
     /// The sender's log position that the receiver last returned in `HelloResponse.seen`. By returning it, the
-    /// sender confirms that its data folder is no old copy.
+    /// sender confirms that its data directory is no old copy.
     #[prost(message, optional, tag = "7")]
     pub vouched: ::core::option::Option<Reached>,
     /// Only for a removed server: when an operator restored the caller's cluster, in milliseconds since 1970.
@@ -85,9 +85,9 @@ pub struct Reached {
 /// The latest log position that one server has seen from a peer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Seen {
-    /// The id of the peer's data folder.
+    /// The id of the peer's data directory.
     #[prost(bytes = "bytes", tag = "1")]
-    pub folder_id: ::prost::bytes::Bytes,
+    pub directory_id: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "2")]
     pub reached: ::core::option::Option<Reached>,
 }
@@ -103,13 +103,13 @@ pub struct HelloResponse {
     #[prost(uint64, tag = "2")]
     pub server: u64,
     #[prost(bytes = "bytes", tag = "3")]
-    pub folder_id: ::prost::bytes::Bytes,
+    pub directory_id: ::prost::bytes::Bytes,
     /// Whether this server has a log or a vote.
     #[prost(bool, tag = "4")]
     pub formed: bool,
-    /// The id of the caller's data folder, as this server's state records it. Empty if the state has none.
+    /// The id of the caller's data directory, as this server's state records it. Empty if the state has none.
     #[prost(bytes = "bytes", tag = "5")]
-    pub known_folder_id: ::prost::bytes::Bytes,
+    pub known_directory_id: ::prost::bytes::Bytes,
     /// Whether the caller's id was retired.
     #[prost(bool, tag = "6")]
     pub retired: bool,
@@ -119,7 +119,7 @@ pub struct HelloResponse {
     /// The position of this server's log.
     #[prost(message, optional, tag = "8")]
     pub reached: ::core::option::Option<Reached>,
-    /// The latest log position that this server has seen from the caller. If the caller's data folder does not
+    /// The latest log position that this server has seen from the caller. If the caller's data directory does not
     /// reach this position, it is an old copy, and the caller stops.
     #[prost(message, optional, tag = "9")]
     pub seen: ::core::option::Option<Seen>,

@@ -391,7 +391,7 @@ pub struct ServerRecord {
     pub raft: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub api: ::prost::alloc::string::String,
-    /// Whether the server was seen, and is bound to its data folder.
+    /// Whether the server was seen, and is bound to its data directory.
     #[prost(bool, tag = "4")]
     pub bound: bool,
     #[prost(enumeration = "ServerStatus", tag = "5")]
@@ -2911,7 +2911,7 @@ pub struct RaftStatusResponse {
     pub sync_p99_us: ::core::option::Option<u64>,
     #[prost(string, tag = "15")]
     pub cluster: ::prost::alloc::string::String,
-    /// The space on the disk of the data folder.
+    /// The space on the disk of the data directory.
     #[prost(uint64, tag = "16")]
     pub free_bytes: u64,
     #[prost(uint64, tag = "17")]
@@ -2919,9 +2919,9 @@ pub struct RaftStatusResponse {
     /// The shortest of the latest three syncs of the log.
     #[prost(uint64, tag = "18")]
     pub sync_ms: u64,
-    /// Why the server cannot find its data folder. Empty if it can.
+    /// Why the server cannot find its data directory. Empty if it can.
     #[prost(string, tag = "19")]
-    pub folder_lost: ::prost::alloc::string::String,
+    pub directory_lost: ::prost::alloc::string::String,
     /// The age of the latest scheduled backup. Absent unless the next one is overdue.
     #[prost(uint64, optional, tag = "20")]
     pub late_backup_ms: ::core::option::Option<u64>,
@@ -4666,7 +4666,7 @@ pub struct InstanceStatus {
 pub struct HolderStatus {
     /// Identifies its data. If the number changes, the leader treats all its copies as lost. 0 means unknown.
     #[prost(uint64, tag = "1")]
-    pub folder: u64,
+    pub directory: u64,
     /// The space for copies.
     #[prost(uint64, optional, tag = "2")]
     pub free_bytes: ::core::option::Option<u64>,
@@ -5594,9 +5594,9 @@ pub struct Holder {
     /// The address of its instance of the service.
     #[prost(string, tag = "4")]
     pub endpoint: ::prost::alloc::string::String,
-    /// The id of its data folder, for `ReportedItem.folders`. 0 if unknown.
+    /// The id of its data directory, for `ReportedItem.directories`. 0 if unknown.
     #[prost(uint64, tag = "5")]
-    pub folder: u64,
+    pub directory: u64,
 }
 /// The location of an item, or the reason why there is none.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5675,10 +5675,10 @@ pub struct ReportedItem {
     /// missing here as stale.
     #[prost(uint64, repeated, tag = "6")]
     pub holders: ::prost::alloc::vec::Vec<u64>,
-    /// For each of `holders`, its `Holder.folder` when the write began. A node whose disk was replaced since then does not
-    /// count. With 0 or without an entry, the node counts whatever its folder.
+    /// For each of `holders`, its `Holder.directory` when the write began. A node whose disk was replaced since then does not
+    /// count. With 0 or without an entry, the node counts whatever its directory.
     #[prost(uint64, repeated, tag = "7")]
-    pub folders: ::prost::alloc::vec::Vec<u64>,
+    pub directories: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportCopiesRequest {
@@ -5914,9 +5914,9 @@ pub struct HolderSummary {
     pub total_bytes: ::core::option::Option<u64>,
     #[prost(uint32, tag = "12")]
     pub load_permille: u32,
-    /// The id of its data folder. 0 if unknown.
+    /// The id of its data directory. 0 if unknown.
     #[prost(uint64, tag = "13")]
-    pub folder: u64,
+    pub directory: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepairStatus {
@@ -6212,7 +6212,7 @@ pub struct EmptyHolderResponse {
 pub struct AcceptCopiesRequest {
     #[prost(string, tag = "1")]
     pub service: ::prost::alloc::string::String,
-    /// At most 4,096. `replaces` and `folders` are ignored.
+    /// At most 4,096. `replaces` and `directories` are ignored.
     #[prost(message, repeated, tag = "2")]
     pub items: ::prost::alloc::vec::Vec<ReportedItem>,
     #[prost(string, tag = "3")]

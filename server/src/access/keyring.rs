@@ -1,4 +1,4 @@
-//! A server's secrets, in `access` in its data folder: its own login, and the keys of the authorities.
+//! A server's secrets, in `access` in its data directory: its own login, and the keys of the authorities.
 //!
 //! They never enter log, image or snapshot. Functions that change them wait for the disk.
 

@@ -16,7 +16,7 @@ use crate::clock;
 use crate::config::backup::Schedule;
 use crate::consensus::Consensus;
 
-/// The longest pause between two looks at the folder, and before a retry.
+/// The longest pause between two looks at the directory, and before a retry.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// The bytes of a backup's file. Checkpoints wait until the stream is dropped.
@@ -87,8 +87,8 @@ impl Standing {
     pub(crate) fn late(&self) -> Option<(Millis, String)> {
         let age = Millis(clock::wall().0.saturating_sub(self.latest.0));
         let overdue = age.0 > 2 * self.every.0.max(LOOK_EVERY.as_millis() as u64);
-        let hangs =
-            overdue.then(|| "the server has no quorum, or its folder for backups hangs".to_owned());
+        let hangs = overdue
+            .then(|| "the server has no quorum, or its directory for backups hangs".to_owned());
         Some((age, self.error.clone().or(hangs)?))
     }
 }
@@ -126,17 +126,17 @@ impl Writer {
         }
     }
 
-    /// The name has a part of the data folder's id. Without it, a server that has lost its folder would replace the
+    /// The name has a part of the data directory's id. Without it, a server that has lost its directory would replace the
     /// backups that could bring it back.
     fn prefix(&self) -> String {
         let (cluster, id) = (self.consensus.cluster(), self.consensus.id());
-        let folder = self
+        let directory = self
             .consensus
             .links()
             .peers
-            .seen_folder_id(id.0)
+            .seen_directory_id(id.0)
             .unwrap_or_default();
-        format!("{cluster}-{id}-{:08x}-", folder as u32)
+        format!("{cluster}-{id}-{:08x}-", directory as u32)
     }
 
     async fn write_if_due(&self, standing: &mut Standing) -> io::Result<()> {
@@ -178,7 +178,7 @@ impl Writer {
     }
 }
 
-/// One server's backups in a folder, the oldest first.
+/// One server's backups in a directory, the oldest first.
 fn list(dir: &std::path::Path, prefix: &str) -> io::Result<Vec<(Timestamp, PathBuf)>> {
     let named = |why: io::Error| io::Error::other(format!("{}: {why}", dir.display()));
     fs::create_dir_all(dir).map_err(named)?;

@@ -26,7 +26,7 @@ pub(crate) struct AccessConfig {
 }
 
 impl ServerConfig {
-    /// Whether the server has an identity, or makes one at its start. This reads the data folder.
+    /// Whether the server has an identity, or makes one at its start. This reads the data directory.
     #[must_use]
     pub fn is_secure(&self) -> bool {
         self.access.authority_file.is_some()
@@ -40,7 +40,7 @@ impl ServerConfig {
         ServerConfig::login_file_in(&self.data_dir)
     }
 
-    /// Where a server with this data folder has its login.
+    /// Where a server with this data directory has its login.
     #[must_use]
     pub fn login_file_in(data_dir: &Path) -> PathBuf {
         data_dir.join("access/login.pem")
@@ -52,7 +52,7 @@ impl ServerConfig {
         ServerConfig::authority_keys_file_in(&self.data_dir)
     }
 
-    /// Where a server with this data folder keeps the private keys of the authorities.
+    /// Where a server with this data directory keeps the private keys of the authorities.
     #[must_use]
     pub fn authority_keys_file_in(data_dir: &Path) -> PathBuf {
         data_dir.join("access/authority.pem")

@@ -107,7 +107,7 @@ impl Checker<'_> {
             return self.wrong(
                 "data_dir",
                 "\"\"",
-                "name a folder that only this server uses",
+                "name a directory that only this server uses",
             );
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Duties of the leader that do not concern roles:
 //!
-//! - It records servers and their data folders.
+//! - It records servers and their data directories.
 //! - It completes interrupted changes of the group.
 //! - It removes expired pins and pauses.
 
@@ -79,7 +79,7 @@ pub(crate) async fn run(consensus: Consensus) {
             tracing::error!(
                 server = %consensus.id(),
                 "this server was removed from the cluster and its id is never used again: stop it, or add it \
-                 again with an empty data folder and a new id"
+                 again with an empty data directory and a new id"
             );
         }
         tokio::select! {
@@ -140,7 +140,7 @@ fn commands(
         let peer = &known.peer;
         match state.servers().get(&peer.id) {
             Some(record)
-                if record.status == ServerStatus::Retired || record.folder_id.is_some() => {}
+                if record.status == ServerStatus::Retired || record.directory_id.is_some() => {}
             Some(_) => due.extend(bind(consensus, peer.id)),
             None => {
                 // Parsing cannot fail here: invalid endpoints were refused when the server was configured.
@@ -176,8 +176,8 @@ fn commands(
 }
 
 fn bind(consensus: &Consensus, id: ServerId) -> Option<Command> {
-    let folder_id = consensus.links().peers.seen_folder_id(id.0)?;
-    Some(Command::BindServer { id, folder_id })
+    let directory_id = consensus.links().peers.seen_directory_id(id.0)?;
+    Some(Command::BindServer { id, directory_id })
 }
 
 /// Completes changes of the group that this leader or an earlier one began.

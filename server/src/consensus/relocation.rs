@@ -27,7 +27,7 @@ pub(super) async fn relocate(consensus: &Consensus, peer: Peer) -> Result<(), Me
     let missing = |what: &str, at: &str, why: LinkError| {
         MembershipError::Invalid(format!(
             "server {id} was not found at {at}, its new {what} address: {why}. Start it there first, with its \
-             data folder"
+             data directory"
         ))
     };
     let links = consensus.links();

@@ -1,4 +1,4 @@
-//! Keeps the log within a budget of bytes, and measures the disk of the data folder.
+//! Keeps the log within a budget of bytes, and measures the disk of the data directory.
 //!
 //! The Raft core counts only entries, and one entry may have 1 MiB. So by itself it would let the log fill any disk.
 
@@ -19,7 +19,7 @@ const EVERY: Duration = Duration::from_millis(250);
 /// the segment that it writes.
 const LOG_BYTES: (u64, u64) = (33 << 20, 512 << 20);
 
-/// The disk of this server's data folder.
+/// The disk of this server's data directory.
 pub(crate) struct Space {
     log: LogReader,
     /// The free and the total bytes at the latest measurement, or why it failed.
@@ -32,7 +32,7 @@ impl Space {
         Self { log, measured }
     }
 
-    /// The latest measurement. The error says why the data folder cannot be found.
+    /// The latest measurement. The error says why the data directory cannot be found.
     pub(crate) fn disk(&self) -> Result<DiskUsage, String> {
         let (free, total) = lock(&self.measured).clone()?;
         let sync = Millis(
@@ -46,7 +46,7 @@ impl Space {
     }
 }
 
-/// Looks the folder up by its path. Open files would go on working after somebody has deleted the folder.
+/// Looks the directory up by its path. Open files would go on working after somebody has deleted the directory.
 fn measure(log: &LogReader) -> Result<(u64, u64), String> {
     let failed = |why: io::Error| format!("{}: {why}", log.dir().display());
     let mut files = std::fs::read_dir(log.dir()).map_err(failed)?;
@@ -95,7 +95,7 @@ async fn make_way(consensus: &Consensus) {
         .await;
         let Ok(Ok(said)) = asked else { continue };
         let (free, total, sync) = (said.free_bytes, said.total_bytes, Millis(said.sync_ms));
-        if said.folder_lost.is_empty() && !(DiskUsage { free, total, sync }).is_full() {
+        if said.directory_lost.is_empty() && !(DiskUsage { free, total, sync }).is_full() {
             let handed = consensus.transfer_leader(Some(other.peer.id)).await;
             return tracing::warn!(server = %consensus.id(), ?handed, "the disk is full: handing leadership over");
         }

@@ -116,7 +116,7 @@ impl Sessions {
     /// Opens a session. An earlier session of the same member ends, and the member gets the reason.
     ///
     /// While the member's own process is heard, another process is refused. Otherwise a forger, or an agent
-    /// with a copied state folder, could take a healthy primary down.
+    /// with a copied state directory, could take a healthy primary down.
     ///
     /// After a restart this server knows no session, and the first process gets the place. In an open cluster,
     /// that process may be a stranger. In a secure cluster, the process needs the node's key.

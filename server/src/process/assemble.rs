@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config as RaftConfig, SnapshotPolicy};
 use tenure_proto::net::{Acceptor, Listener};
-use tenure_storage::{Checkpoints, DataFolder, FolderHistory, OpenError, Storage};
+use tenure_storage::{Checkpoints, DataDirectory, DirectoryHistory, OpenError, Storage};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -29,9 +29,9 @@ pub(super) type Ended = Option<Result<(), String>>;
 
 /// What a server has open on disk.
 pub(super) struct Opened {
-    pub(super) folder: DataFolder,
+    pub(super) directory: DataDirectory,
     pub(super) store: Storage,
-    pub(super) past: FolderHistory,
+    pub(super) past: DirectoryHistory,
 }
 
 /// The parts that run on the runtime of consensus.
@@ -48,22 +48,22 @@ pub(super) async fn assemble(
     config: ServerConfig,
     own: Peer,
     Opened {
-        folder,
+        directory,
         store,
         past,
     }: Opened,
     listener: Listener,
 ) -> Result<Parts, StartError> {
-    let (id, folder_id) = (config.server.0, folder.folder_id());
+    let (id, directory_id) = (config.server.0, directory.directory_id());
     let listener = adopt(listener)?;
-    let known = Arc::new(RollbackGuard::new(folder_id, store.log.reader(), past));
+    let known = Arc::new(RollbackGuard::new(directory_id, store.log.reader(), past));
     let listed = config.servers.iter();
     let access = super::secure::access(&config, &own.api, &store.reader).await?;
     let acceptor = access.as_ref().map(|it| it.raft_acceptor());
     let peers = Peers::new(
         config.cluster.clone(),
         id,
-        folder_id,
+        directory_id,
         store.reader.clone(),
         config.timing.election_max,
         known,
@@ -88,7 +88,7 @@ pub(super) async fn assemble(
     let (end, ended) = watch::channel(None);
     tokio::spawn(watch_end(raft.clone(), end.clone()));
     tokio::spawn(positions(links.clone(), raft.clone()));
-    tokio::spawn(watch_past(folder, peers, hub.clone(), end.clone()));
+    tokio::spawn(watch_past(directory, peers, hub.clone(), end.clone()));
     tokio::spawn(dismiss_old_servers(links.clone(), store.reader.clone()));
     let consensus = Consensus::new(
         config.cluster.clone(),
@@ -110,7 +110,9 @@ pub(super) async fn assemble(
     tokio::spawn(async move {
         let mark = config.formed_file();
         let servers = with_own(config.servers, &own);
-        if let Err(why) = formation::form_once(id, folder_id, &servers, &raft, &links, mark).await {
+        if let Err(why) =
+            formation::form_once(id, directory_id, &servers, &raft, &links, mark).await
+        {
             tracing::error!(server = id, "{why}");
             end.send_replace(Some(Err(why)));
         }
@@ -229,10 +231,10 @@ async fn watch_control(task: JoinHandle<()>, end: watch::Sender<Ended>) {
     }
 }
 
-/// Ends the server when another server has seen a log position that this data folder does not contain, or when a restore
+/// Ends the server when another server has seen a log position that this data directory does not contain, or when a restore
 /// has replaced it.
 async fn watch_past(
-    folder: DataFolder,
+    directory: DataDirectory,
     peers: Arc<Peers>,
     hub: Arc<HeartbeatHub>,
     end: watch::Sender<Ended>,
@@ -240,7 +242,7 @@ async fn watch_past(
     let why = tokio::select! {
         why = hub.dismissal.reason() => why,
         why = peers.rollback.outdated() => {
-            let (path, server) = (folder.path().to_owned(), peers.id());
+            let (path, server) = (directory.path().to_owned(), peers.id());
             OpenError::Outdated { path, server, why }.to_string()
         }
     };

@@ -10,7 +10,7 @@
 //! | `network` | openraft's network traits on top of links |
 //! | `service` | the server side of a stream |
 //! | `snapshot` | sends snapshots in chunks, beside the stream |
-//! | `rollback`, `positions` | keep a server from running on an old data folder |
+//! | `rollback`, `positions` | keep a server from running on an old data directory |
 //! | `relay` | carries heartbeats from followers to the leader, and grants back |
 //! | `keys` | hands the keys of authorities to other servers |
 //! | `leadership` | the current leader, as plain values |

@@ -1,7 +1,7 @@
 //! What this server knows of the other servers, and the checks of their identity.
 //!
-//! Both ends of a link check the other's cluster, id and data folder. A server is refused when its id was
-//! removed. It is also refused when its data folder is not the one it was first seen with. In both cases it
+//! Both ends of a link check the other's cluster, id and data directory. A server is refused when its id was
+//! removed. It is also refused when its data directory is not the one it was first seen with. In both cases it
 //! has forgotten its votes.
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use super::Raft;
 use super::backoff::Backoff;
 use super::refusal::PeerRefusal;
 use super::rollback::RollbackGuard;
-use super::wire::{folder_id_to_wire, parse_folder_id};
+use super::wire::{directory_id_to_wire, parse_directory_id};
 use crate::access::Access;
 use crate::lock;
 
@@ -32,8 +32,8 @@ use crate::lock;
 pub(crate) struct Hello {
     /// Whether the server has a log or a vote.
     pub(crate) formed: bool,
-    /// The data folder that the server's state has on record for this server.
-    pub(crate) known_folder_id: Option<u128>,
+    /// The data directory that the server's state has on record for this server.
+    pub(crate) known_directory_id: Option<u128>,
     /// Whether the server's state says that this server was removed.
     pub(crate) retired: bool,
     /// The highest feature level that the server supports.
@@ -44,12 +44,12 @@ pub(crate) struct Hello {
 pub(crate) struct Peers {
     cluster: String,
     id: u64,
-    folder_id: u128,
+    directory_id: u128,
     reader: StateReader,
     raft: OnceLock<Raft>,
     /// The addresses of the other servers, from the configuration.
     configured: BTreeMap<u64, String>,
-    /// The data folders that other servers reported.
+    /// The data directories that other servers reported.
     seen: Mutex<BTreeMap<u64, u128>>,
     /// When the latest append or heartbeat of a leader arrived.
     pub(super) led_at: Mutex<Instant>,
@@ -81,7 +81,7 @@ impl Peers {
     pub(crate) fn new(
         cluster: String,
         id: u64,
-        folder_id: u128,
+        directory_id: u128,
         reader: StateReader,
         quiet: Duration,
         rollback: Arc<RollbackGuard>,
@@ -94,7 +94,7 @@ impl Peers {
             rollback,
             cluster,
             id,
-            folder_id,
+            directory_id,
             reader,
             raft: OnceLock::new(),
             seen: Mutex::default(),
@@ -200,7 +200,7 @@ impl Peers {
             from: self.id,
             to: target,
             feature_level: Settings::FEATURE_LEVEL_SUPPORTED,
-            folder_id: folder_id_to_wire(self.folder_id),
+            directory_id: directory_id_to_wire(self.directory_id),
             reached: Some(self.rollback.reached()),
             seen: self.rollback.seen(target),
             vouched: self.rollback.vouched(target),
@@ -233,13 +233,15 @@ impl Peers {
     /// Answers another server's hello.
     pub(crate) fn describe(&self, asker: u64, formed: bool) -> pb::HelloResponse {
         let known = self.record(asker);
-        let known_folder_id = known.as_ref().and_then(|record| record.folder_id);
+        let known_directory_id = known.as_ref().and_then(|record| record.directory_id);
         pb::HelloResponse {
             cluster: self.cluster.clone(),
             server: self.id,
-            folder_id: folder_id_to_wire(self.folder_id),
+            directory_id: directory_id_to_wire(self.directory_id),
             formed,
-            known_folder_id: known_folder_id.map(folder_id_to_wire).unwrap_or_default(),
+            known_directory_id: known_directory_id
+                .map(directory_id_to_wire)
+                .unwrap_or_default(),
             retired: known.is_some_and(|record| record.status == ServerStatus::Retired),
             feature_level: Settings::FEATURE_LEVEL_SUPPORTED,
             reached: Some(self.rollback.reached()),
@@ -252,13 +254,14 @@ impl Peers {
         let identity = identity.ok_or(PeerRefusal::Nameless)?;
         let from = identity.from;
         self.check_addressed(identity)?;
-        let folder_id = parse_folder_id(&identity.folder_id).ok_or(PeerRefusal::Nameless)?;
-        self.check_known(from, Some(folder_id))?;
+        let directory_id =
+            parse_directory_id(&identity.directory_id).ok_or(PeerRefusal::Nameless)?;
+        self.check_known(from, Some(directory_id))?;
         let (reached, vouched) = (identity.reached.as_ref(), identity.vouched.as_ref());
-        self.rollback.admits(from, folder_id, reached, vouched)?;
+        self.rollback.admits(from, directory_id, reached, vouched)?;
         // Without this, an old server would get votes after a seal, and lead.
         self.check_level(from, identity.feature_level)?;
-        lock(&self.seen).insert(from, folder_id);
+        lock(&self.seen).insert(from, directory_id);
         Ok(from)
     }
 
@@ -318,16 +321,16 @@ impl Peers {
         answer: &pb::HelloResponse,
     ) -> Result<Hello, PeerRefusal> {
         self.check_found(target, &answer.cluster, answer.server)?;
-        let folder_id = parse_folder_id(&answer.folder_id).ok_or(PeerRefusal::Nameless)?;
-        self.check_known(target, Some(folder_id))?;
+        let directory_id = parse_directory_id(&answer.directory_id).ok_or(PeerRefusal::Nameless)?;
+        self.check_known(target, Some(directory_id))?;
         self.check_level(target, answer.feature_level)?;
         self.rollback.is_seen(target, answer.seen.as_ref(), true)?;
         self.rollback
-            .sees(target, folder_id, answer.reached.as_ref());
-        lock(&self.seen).insert(target, folder_id);
+            .sees(target, directory_id, answer.reached.as_ref());
+        lock(&self.seen).insert(target, directory_id);
         Ok(Hello {
             formed: answer.formed,
-            known_folder_id: parse_folder_id(&answer.known_folder_id),
+            known_directory_id: parse_directory_id(&answer.known_directory_id),
             retired: answer.retired,
             feature_level: answer.feature_level,
         })
@@ -347,16 +350,20 @@ impl Peers {
     ///
     /// A retired server is accepted until it has left the membership. Its vote may be needed to commit the
     /// change that removes it.
-    pub(crate) fn check_known(&self, id: u64, folder_id: Option<u128>) -> Result<(), PeerRefusal> {
+    pub(crate) fn check_known(
+        &self,
+        id: u64,
+        directory_id: Option<u128>,
+    ) -> Result<(), PeerRefusal> {
         let Some(record) = self.record(id) else {
             return Ok(());
         };
         if record.status == ServerStatus::Retired && self.address(id).is_none() {
             return Err(PeerRefusal::Retired(id));
         }
-        match (record.folder_id, folder_id) {
-            (Some(bound), Some(folder_id)) if bound != folder_id => {
-                Err(PeerRefusal::OtherFolder(id))
+        match (record.directory_id, directory_id) {
+            (Some(bound), Some(directory_id)) if bound != directory_id => {
+                Err(PeerRefusal::OtherDirectory(id))
             }
             (Some(_), Some(_)) | (Some(_), None) | (None, _) => Ok(()),
         }
@@ -367,10 +374,10 @@ impl Peers {
             .read_aside(|state| state.servers().get(&ServerId(id)).cloned())
     }
 
-    /// The data folder that a server reported last.
-    pub(crate) fn seen_folder_id(&self, id: u64) -> Option<u128> {
+    /// The data directory that a server reported last.
+    pub(crate) fn seen_directory_id(&self, id: u64) -> Option<u128> {
         if id == self.id {
-            return Some(self.folder_id);
+            return Some(self.directory_id);
         }
         lock(&self.seen).get(&id).copied()
     }

@@ -54,8 +54,8 @@ async fn swap_positions(links: &Links, id: u64, address: &str) {
     let ask = Ask::Reached(true);
     match links.link(id, address).call(ask, WITHIN).await {
         Ok(Answer::Reached(answer)) => {
-            if let Some(folder_id) = peers.seen_folder_id(id) {
-                peers.rollback.sees(id, folder_id, Some(&answer));
+            if let Some(directory_id) = peers.seen_directory_id(id) {
+                peers.rollback.sees(id, directory_id, Some(&answer));
             }
         }
         Ok(other) => {

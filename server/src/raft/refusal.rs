@@ -28,23 +28,23 @@ pub(crate) enum PeerRefusal {
     /// The server's id was removed from the cluster.
     #[error(
         "server {0} was removed from the cluster and its id is never used again: stop it, or add it again \
-         with an empty data folder and a new id"
+         with an empty data directory and a new id"
     )]
     Retired(u64),
-    /// The server comes with another data folder than the first time.
+    /// The server comes with another data directory than the first time.
     #[error(
-        "server {0} came with another data folder than before, so it has forgotten its votes: put the right \
-         folder back, or remove server {0} and add it again with a new id"
+        "server {0} came with another data directory than before, so it has forgotten its votes: put the right \
+         directory back, or remove server {0} and add it again with a new id"
     )]
-    OtherFolder(u64),
+    OtherDirectory(u64),
     /// The server does not understand commands that the cluster uses.
     #[error(
         "server {id} supports feature level {theirs}, but the cluster uses level {ours}: run a newer version \
          of the program there"
     )]
     TooOld { id: u64, theirs: u32, ours: u32 },
-    /// This server runs on an old copy of its data folder.
-    #[error("this server runs on an old copy of its data folder: {0}")]
+    /// This server runs on an old copy of its data directory.
+    #[error("this server runs on an old copy of its data directory: {0}")]
     Outdated(String),
     /// The server has restarted since it last identified itself.
     #[error("server {0} has restarted and must identify itself again")]

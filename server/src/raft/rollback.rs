@@ -1,30 +1,30 @@
 //! The log position of each server, as the other servers have seen it.
 //!
-//! Without this a server could run on an old copy of its data folder. It would vote twice in one term, and
+//! Without this a server could run on an old copy of its data directory. It would vote twice in one term, and
 //! could elect a leader that lacks acknowledged changes. So every server remembers the positions of the
-//! others, and sends each its own when they connect. A server stops when its folder does not contain the
-//! position that another has seen. See `tenure_storage::FolderHistory` for how a folder records its history.
+//! others, and sends each its own when they connect. A server stops when its directory does not contain the
+//! position that another has seen. See `tenure_storage::DirectoryHistory` for how a directory records its history.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use tenure_proto::raft as pb;
-use tenure_storage::{FolderHistory, LogReader, Reached, Seen, work};
+use tenure_storage::{DirectoryHistory, LogReader, Reached, Seen, work};
 use tokio::sync::watch;
 
 use super::refusal::PeerRefusal;
-use super::wire::{folder_id_to_wire, parse_folder_id};
+use super::wire::{directory_id_to_wire, parse_directory_id};
 use crate::lock;
 
 /// This server's own history, and the positions of the others.
 pub(crate) struct RollbackGuard {
-    folder_id: u128,
+    directory_id: u128,
     log: LogReader,
-    past: FolderHistory,
+    past: DirectoryHistory,
     others: Mutex<BTreeMap<u64, Seen>>,
     /// The latest start of each other server, as it is on disk.
     kept: Mutex<BTreeMap<u64, u64>>,
-    /// Positions of this server that others have seen and that its folder contains, by the other server's id.
+    /// Positions of this server that others have seen and that its directory contains, by the other server's id.
     vouched: Mutex<BTreeMap<u64, Reached>>,
     /// Why this server must stop. None while it may run.
     outdated: watch::Sender<Option<String>>,
@@ -35,10 +35,10 @@ impl RollbackGuard {
         &self.log
     }
 
-    pub(crate) fn new(folder_id: u128, log: LogReader, past: FolderHistory) -> RollbackGuard {
+    pub(crate) fn new(directory_id: u128, log: LogReader, past: DirectoryHistory) -> RollbackGuard {
         let others = past.others();
         RollbackGuard {
-            folder_id,
+            directory_id,
             log,
             kept: Mutex::new(starts(&others)),
             others: Mutex::new(others),
@@ -57,12 +57,12 @@ impl RollbackGuard {
     pub(super) fn seen(&self, id: u64) -> Option<pb::Seen> {
         let seen = *lock(&self.others).get(&id)?;
         Some(pb::Seen {
-            folder_id: folder_id_to_wire(seen.folder_id),
+            directory_id: directory_id_to_wire(seen.directory_id),
             reached: Some(reached_to_wire(seen.reached)),
         })
     }
 
-    /// The position of this server that `to` has seen and that this folder contains.
+    /// The position of this server that `to` has seen and that this directory contains.
     pub(super) fn vouched(&self, to: u64) -> Option<pb::Reached> {
         lock(&self.vouched).get(&to).copied().map(reached_to_wire)
     }
@@ -71,7 +71,7 @@ impl RollbackGuard {
     /// other at its own address. Otherwise the report cannot stop this server: it could come from a stranger.
     ///
     /// # Errors
-    /// [`PeerRefusal::Outdated`] when this server's folder does not contain that position. With `asked` this
+    /// [`PeerRefusal::Outdated`] when this server's directory does not contain that position. With `asked` this
     /// server then stops.
     pub(super) fn is_seen(
         &self,
@@ -82,8 +82,9 @@ impl RollbackGuard {
         if let Some(why) = &*self.outdated.borrow() {
             return Err(PeerRefusal::Outdated(why.clone()));
         }
-        // A position in another folder says nothing about this one.
-        let seen = seen.filter(|seen| parse_folder_id(&seen.folder_id) == Some(self.folder_id));
+        // A position in another directory says nothing about this one.
+        let seen =
+            seen.filter(|seen| parse_directory_id(&seen.directory_id) == Some(self.directory_id));
         let Some(seen) = seen.and_then(|seen| seen.reached.as_ref()) else {
             lock(&self.vouched).remove(&by);
             return Ok(());
@@ -94,14 +95,14 @@ impl RollbackGuard {
             return Ok(());
         }
         let why = format!(
-            "server {by} has seen batch {} of this server's log, and this folder does not contain it",
+            "server {by} has seen batch {} of this server's log, and this directory does not contain it",
             seen.batch
         );
         if !asked {
             return Err(PeerRefusal::Outdated(why));
         }
         if let Err(error) = self.past.outdate(&why) {
-            tracing::error!(%error, "the data folder could not be marked as outdated");
+            tracing::error!(%error, "the data directory could not be marked as outdated");
         }
         self.outdated.send_replace(Some(why.clone()));
         Err(PeerRefusal::Outdated(why))
@@ -116,13 +117,16 @@ impl RollbackGuard {
     pub(super) fn admits(
         &self,
         id: u64,
-        folder_id: u128,
+        directory_id: u128,
         now: Option<&pb::Reached>,
         vouched: Option<&pb::Reached>,
     ) -> Result<(), PeerRefusal> {
         let now = reached(now.ok_or(PeerRefusal::Nameless)?);
         let others = lock(&self.others);
-        match others.get(&id).filter(|seen| seen.folder_id == folder_id) {
+        match others
+            .get(&id)
+            .filter(|seen| seen.directory_id == directory_id)
+        {
             Some(Seen { reached: last, .. })
                 if last.start != now.start && vouched.map(reached) != Some(*last) =>
             {
@@ -133,20 +137,20 @@ impl RollbackGuard {
     }
 
     /// Notes the position of a server that this one has asked.
-    pub(super) fn sees(&self, id: u64, folder_id: u128, now: Option<&pb::Reached>) {
+    pub(super) fn sees(&self, id: u64, directory_id: u128, now: Option<&pb::Reached>) {
         let Some(now) = now.map(reached) else { return };
         let mut others = lock(&self.others);
         let seen = others.entry(id).or_insert(Seen {
-            folder_id,
+            directory_id,
             reached: now,
         });
         // Answers may arrive out of order.
-        let is_older = seen.folder_id == folder_id
+        let is_older = seen.directory_id == directory_id
             && seen.reached.start == now.start
             && seen.reached.batch > now.batch;
         if !is_older {
             *seen = Seen {
-                folder_id,
+                directory_id,
                 reached: now,
             };
         }

@@ -22,13 +22,13 @@ pub(crate) struct Malformed(&'static str);
 
 type Parsed<T> = Result<T, Malformed>;
 
-/// The id of a data folder. None when the bytes are not one.
-pub(crate) fn parse_folder_id(bytes: &[u8]) -> Option<u128> {
+/// The id of a data directory. None when the bytes are not one.
+pub(crate) fn parse_directory_id(bytes: &[u8]) -> Option<u128> {
     bytes.try_into().ok().map(u128::from_be_bytes)
 }
 
-pub(crate) fn folder_id_to_wire(folder_id: u128) -> Bytes {
-    folder_id.to_be_bytes().to_vec().into()
+pub(crate) fn directory_id_to_wire(directory_id: u128) -> Bytes {
+    directory_id.to_be_bytes().to_vec().into()
 }
 
 pub(crate) fn vote_to_wire(vote: &Vote) -> pb::Vote {

@@ -93,7 +93,7 @@ pub fn wrote(name: &str, replaces: u64, holders: &[u64]) -> v1::ReportedItem {
         checksum: sum(name, replaces + 1).into(),
         size: 10,
         holders: holders.to_vec(),
-        folders: Vec::new(),
+        directories: Vec::new(),
     }
 }
 

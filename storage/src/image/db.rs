@@ -14,8 +14,8 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use super::ImageError;
+use crate::directory::sync_directory;
 use crate::error::DiskError;
-use crate::folder::sync_folder;
 
 const SEGMENT_BYTES: usize = 8 << 20;
 const _: () = assert!(
@@ -33,23 +33,23 @@ pub struct Db {
     path: PathBuf,
 }
 
-/// Whether the folder has a database.
-pub fn exists(folder: &Path) -> bool {
-    folder.join(FILE).exists() || folder.join(CONF).exists()
+/// Whether the directory has a database.
+pub fn exists(directory: &Path) -> bool {
+    directory.join(FILE).exists() || directory.join(CONF).exists()
 }
 
 impl Db {
-    /// Opens the database in `folder`. Creates a durable one when there is none.
-    pub fn open(folder: &Path) -> Result<Self, ImageError> {
-        let fresh = !exists(folder);
+    /// Opens the database in `directory`. Creates a durable one when there is none.
+    pub fn open(directory: &Path) -> Result<Self, ImageError> {
+        let fresh = !exists(directory);
         let sled = sled::Config::new()
-            .path(folder)
+            .path(directory)
             .segment_size(SEGMENT_BYTES)
             .cache_capacity(CACHE_BYTES)
             .flush_every_ms(None)
             .open()
-            .map_err(|e| failed("open", folder, &e))?;
-        let path = folder.join(FILE);
+            .map_err(|e| failed("open", directory, &e))?;
+        let path = directory.join(FILE);
         let file = File::options()
             .read(true)
             .write(true)
@@ -58,16 +58,16 @@ impl Db {
         let db = Self {
             sled,
             file,
-            path: folder.to_owned(),
+            path: directory.to_owned(),
         };
         if fresh {
             db.make_durable()?;
-            sync_creation(folder)?;
+            sync_creation(directory)?;
         }
         Ok(db)
     }
 
-    /// The database's folder.
+    /// The database's directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -140,38 +140,38 @@ fn failed(what: &'static str, path: &Path, error: &sled::Error) -> ImageError {
     }
 }
 
-fn sync_creation(folder: &Path) -> Result<(), ImageError> {
+fn sync_creation(directory: &Path) -> Result<(), ImageError> {
     for name in [CONF, FILE] {
-        let path = folder.join(name);
+        let path = directory.join(name);
         if path.exists() {
             File::open(&path)
                 .and_then(|file| file.sync_all())
                 .map_err(|e| DiskError::new("sync", &path, e))?;
         }
     }
-    sync_folder(folder)?;
-    if let Some(parent) = folder.parent() {
-        sync_folder(parent)?;
+    sync_directory(directory)?;
+    if let Some(parent) = directory.parent() {
+        sync_directory(parent)?;
     }
     Ok(())
 }
 
-/// Renames a damaged image, so that it can be examined, and creates an empty folder in its place. Returns the
+/// Renames a damaged image, so that it can be examined, and creates an empty directory in its place. Returns the
 /// new path, or `None` when there was no image.
-pub fn set_aside(folder: &Path) -> Result<Option<PathBuf>, DiskError> {
-    let aside = if folder.exists() {
+pub fn set_aside(directory: &Path) -> Result<Option<PathBuf>, DiskError> {
+    let aside = if directory.exists() {
         let aside = (1u32..)
-            .map(|n| folder.with_extension(format!("damaged-{n}")))
+            .map(|n| directory.with_extension(format!("damaged-{n}")))
             .find(|path| !path.exists())
             .expect("not all numbers are taken");
-        fs::rename(folder, &aside).map_err(|e| DiskError::new("rename", folder, e))?;
+        fs::rename(directory, &aside).map_err(|e| DiskError::new("rename", directory, e))?;
         Some(aside)
     } else {
         None
     };
-    fs::create_dir(folder).map_err(|e| DiskError::new("create folder", folder, e))?;
-    if let Some(parent) = folder.parent() {
-        sync_folder(parent)?;
+    fs::create_dir(directory).map_err(|e| DiskError::new("create directory", directory, e))?;
+    if let Some(parent) = directory.parent() {
+        sync_directory(parent)?;
     }
     Ok(aside)
 }

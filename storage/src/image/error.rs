@@ -19,7 +19,7 @@ pub enum ImageError {
     Database {
         /// What was tried, as a verb.
         what: &'static str,
-        /// The image's folder.
+        /// The image's directory.
         path: PathBuf,
         /// The database's answer.
         why: String,
@@ -27,34 +27,34 @@ pub enum ImageError {
     /// Bytes in the image differ from what was written there.
     #[error("the image {} is damaged: {subject}: {what}", path.display())]
     Damaged {
-        /// The image's folder.
+        /// The image's directory.
         path: PathBuf,
         /// Which row or part.
         subject: String,
         /// What was found there, and what was expected.
         what: String,
     },
-    /// The image was written in another data folder.
+    /// The image was written in another data directory.
     #[error(
-        "the image {} belongs to another data folder (store {found:032x}, expected {expected:032x}). \
+        "the image {} belongs to another data directory (store {found:032x}, expected {expected:032x}). \
          Put the right one back", path.display()
     )]
     Foreign {
-        /// The image's folder.
+        /// The image's directory.
         path: PathBuf,
-        /// The id of the data folder that the image names.
+        /// The id of the data directory that the image names.
         found: u128,
-        /// The id of this data folder.
+        /// The id of this data directory.
         expected: u128,
     },
     /// Entries are missing between the image and the log.
     #[error(
         "the image {} is at {}, but the log starts after {purged}: the entries between them are \
          gone. The log is unchanged. Remove this server from the cluster and add it again with an \
-         empty folder and a new server id", path.display(), at(applied)
+         empty directory and a new server id", path.display(), at(applied)
     )]
     BehindLog {
-        /// The image's folder.
+        /// The image's directory.
         path: PathBuf,
         /// The last entry that the image includes.
         applied: Option<LogId>,
@@ -64,7 +64,7 @@ pub enum ImageError {
     /// The image is damaged, and the log does not have every entry to rebuild it.
     #[error(
         "{damage}. It cannot be rebuilt here: the log starts after {purged}. The log is unchanged. \
-         Remove this server from the cluster and add it again with an empty folder and a new server id"
+         Remove this server from the cluster and add it again with an empty directory and a new server id"
     )]
     CannotRebuild {
         /// What is wrong with the image.

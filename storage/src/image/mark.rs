@@ -7,8 +7,8 @@
 use std::path::Path;
 
 use super::ImageError;
+use crate::directory::FileKind;
 use crate::error::{DiskError, OpenError};
-use crate::folder::FileKind;
 
 const FILE: FileKind = FileKind {
     name: "checkpoint",
@@ -18,23 +18,23 @@ const FILE: FileKind = FileKind {
 };
 
 /// Records that `checkpoint` is durable. The record itself is durable when this returns.
-pub fn remember(folder: &Path, checkpoint: u64) -> Result<(), DiskError> {
-    FILE.write(folder, |_| Ok(checkpoint)).map(drop)
+pub fn remember(directory: &Path, checkpoint: u64) -> Result<(), DiskError> {
+    FILE.write(directory, |_| Ok(checkpoint)).map(drop)
 }
 
 /// When the last checkpoint became durable.
-pub fn time(folder: &Path) -> Option<std::time::SystemTime> {
-    folder.join(FILE.name).metadata().ok()?.modified().ok()
+pub fn time(directory: &Path) -> Option<std::time::SystemTime> {
+    directory.join(FILE.name).metadata().ok()?.modified().ok()
 }
 
 /// Refuses an image at checkpoint `found` when a later checkpoint was durable.
-pub fn check(folder: &Path, found: u64) -> Result<(), ImageError> {
+pub fn check(directory: &Path, found: u64) -> Result<(), ImageError> {
     let damaged = |subject: String, what: String| ImageError::Damaged {
-        path: folder.to_owned(),
+        path: directory.to_owned(),
         subject,
         what,
     };
-    let last: u64 = match FILE.read(folder) {
+    let last: u64 = match FILE.read(directory) {
         Ok(last) => last.unwrap_or(0),
         Err(OpenError::Disk(error)) => return Err(error.into()),
         Err(_) => {

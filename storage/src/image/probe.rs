@@ -15,12 +15,12 @@ const QUOTED_CHARS: usize = 400;
 /// must survive that, and say what to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImageProbe {
-    /// Runs a program with these arguments, and the image's folder as the last one. The program calls
+    /// Runs a program with these arguments, and the image's directory as the last one. The program calls
     /// [`probe_image`], and exits with 0 on success.
     Command {
         /// The program.
         program: PathBuf,
-        /// Its arguments before the folder.
+        /// Its arguments before the directory.
         args: Vec<OsString>,
     },
     /// No probe: damage may crash this process.
@@ -28,14 +28,14 @@ pub enum ImageProbe {
 }
 
 impl ImageProbe {
-    pub(super) fn run(&self, folder: &Path) -> Result<(), ImageError> {
+    pub(super) fn run(&self, directory: &Path) -> Result<(), ImageError> {
         let (program, args) = match self {
             Self::None => return Ok(()),
             Self::Command { program, args } => (program, args),
         };
         let output = Command::new(program)
             .args(args)
-            .arg(folder)
+            .arg(directory)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -47,22 +47,22 @@ impl ImageProbe {
         let stderr = String::from_utf8_lossy(&output.stderr);
         let quoted: String = stderr.trim().chars().take(QUOTED_CHARS).collect();
         Err(ImageError::Damaged {
-            path: folder.to_owned(),
+            path: directory.to_owned(),
             subject: "a test process could not open it".to_owned(),
             what: format!("the process ended with {}: {quoted}", output.status),
         })
     }
 }
 
-/// Opens the image in `folder` and reads all of it. Run this in a separate process: damage may crash it.
+/// Opens the image in `directory` and reads all of it. Run this in a separate process: damage may crash it.
 ///
 /// # Errors
 /// [`ImageError`] when the image is damaged in a way that does not crash the process.
-pub fn probe_image(folder: &Path) -> Result<(), ImageError> {
-    if !db::exists(folder) {
+pub fn probe_image(directory: &Path) -> Result<(), ImageError> {
+    if !db::exists(directory) {
         return Ok(());
     }
-    let db = Db::open(folder)?;
+    let db = Db::open(directory)?;
     if let Some(stored) = checkpoint::read_meta(&db)? {
         load::each_part(&db, stored.meta.tree, |_, _, _| Ok(true))?;
     }

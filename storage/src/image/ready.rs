@@ -12,22 +12,22 @@ const RELEASE: Duration = Duration::from_secs(10);
 /// The end of the name of a table that the database did not finish writing.
 const UNFINISHED: &str = "generating";
 
-/// Prepares the image in `folder` for the database, which has three problems:
+/// Prepares the image in `directory` for the database, which has three problems:
 ///
 /// - It takes a half-written table of its pages for damage, and refuses to open. This function removes such a
 ///   table. The database then reads its log instead.
 /// - When it opens, it syncs that table, but not the log that the table refers to. That log may be only in
 ///   the kernel's memory. This function syncs it.
 /// - It releases its file some time after it was dropped, on its own thread. This function waits for that.
-pub fn prepare(folder: &Path) -> Result<(), DiskError> {
-    let listing = |e| DiskError::new("list folder", folder, e);
-    for entry in fs::read_dir(folder).map_err(listing)? {
+pub fn prepare(directory: &Path) -> Result<(), DiskError> {
+    let listing = |e| DiskError::new("list directory", directory, e);
+    for entry in fs::read_dir(directory).map_err(listing)? {
         let path = entry.map_err(listing)?.path();
         if path.extension().is_some_and(|ending| ending == UNFINISHED) {
             fs::remove_file(&path).map_err(|e| DiskError::new("remove", &path, e))?;
         }
     }
-    let path = folder.join(FILE);
+    let path = directory.join(FILE);
     if path.exists() {
         let file = File::open(&path).map_err(|e| DiskError::new("open", &path, e))?;
         wait_until_released(&file, &path)?;
@@ -37,7 +37,7 @@ pub fn prepare(folder: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Waits until the file is free. The folder is locked, so only an earlier database of this process can hold
+/// Waits until the file is free. The directory is locked, so only an earlier database of this process can hold
 /// the file.
 #[expect(clippy::disallowed_methods, reason = "it unlocks at once")]
 fn wait_until_released(file: &File, path: &Path) -> Result<(), DiskError> {
@@ -80,8 +80,8 @@ mod tests {
         let path = temp.path().join(FILE);
         let holder = File::create(&path).expect("create");
         holder.lock().expect("lock");
-        let folder = temp.path().to_owned();
-        let waiting = std::thread::spawn(move || prepare(&folder));
+        let directory = temp.path().to_owned();
+        let waiting = std::thread::spawn(move || prepare(&directory));
         holder.unlock().expect("unlock");
         waiting.join().expect("no panic").expect("ready");
     }

@@ -55,11 +55,11 @@ impl Place {
     }
 }
 
-fn open(folder: &Path) -> Image {
-    Image::open(folder, STORE, &ImageProbe::None).expect("image")
+fn open(directory: &Path) -> Image {
+    Image::open(directory, STORE, &ImageProbe::None).expect("image")
 }
 
-/// After each step, copies the folder into one with the step's name. A killed process would leave the same
+/// After each step, copies the directory into one with the step's name. A killed process would leave the same
 /// files.
 fn copy_at_each_step(image: &Image, place: &Place) {
     let (from, to) = (place.temp.path().join("image"), place.copies());
@@ -105,8 +105,8 @@ fn changes(at: u64, records: impl IntoIterator<Item = Record>, gone: &[u64]) -> 
 }
 
 /// The content of a copied image: the last applied entry, and the weight of every node.
-fn found(folder: &Path) -> (u64, Vec<(u64, u32)>) {
-    let image = open(folder);
+fn found(directory: &Path) -> (u64, Vec<(u64, u32)>) {
+    let image = open(directory);
     let state = image.load().expect("whole");
     let nodes = state.nodes().values().map(|node| (node.id.0, node.weight));
     let first = nodes.collect();

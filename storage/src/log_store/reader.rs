@@ -52,7 +52,7 @@ impl LogReader {
         self.shared.vote_cast()
     }
 
-    /// The folder of the log's files.
+    /// The directory of the log's files.
     pub fn dir(&self) -> &std::path::Path {
         self.shared.dir()
     }

@@ -9,20 +9,20 @@ use std::sync::Arc;
 
 use crate::files::wait_for_free_file;
 
-/// The file operations in a folder.
+/// The file operations in a directory.
 pub trait Disk: Debug + Send + Sync + 'static {
-    /// The names in a folder, in no order.
-    fn list(&self, folder: &Path) -> io::Result<Vec<String>>;
+    /// The names in a directory, in no order.
+    fn list(&self, directory: &Path) -> io::Result<Vec<String>>;
     /// Creates an empty file for reading and writing. Replaces the content of an existing one.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
-    /// Renames a file, and replaces an existing one. Durable after [`Disk::sync_folder`].
+    /// Renames a file, and replaces an existing one. Durable after [`Disk::sync_directory`].
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file. Durable after [`Disk::sync_folder`].
+    /// Removes a file. Durable after [`Disk::sync_directory`].
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Makes the folder's listing durable.
-    fn sync_folder(&self, folder: &Path) -> io::Result<()>;
+    /// Makes the directory's listing durable.
+    fn sync_directory(&self, directory: &Path) -> io::Result<()>;
 }
 
 /// An open file. Each read and write names its offset, so that readers need no lock.
@@ -44,8 +44,8 @@ pub trait DiskFile: Debug + Send + Sync + 'static {
 pub struct RealDisk;
 
 impl Disk for RealDisk {
-    fn list(&self, folder: &Path) -> io::Result<Vec<String>> {
-        fs::read_dir(folder)?
+    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
+        fs::read_dir(directory)?
             .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
             .collect()
     }
@@ -72,8 +72,8 @@ impl Disk for RealDisk {
         fs::remove_file(path)
     }
 
-    fn sync_folder(&self, folder: &Path) -> io::Result<()> {
-        wait_for_free_file(|| File::open(folder))?.sync_all()
+    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
+        wait_for_free_file(|| File::open(directory))?.sync_all()
     }
 }
 

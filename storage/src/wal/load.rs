@@ -111,15 +111,15 @@ impl Loaded {
         file.write_at(&self.last.bytes, self.last.start)
             .map_err(|e| DiskError::new("write", &path, e))?;
         file.sync().map_err(|e| DiskError::new("sync", &path, e))?;
-        disk.sync_folder(dir)
-            .map_err(|e| DiskError::new("sync folder", dir, e))
+        disk.sync_directory(dir)
+            .map_err(|e| DiskError::new("sync directory", dir, e))
     }
 }
 
 fn list(disk: &dyn Disk, dir: &Path) -> Result<(Vec<u32>, Vec<PathBuf>), OpenError> {
     let names = disk
         .list(dir)
-        .map_err(|e| DiskError::new("list folder", dir, e))?;
+        .map_err(|e| DiskError::new("list directory", dir, e))?;
     let mut numbers = Vec::new();
     let mut leftovers = Vec::new();
     for name in names {

@@ -1,4 +1,4 @@
-//! The write-ahead log: votes and entries in one order, in segment files in a data folder's `log/`.
+//! The write-ahead log: votes and entries in one order, in segment files in a data directory's `log/`.
 //!
 //! # Files
 //!

@@ -58,7 +58,7 @@ pub fn begin(
         file.write_at(&bytes, 0)?;
         file.sync()?;
         disk.rename(&new, &path)?;
-        disk.sync_folder(dir)?;
+        disk.sync_directory(dir)?;
         Ok(file)
     };
     let file = write().map_err(|e| DiskError::new("begin", &path, e))?;

@@ -182,7 +182,7 @@ impl Shared {
         Duration::from_micros((1..=3).map(took).min().unwrap_or(0))
     }
 
-    /// The folder of the log's files.
+    /// The directory of the log's files.
     pub fn dir(&self) -> &Path {
         &self.dir
     }

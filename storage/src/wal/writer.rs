@@ -345,8 +345,8 @@ impl WalWriter {
                 .remove(&path)
                 .map_err(|e| DiskError::new("remove", &path, e))?;
             self.disk
-                .sync_folder(&self.dir)
-                .map_err(|e| DiskError::new("sync folder", &self.dir, e))?;
+                .sync_directory(&self.dir)
+                .map_err(|e| DiskError::new("sync directory", &self.dir, e))?;
             self.shared.remove_file(oldest);
             self.older.pop_front();
         }

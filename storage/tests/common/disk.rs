@@ -35,7 +35,7 @@ pub enum Change {
     Remove {
         name: String,
     },
-    SyncFolder,
+    SyncDirectory,
 }
 
 /// What a power cut does to the changes that were not synced.
@@ -133,7 +133,7 @@ impl MemoryDisk {
 }
 
 impl Disk for MemoryDisk {
-    fn list(&self, _folder: &Path) -> io::Result<Vec<String>> {
+    fn list(&self, _directory: &Path) -> io::Result<Vec<String>> {
         Ok(self.state().names.keys().cloned().collect())
     }
 
@@ -189,8 +189,8 @@ impl Disk for MemoryDisk {
             .ok_or(io::ErrorKind::NotFound.into())
     }
 
-    fn sync_folder(&self, _folder: &Path) -> io::Result<()> {
-        self.state().change(Change::SyncFolder)
+    fn sync_directory(&self, _directory: &Path) -> io::Result<()> {
+        self.state().change(Change::SyncDirectory)
     }
 }
 
@@ -320,7 +320,7 @@ pub fn image(
                     rename(&mut names, change);
                 }
             }
-            Change::Sync { .. } | Change::SyncFolder => {}
+            Change::Sync { .. } | Change::SyncDirectory => {}
         }
     }
     let content =
@@ -343,7 +343,7 @@ fn rename(names: &mut BTreeMap<String, usize>, change: &Change) {
         Change::Write { .. }
         | Change::SetSize { .. }
         | Change::Sync { .. }
-        | Change::SyncFolder => {}
+        | Change::SyncDirectory => {}
     }
 }
 
@@ -372,7 +372,7 @@ fn synced(changes: &[Change]) -> Vec<bool> {
                 ) => file == synced,
                 (
                     Change::Create { .. } | Change::Rename { .. } | Change::Remove { .. },
-                    Change::SyncFolder,
+                    Change::SyncDirectory,
                 ) => true,
                 _ => false,
             })

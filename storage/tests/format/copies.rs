@@ -50,7 +50,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
         checksum: sum,
         size: 1 << 40,
         holders: vec![NodeId(300), NodeId(1)],
-        folders: vec![1 << 63, 0],
+        directories: vec![1 << 63, 0],
     };
     let checked = |found| Checked {
         item: name("repo/1"),
@@ -103,7 +103,7 @@ fn other_commands() -> Vec<(&'static str, Command)> {
             "Copies.Renew",
             on(CopiesCommand::Renew {
                 member,
-                folder: 1 << 63,
+                directory: 1 << 63,
             }),
         ),
         (
@@ -162,7 +162,7 @@ pub fn records() -> Vec<Record> {
             service: service(),
             node: NodeId(300),
             lost: true,
-            folder: 1 << 63,
+            directory: 1 << 63,
         })),
         Record::Rebalance(Arc::new(Rebalance {
             service: service(),
@@ -200,7 +200,7 @@ fn any_reported() -> impl Strategy<Value = Reported> {
             version,
             checksum,
             size,
-            folders: holders.iter().skip(1).map(|it| !it.0).collect(),
+            directories: holders.iter().skip(1).map(|it| !it.0).collect(),
             holders,
         },
     )
@@ -237,9 +237,9 @@ pub fn command() -> impl Strategy<Value = Command> {
         copies().prop_map(CopiesCommand::Assign),
         copies().prop_map(CopiesCommand::Drop),
         copies().prop_map(CopiesCommand::Dropped),
-        any::<u64>().prop_map(|folder| CopiesCommand::Renew {
+        any::<u64>().prop_map(|directory| CopiesCommand::Renew {
             member: member(),
-            folder
+            directory
         }),
     ]
     .prop_map(on)

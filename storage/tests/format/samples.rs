@@ -163,7 +163,7 @@ fn cluster_commands() -> Vec<(&'static str, Command)> {
             "BindServer",
             Command::BindServer {
                 id: ServerId(4),
-                folder_id: 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10,
+                directory_id: 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10,
             },
         ),
         ("RetireServer", Command::RetireServer { id: ServerId(4) }),
@@ -348,7 +348,7 @@ pub fn records() -> Vec<Record> {
             id: ServerId(4),
             raft: endpoint("[::1]:7101"),
             api: endpoint("s4.example:7100"),
-            folder_id: Some(1 << 100),
+            directory_id: Some(1 << 100),
             status: ServerStatus::Retired,
             modified,
         })),

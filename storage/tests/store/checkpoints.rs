@@ -70,7 +70,7 @@ async fn rows_of_several_parts_grow_and_shrink() {
         let mut envelope = request(1, sequence, refused.clone());
         envelope.command = Command::BindServer {
             id: tenure_core::ServerId(u64::MAX - sequence),
-            folder_id: 7,
+            directory_id: 7,
         };
         entries.push(entry(fixture.next, &envelope));
         fixture.next += 1;

@@ -40,7 +40,7 @@ fn wrote(of: u64, replaces: u64, holders: Vec<NodeId>) -> Reported {
         checksum: Checksum::new(&replaces.to_be_bytes()).ok(),
         size: of,
         holders,
-        folders: Vec::new(),
+        directories: Vec::new(),
     }
 }
 
@@ -96,7 +96,7 @@ fn changes(state: &State) -> Vec<Command> {
     vec![
         on(CopiesCommand::Renew {
             member: member(2),
-            folder: 77,
+            directory: 77,
         }),
         on(CopiesCommand::Lose { member: member(1) }),
         on(CopiesCommand::Report(

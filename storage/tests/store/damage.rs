@@ -7,7 +7,7 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use tenure_storage::types::log_id;
 use tenure_storage::{ImageProbe, StorageError};
 
-use super::fixture::{Fixture, a_world, add_node, copy_folder, data, entry, envelope, open};
+use super::fixture::{Fixture, a_world, add_node, copy_directory, data, entry, envelope, open};
 
 /// The probe process, which may crash. It is an example of this package, which cargo builds with
 /// the tests.
@@ -16,7 +16,7 @@ fn child() -> ImageProbe {
     let built = own
         .parent()
         .and_then(Path::parent)
-        .expect("the folder of the build");
+        .expect("the directory of the build");
     let program = built.join("examples").join("probe");
     assert!(
         program.is_file(),
@@ -67,8 +67,8 @@ fn damage(image: &Path) {
     db.flush().expect("flush");
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    let mut names: Vec<String> = fs::read_dir(folder)
+fn names(directory: &Path) -> Vec<String> {
+    let mut names: Vec<String> = fs::read_dir(directory)
         .expect("list")
         .map(|found| found.expect("entry").file_name().to_string_lossy().into())
         .collect();
@@ -123,10 +123,13 @@ fn with_long_segments(image: &Path) {
 #[tokio::test]
 async fn an_image_with_long_segments_is_set_aside_or_refused() {
     let fixture = a_store(false).await;
-    let data_folder = data(fixture.temp.path());
-    with_long_segments(&data_folder.join("image"));
+    let data_directory = data(fixture.temp.path());
+    with_long_segments(&data_directory.join("image"));
     let store = open(fixture.temp.path(), child()).expect("opens");
-    assert_eq!(store.set_aside, Some(data_folder.join("image.damaged-1")));
+    assert_eq!(
+        store.set_aside,
+        Some(data_directory.join("image.damaged-1"))
+    );
 
     let fixture = a_store(true).await;
     with_long_segments(&data(fixture.temp.path()).join("image"));
@@ -142,12 +145,12 @@ async fn no_flipped_byte_makes_a_server_start_with_less_data() {
     let fixture = a_store(true).await;
     let image = data(fixture.temp.path()).join("image");
     let good = fixture.temp.path().join("good");
-    copy_folder(&image, &good);
+    copy_directory(&image, &good);
     let written = last_run_of_content(&fs::read(good.join("db")).expect("read"));
     let (mut refused, mut whole) = (0, 0);
     for at in (0..written).step_by(written / 24) {
         fs::remove_dir_all(&image).expect("remove");
-        copy_folder(&good, &image);
+        copy_directory(&good, &image);
         let mut bytes = fs::read(image.join("db")).expect("read");
         bytes[at] ^= 0xff;
         fs::write(image.join("db"), bytes).expect("write");
@@ -205,15 +208,15 @@ async fn an_empty_image_with_a_purged_log_is_refused() {
 }
 
 #[tokio::test]
-async fn the_image_of_another_folder_is_refused() {
+async fn the_image_of_another_directory_is_refused() {
     let (mine, other) = (a_store(false).await, a_store(false).await);
     let image = data(mine.temp.path()).join("image");
     fs::remove_dir_all(&image).expect("remove");
-    copy_folder(&data(other.temp.path()).join("image"), &image);
+    copy_directory(&data(other.temp.path()).join("image"), &image);
     let refused = open(mine.temp.path(), ImageProbe::None).expect_err("refused");
     assert!(matches!(refused, StorageError::Image(_)), "{refused}");
     let said = refused.to_string();
-    assert!(said.contains("belongs to another data folder"), "{said}");
+    assert!(said.contains("belongs to another data directory"), "{said}");
 }
 
 #[tokio::test]

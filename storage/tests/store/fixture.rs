@@ -1,4 +1,4 @@
-//! A store in a temporary folder, and commands for it.
+//! A store in a temporary directory, and commands for it.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use tenure_core::{
 use tenure_storage::format::encode_command;
 use tenure_storage::types::{Entry, EntryPayload, Payload, SnapshotMeta, log_id};
 use tenure_storage::{
-    DataFolder, FolderOwner, ImageProbe, SnapshotData, Storage, StorageError, StorageOptions,
+    DataDirectory, DirectoryOwner, ImageProbe, SnapshotData, Storage, StorageError, StorageOptions,
 };
 
 pub struct Fixture {
@@ -26,17 +26,17 @@ pub fn data(temp: &Path) -> PathBuf {
 }
 
 pub fn open(path: &Path, probe: ImageProbe) -> Result<Storage, StorageError> {
-    let identity = FolderOwner {
+    let identity = DirectoryOwner {
         cluster: "test".into(),
         server: 1,
     };
-    let folder = DataFolder::open(data(path), identity)?;
+    let directory = DataDirectory::open(data(path), identity)?;
     let options = StorageOptions {
         probe,
         events_max: 1_000,
         ..StorageOptions::default()
     };
-    Storage::open(&folder, options)
+    Storage::open(&directory, options)
 }
 
 impl Fixture {
@@ -185,14 +185,14 @@ pub fn a_world(count: u64) -> Vec<Command> {
         .collect()
 }
 
-/// Copies a folder recursively.
-pub fn copy_folder(from: &Path, to: &Path) {
+/// Copies a directory recursively.
+pub fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("create");
     for found in std::fs::read_dir(from).expect("list") {
         let found = found.expect("entry");
         let target = to.join(found.file_name());
         if found.file_type().expect("type").is_dir() {
-            copy_folder(&found.path(), &target);
+            copy_directory(&found.path(), &target);
         } else {
             std::fs::copy(found.path(), target).expect("copy");
         }

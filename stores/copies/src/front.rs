@@ -495,7 +495,7 @@ impl Front {
             checksum: held.id.checksum(),
             size: held.size,
             holders: staged.iter().map(|it| it.0.node).collect(),
-            folders: staged.iter().map(|it| it.1.folder).collect(),
+            directories: staged.iter().map(|it| it.1.directory).collect(),
         };
         match self.copies.report(&[reported]).await?.pop() {
             Some(Ok(accepted)) => Ok((held, accepted.usable.into())),

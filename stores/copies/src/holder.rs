@@ -1,4 +1,4 @@
-//! The driver: it decides whether its folder may serve, carries out the leader's orders, and looks for unknown data.
+//! The driver: it decides whether its directory may serve, carries out the leader's orders, and looks for unknown data.
 //!
 //! All its work runs on threads of its own, at a lower priority. So bulk data never delay the agent's fences.
 
@@ -7,7 +7,7 @@ use crate::{
     item::Id,
     link::{Ask, MESSAGE_BYTES_MAX, Peer, Step, StoredVersion, id_of},
     lock, port, random,
-    shelf::{Marker, Shelf, WEEK, make_folder},
+    shelf::{Marker, Shelf, WEEK, make_directory},
     stream::{self, Reader},
 };
 use axum::body::Body;
@@ -40,7 +40,7 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The pause between two looks while the folder does not serve.
+/// The pause between two looks while the directory does not serve.
 const LOOK_SOON: Duration = Duration::from_millis(100);
 /// A disk that takes longer for a look counts as failed.
 const DISK_WITHIN: Duration = Duration::from_secs(30);
@@ -49,27 +49,27 @@ const SWEEP_EVERY: Duration = Duration::from_secs(600);
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Settings {
-    folder: PathBuf,
+    directory: PathBuf,
     /// Needed only if the instance's endpoint is not an address of this machine.
     listen: Option<SocketAddr>,
 }
 
-/// Whether the folder may serve.
+/// Whether the directory may serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// No server has said whether the ledger knows this folder.
+    /// No server has said whether the ledger knows this directory.
     Unknown,
-    /// The folder tells the leader its id, and waits for the ledger to have it.
+    /// The directory tells the leader its id, and waits for the ledger to have it.
     Claimed(u64),
-    /// The ledger knows the folder, and has lost nothing since.
+    /// The ledger knows the directory, and has lost nothing since.
     Bound(u64),
-    /// The folder has data of another cluster, or of a time that the ledger has lost. It serves and deletes nothing.
+    /// The directory has data of another cluster, or of a time that the ledger has lost. It serves and deletes nothing.
     Foreign,
     Broken(Error),
 }
 
 impl Standing {
-    /// Judges the folder by its marker, and by the folder id and the era of the ledger.
+    /// Judges the directory by its marker, and by the directory id and the era of the ledger.
     fn judge(&self, marker: Option<Marker>, is_empty: bool, (known, era): (u64, Era)) -> Self {
         match marker.filter(|it| it.era == era) {
             Some(it) if it.id == known => Self::Bound(it.id),
@@ -116,10 +116,10 @@ pub(crate) fn make(
     table: toml::Table,
 ) -> Result<Box<dyn Driver>, SettingsError> {
     let settings: Settings = settings::typed(table)?;
-    if !settings.folder.is_absolute() {
+    if !settings.directory.is_absolute() {
         return Err(SettingsError(format!(
-            "folder = {:?} is relative: give the whole path",
-            settings.folder
+            "directory = {:?} is relative: give the whole path",
+            settings.directory
         )));
     }
     Ok(Box::new(HolderDriver {
@@ -138,7 +138,7 @@ impl Driver for HolderDriver {
         let (stop, running) = (CancellationToken::new(), self.running.clone());
         self._stop = Some(stop.clone().drop_guard());
         let (client, node, service) = (client.clone(), node.clone(), self.at.service.clone());
-        let shelf = Shelf::new(self.kind, self.settings.folder.clone());
+        let shelf = Shelf::new(self.kind, self.settings.directory.clone());
         let listen = self
             .settings
             .listen
@@ -261,21 +261,21 @@ impl CopyDriver for Running {
         if self.0.get().is_none() {
             return Box::pin(std::future::ready(Ok(Capacity::default())));
         }
-        Box::pin(self.run("measuring the folder", |holder| {
+        Box::pin(self.run("measuring the directory", |holder| {
             blocking(move || {
-                let disk = rustix::fs::statvfs(&holder.shelf.folder).ok();
+                let disk = rustix::fs::statvfs(&holder.shelf.directory).ok();
                 let bytes = disk.map(|it| {
                     (
                         it.f_bavail.saturating_mul(it.f_frsize),
                         it.f_blocks.saturating_mul(it.f_frsize),
                     )
                 });
-                let folder = match holder.standing() {
+                let directory = match holder.standing() {
                     Standing::Claimed(id) | Standing::Bound(id) => id,
                     Standing::Unknown | Standing::Foreign | Standing::Broken(_) => 0,
                 };
                 Ok(Capacity {
-                    folder,
+                    directory,
                     bytes,
                     load: 0,
                 })
@@ -303,13 +303,13 @@ impl StorageServer {
         match self.standing() {
             Standing::Unknown | Standing::Claimed(_) => (
                 Health::Starting,
-                format!("the ledger of {service} does not know its folder yet"),
+                format!("the ledger of {service} does not know its directory yet"),
             ),
             Standing::Broken(why) => (Health::Failing, why.to_string()),
             Standing::Foreign => (
                 Health::Failing,
                 format!(
-                    "its folder has data that this ledger does not know: run `tenure copies rebuild --service {service}`, or give it an empty folder"
+                    "its directory has data that this ledger does not know: run `tenure copies rebuild --service {service}`, or give it an empty directory"
                 ),
             ),
             Standing::Bound(_) => {
@@ -322,7 +322,7 @@ impl StorageServer {
         }
     }
 
-    /// Fails unless the folder belongs to the ledger. Reads also go on while no server has answered.
+    /// Fails unless the directory belongs to the ledger. Reads also go on while no server has answered.
     pub(crate) fn check(&self, reads: bool) -> Result<(), Error> {
         match self.standing() {
             Standing::Bound(_) => Ok(()),
@@ -346,7 +346,7 @@ impl StorageServer {
         if std::mem::replace(&mut *lock(&self.standing), to.clone()) != to
             && self.health().0 == Health::Failing
         {
-            tracing::warn!(folder = %self.shelf.folder.display(), why = self.health().1, "the holder does not serve");
+            tracing::warn!(directory = %self.shelf.directory.display(), why = self.health().1, "the holder does not serve");
         }
     }
 
@@ -385,32 +385,34 @@ impl StorageServer {
         self: &Arc<Self>,
         listen: &str,
     ) -> Result<(FileLock, tenure_proto::net::Incoming), Error> {
-        // Only the first start makes the folder.
+        // Only the first start makes the directory.
         let is_first =
-            !self.shelf.folder.is_dir() && self.ledger().await.is_some_and(|it| it.0 == 0);
-        let folder = self.on_shelf(move |shelf| {
+            !self.shelf.directory.is_dir() && self.ledger().await.is_some_and(|it| it.0 == 0);
+        let directory = self.on_shelf(move |shelf| {
             (shelf.kind == ItemKind::Git)
                 .then(git::check_version)
                 .transpose()?;
-            is_first.then(|| make_folder(&shelf.folder)).transpose()?;
+            is_first
+                .then(|| make_directory(&shelf.directory))
+                .transpose()?;
             shelf.is_empty()?;
-            let folder = File::open(&shelf.folder)?;
+            let directory = File::open(&shelf.directory)?;
             let taken = |_| {
                 ErrorKind::Invalid.of(format!(
-                    "another holder uses {}: give each its own folder",
-                    shelf.folder.display()
+                    "another holder uses {}: give each its own directory",
+                    shelf.directory.display()
                 ))
             };
-            let locked = FileLock::acquire(folder).map_err(taken)?;
+            let locked = FileLock::acquire(directory).map_err(taken)?;
             shelf.tidy(true).map(|()| locked)
         });
         Ok((
-            folder.await?,
+            directory.await?,
             port::listen(listen, self.front.client.login()).await?,
         ))
     }
 
-    /// The folder id that the ledger has for this node, and its era. None without a leader.
+    /// The directory id that the ledger has for this node, and its era. None without a leader.
     async fn ledger(&self) -> Option<(u64, Era)> {
         let status = timeout(
             2 * LOOK_EVERY,
@@ -420,12 +422,12 @@ impl StorageServer {
         status.ok().and_then(Result::ok).map(|it| {
             let own = it.holders.iter().find(|it| it.name == self.node.as_str());
             lock(&self.front.roster).own = own.map(|it| it.node);
-            (own.map_or(0, |it| it.folder), it.header.revision.era())
+            (own.map_or(0, |it| it.directory), it.header.revision.era())
         })
     }
 
-    /// Reads the ledger and the folder, and judges them. `is_entered` is the operator's word that the ledger has the
-    /// folder's items.
+    /// Reads the ledger and the directory, and judges them. `is_entered` is the operator's word that the ledger has the
+    /// directory's items.
     pub(crate) async fn look(self: &Arc<Self>, is_entered: bool) {
         let _alone = self.looking.lock().await;
         let _stays = timeout(2 * LOOK_EVERY, self.front.refresh(Consistency::ANY_AGE)).await;
@@ -735,7 +737,7 @@ impl StorageServer {
     }
 }
 
-/// Deletes the folder of a fetch, however that ends.
+/// Deletes the directory of a fetch, however that ends.
 struct Work(Arc<StorageServer>, u64);
 
 impl Drop for Work {

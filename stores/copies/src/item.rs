@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 use tenure_core::copies::{Checksum, ItemName};
 
-/// File systems allow 255 bytes in a name, and a repository's folder adds `.git`.
+/// File systems allow 255 bytes in a name, and a repository's directory adds `.git`.
 const NAME_BYTES_MAX: usize = 250;
-/// The folder with the holder's own files.
+/// The directory with the holder's own files.
 pub(crate) const OWN: &str = ".tenure";
 
 /// What the holders of a service store.
@@ -33,7 +33,7 @@ impl ItemKind {
     /// The item that a user means by this text. The name of a repository loses a final `.git`.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`] unless the text is a relative path that stays inside its folder, and is no option.
+    /// [`ErrorKind::Invalid`] unless the text is a relative path that stays inside its directory, and is no option.
     pub fn name(self, text: &str) -> Result<ItemName, Error> {
         let bare = text.strip_suffix(".git").filter(|_| self == Self::Git);
         let name = ItemName::new(bare.unwrap_or(text))

@@ -1,4 +1,4 @@
-//! The agent's drivers `files` and `git`: a holder that stores items in a folder, and the [`Front`] that reads and
+//! The agent's drivers `files` and `git`: a holder that stores items in a directory, and the [`Front`] that reads and
 //! writes them.
 //!
 //! A write has four steps. The front *uploads* the data to all holders. Each holder *stages* them durably under the next

@@ -32,7 +32,7 @@ pub(crate) enum Ask {
     Item(ItemName, Step),
     /// Answers with an [`Inventory`].
     Inventory,
-    /// The operator has entered the folder's items into the ledger.
+    /// The operator has entered the directory's items into the ledger.
     Bind,
 }
 
@@ -79,13 +79,13 @@ pub(crate) struct Write {
 pub(crate) struct StoredVersion {
     pub(crate) id: Id,
     pub(crate) size: u64,
-    pub(crate) folder: u64,
+    pub(crate) directory: u64,
 }
 
 /// All that a holder has, except damaged copies.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Inventory {
-    /// Whether the folder belongs to the present ledger.
+    /// Whether the directory belongs to the present ledger.
     pub(crate) is_bound: bool,
     /// Each version with its size, and whether the holder has seen it take effect.
     pub(crate) items: Vec<(ItemName, Id, u64, bool)>,

@@ -22,14 +22,14 @@ use tenure_client::{
 };
 use tenure_core::{NodeId, Scope, State, copies::ItemName};
 
-/// How long a holder may take to list its folder.
+/// How long a holder may take to list its directory.
 const LIST_WITHIN: Duration = Duration::from_secs(600);
 const PAGE: usize = 1_024;
 
 /// The result of a rebuild.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Rebuilt {
-    /// The holders that have listed their folders.
+    /// The holders that have listed their directories.
     pub holders: Vec<String>,
     /// The holders that have not answered.
     pub absent: Vec<String>,
@@ -91,12 +91,12 @@ fn reported(name: &ItemName, id: Id, size: u64, holders: Vec<NodeId>) -> Reporte
         checksum: id.checksum(),
         size,
         holders,
-        folders: Vec::new(),
+        directories: Vec::new(),
     }
 }
 
 impl Front {
-    /// Enters the latest version of each item on the holders' disks into the ledger, and binds their folders to it. It
+    /// Enters the latest version of each item on the holders' disks into the ledger, and binds their directories to it. It
     /// never sets an item back, and deletes nothing. Returns when the holders serve.
     ///
     /// # Errors

@@ -1,10 +1,10 @@
-//! A holder's folder. Every function here blocks, and reads the disk anew.
+//! A holder's directory. Every function here blocks, and reads the disk anew.
 //!
 //! | path | holds |
 //! |---|---|
 //! | `items/XX/NAME/VERSION-SUM` | a file |
 //! | `NAME.git/tenure/VERSION-SUM` | the refs of a repository; its `packed-refs` and `HEAD` are derived from this |
-//! | `.tenure/folder` | the folder's id, and the era of the ledger that it belongs to |
+//! | `.tenure/directory` | the directory's id, and the era of the ledger that it belongs to |
 //! | `.tenure/work/WRITE/` | an upload or a fetch under way |
 //! | `.tenure/trash/` | copies that were replaced although they may have data of their own, for a week |
 //!
@@ -37,7 +37,7 @@ use tenure_core::{Era, copies::ItemName};
 pub(crate) const WEEK: Duration = Duration::from_secs(7 * 86_400);
 /// A front that has died leaves its upload behind.
 const WORK_KEPT: Duration = Duration::from_secs(86_400);
-/// The name of a file or of a list of refs, in the folder of a write.
+/// The name of a file or of a list of refs, in the directory of a write.
 const DATA: &str = "data";
 const SUM: &str = "sum";
 
@@ -63,7 +63,7 @@ pub(crate) struct Marker {
 
 pub(crate) struct Shelf {
     pub(crate) kind: ItemKind,
-    pub(crate) folder: PathBuf,
+    pub(crate) directory: PathBuf,
     locked: Mutex<BTreeSet<ItemName>>,
     unlocked: Condvar,
 }
@@ -75,28 +75,29 @@ pub(crate) type Chunks = Box<dyn FnMut() -> Result<Vec<u8>, Error> + Send>;
 pub(crate) struct Locked<'a> {
     shelf: &'a Shelf,
     pub(crate) name: &'a ItemName,
-    /// The repository, or the folder of a file's versions.
+    /// The repository, or the directory of a file's versions.
     pub(crate) root: PathBuf,
     versions: PathBuf,
 }
 
 impl Shelf {
-    pub(crate) fn new(kind: ItemKind, folder: PathBuf) -> Self {
+    pub(crate) fn new(kind: ItemKind, directory: PathBuf) -> Self {
         Self {
             kind,
-            folder,
+            directory,
             locked: Mutex::default(),
             unlocked: Condvar::new(),
         }
     }
 
     fn own(&self, name: &str) -> PathBuf {
-        self.folder.join(OWN).join(name)
+        self.directory.join(OWN).join(name)
     }
 
-    /// None if no holder has used this folder yet.
+    /// None if no holder has used this directory yet.
     pub(crate) fn marker(&self) -> Result<Option<Marker>, Error> {
-        let text = absent_ok(fs::read_to_string(self.own("folder"))).map_err(at(&self.folder))?;
+        let text =
+            absent_ok(fs::read_to_string(self.own("directory"))).map_err(at(&self.directory))?;
         Ok(text.and_then(|text| {
             let (id, era) = text.trim().split_once(' ')?;
             let (id, era) = (id.parse().ok()?, Era(era.parse().ok()?));
@@ -104,25 +105,25 @@ impl Shelf {
         }))
     }
 
-    /// Binds the folder to an era. It keeps its id, if it has one.
+    /// Binds the directory to an era. It keeps its id, if it has one.
     pub(crate) fn mark(&self, era: Era) -> Result<Marker, Error> {
         let id = self.marker()?.map_or(random()?.max(1), |it| it.id);
-        let (new, own) = (self.own("folder.new"), self.folder.join(OWN));
-        make_folder(&own)?;
+        let (new, own) = (self.own("directory.new"), self.directory.join(OWN));
+        make_directory(&own)?;
         write_durably(&new, format!("{id} {}\n", era.0).as_bytes())?;
-        fs::rename(&new, self.own("folder")).map_err(at(&new))?;
+        fs::rename(&new, self.own("directory")).map_err(at(&new))?;
         sync(&own).map(|()| Marker { id, era })
     }
 
-    /// Fails if the folder is gone. A new one would fill the disk below a mount point, and be hidden by the next mount.
+    /// Fails if the directory is gone. A new one would fill the disk below a mount point, and be hidden by the next mount.
     pub(crate) fn is_empty(&self) -> Result<bool, Error> {
-        if !self.folder.is_dir() {
+        if !self.directory.is_dir() {
             return Err(ErrorKind::Unavailable.of(format!(
-                "{} is gone: mount its disk, or make the folder on a new one",
-                self.folder.display()
+                "{} is gone: mount its disk, or make the directory on a new one",
+                self.directory.display()
             )));
         }
-        Ok(names(&self.folder)?
+        Ok(names(&self.directory)?
             .iter()
             .all(|it| it == OWN || it == "lost+found"))
     }
@@ -143,8 +144,8 @@ impl Shelf {
     /// Deletes the uploads of dead writers, and old trash. At a start, every upload is dead.
     pub(crate) fn tidy(&self, is_start: bool) -> Result<(), Error> {
         let work = if is_start { Duration::ZERO } else { WORK_KEPT };
-        for (folder, kept) in [(self.own("work"), work), (self.own("trash"), WEEK)] {
-            for path in names(&folder)?.iter().map(|it| folder.join(it)) {
+        for (directory, kept) in [(self.own("work"), work), (self.own("trash"), WEEK)] {
+            for path in names(&directory)?.iter().map(|it| directory.join(it)) {
                 let changed = fs::metadata(&path).and_then(|it| it.modified());
                 if changed.is_ok_and(|it| it.elapsed().unwrap_or_default() >= kept) {
                     delete(&path)?;
@@ -158,10 +159,13 @@ impl Shelf {
     pub(crate) fn lock<'a>(&'a self, name: &'a ItemName) -> Result<Locked<'a>, Error> {
         self.kind.check(name)?;
         let root = match self.kind {
-            ItemKind::Git => self.folder.join(format!("{name}.git")),
+            ItemKind::Git => self.directory.join(format!("{name}.git")),
             ItemKind::Files => {
                 let part = blake3::hash(name.as_str().as_bytes()).to_hex();
-                self.folder.join("items").join(&part[..2]).join(flat(name))
+                self.directory
+                    .join("items")
+                    .join(&part[..2])
+                    .join(flat(name))
             }
         };
         let versions = match self.kind {
@@ -186,12 +190,12 @@ impl Shelf {
         let mut found = Vec::new();
         if self.kind == ItemKind::Git {
             found.extend(
-                git::repositories(&self.folder, false)?
+                git::repositories(&self.directory, false)?
                     .into_iter()
                     .map(|it| it.0),
             );
         } else {
-            let all = self.folder.join("items");
+            let all = self.directory.join("items");
             for part in names(&all)? {
                 let flat = names(&all.join(part))?.into_iter();
                 found.extend(flat.map(|it| it.replace("%2F", "/").replace("%25", "%")));
@@ -200,7 +204,7 @@ impl Shelf {
         Ok(found.iter().flat_map(|it| self.kind.name(it)).collect())
     }
 
-    /// Stores a file, or a list of refs, in the folder of a write. Returns its checksum.
+    /// Stores a file, or a list of refs, in the directory of a write. Returns its checksum.
     pub(crate) fn receive(&self, write: u64, data: &mut dyn BufRead) -> Result<Sum, Error> {
         let work = self.work(write);
         fs::create_dir_all(&work).map_err(at(&work))?;
@@ -219,7 +223,7 @@ impl Shelf {
         Ok(sum)
     }
 
-    /// Stores a pack in the folder of a write. With `base`, the pack may build on the objects of that version.
+    /// Stores a pack in the directory of a write. With `base`, the pack may build on the objects of that version.
     pub(crate) fn receive_pack(
         &self,
         name: &ItemName,
@@ -424,12 +428,12 @@ impl Locked<'_> {
 
     fn held(&self, version: Version) -> Result<StoredVersion, Error> {
         let size = self.size(version)?;
-        let gone = || ErrorKind::Unavailable.of("its folder has just been replaced");
-        let folder = self.shelf.marker()?.ok_or_else(gone)?.id;
+        let gone = || ErrorKind::Unavailable.of("its directory has just been replaced");
+        let directory = self.shelf.marker()?.ok_or_else(gone)?.id;
         Ok(StoredVersion {
             id: version.id,
             size,
-            folder,
+            directory,
         })
     }
 
@@ -533,7 +537,7 @@ impl Locked<'_> {
             id,
             stage: Stage::Staged,
         };
-        make_folder(&self.versions)?;
+        make_directory(&self.versions)?;
         match fs::hard_link(work.join(DATA), self.path(version)) {
             Err(why) if why.kind() != io::ErrorKind::AlreadyExists => Err(at(&self.versions)(why)),
             Ok(()) | Err(_) => sync(&self.versions).and_then(|()| self.held(version)),
@@ -592,7 +596,7 @@ impl Locked<'_> {
     pub(crate) fn set_aside(&self) -> Result<(), Error> {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let trash = self.shelf.own("trash").join(now.as_nanos().to_string());
-        make_folder(&trash)?;
+        make_directory(&trash)?;
         tracing::warn!(item = %self.name, to = %trash.display(), "a copy is replaced; the old one is kept for a week");
         fs::rename(
             &self.root,
@@ -601,7 +605,7 @@ impl Locked<'_> {
         .map_err(at(&self.root))
     }
 
-    /// Deletes the folder of a write. The lock keeps this from a write that is being staged.
+    /// Deletes the directory of a write. The lock keeps this from a write that is being staged.
     pub(crate) fn end(&self, write: u64) -> Result<(), Error> {
         delete(&self.shelf.work(write))
     }
@@ -614,20 +618,20 @@ fn absent_ok<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// The names in a folder. None if it does not exist.
-pub(crate) fn names(folder: &Path) -> Result<Vec<String>, Error> {
-    let entries = absent_ok(fs::read_dir(folder))
-        .map_err(at(folder))?
+/// The names in a directory. None if it does not exist.
+pub(crate) fn names(directory: &Path) -> Result<Vec<String>, Error> {
+    let entries = absent_ok(fs::read_dir(directory))
+        .map_err(at(directory))?
         .into_iter()
         .flatten();
     let names = entries.map(|it| it.map(|it| it.file_name().to_string_lossy().into_owned()));
-    names.collect::<io::Result<_>>().map_err(at(folder))
+    names.collect::<io::Result<_>>().map_err(at(directory))
 }
 
-pub(crate) fn delete(folder: &Path) -> Result<(), Error> {
-    absent_ok(fs::remove_dir_all(folder))
+pub(crate) fn delete(directory: &Path) -> Result<(), Error> {
+    absent_ok(fs::remove_dir_all(directory))
         .map(drop)
-        .map_err(at(folder))
+        .map_err(at(directory))
 }
 
 pub(crate) fn sync(path: &Path) -> Result<(), Error> {
@@ -641,12 +645,12 @@ pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     sync(path)
 }
 
-/// Makes a folder and its parents, durably.
-pub(crate) fn make_folder(folder: &Path) -> Result<(), Error> {
-    let Some(parent) = folder.parent().filter(|_| !folder.is_dir()) else {
+/// Makes a directory and its parents, durably.
+pub(crate) fn make_directory(directory: &Path) -> Result<(), Error> {
+    let Some(parent) = directory.parent().filter(|_| !directory.is_dir()) else {
         return Ok(());
     };
-    make_folder(parent)?;
-    fs::create_dir_all(folder).map_err(at(folder))?;
+    make_directory(parent)?;
+    fs::create_dir_all(directory).map_err(at(directory))?;
     sync(parent)
 }

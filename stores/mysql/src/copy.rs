@@ -4,7 +4,7 @@
 //! * MySQL uses its clone plug-in.
 //! * Either can use a program of the operator (`reclone`).
 //!
-//! `mariadb-backup` copies into a folder beside the old data. The instance stops only when that copy is
+//! `mariadb-backup` copies into a directory beside the old data. The instance stops only when that copy is
 //! complete.
 
 use std::fs;
@@ -36,7 +36,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long a server may take to load a plug-in.
 const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
 
-/// Where MariaDB has files that belong to its data. `mariadb-backup` puts InnoDB's into the data folder.
+/// Where MariaDB has files that belong to its data. `mariadb-backup` puts InnoDB's into the data directory.
 pub(crate) const PLACES: &str = "SELECT @@log_bin_basename AS logs, @@log_bin_index AS log_index, \
     @@innodb_log_group_home_dir AS innodb_log_group_home_dir, @@innodb_data_home_dir AS innodb_data_home_dir, \
     @@innodb_undo_directory AS innodb_undo_directory";
@@ -91,7 +91,7 @@ impl Job {
         }
         if let Some(setting) = misplaced(&self.datadir, &self.places) {
             return Some(format!(
-                "the agent cannot copy all data, because {setting} names another folder than its data folder: set \
+                "the agent cannot copy all data, because {setting} names another directory than its data directory: set \
                  `reclone` to a program that replaces the data"
             ));
         }
@@ -121,7 +121,7 @@ impl Job {
     }
 
     async fn by_program(&self, argv: &[String]) -> Result<(), DriverError> {
-        // The server reports this folder with a slash at its end. A program might take that for a folder
+        // The server reports this directory with a slash at its end. A program might take that for a directory
         // inside it.
         let datadir = self.datadir.components().as_path();
         let environment = [
@@ -198,7 +198,7 @@ impl Job {
         // Otherwise the disk would need room for the data three times.
         remove_old(&self.datadir)?;
         fs::create_dir_all(&copy)
-            .map_err(|error| DriverError::file("cannot create folder", &copy, error))?;
+            .map_err(|error| DriverError::file("cannot create directory", &copy, error))?;
         self.estimate().await;
         let options = Options::write(&self.settings, &self.primary)?;
         let received = timeout(self.settings.reclone_within, self.receive(&copy, &options)).await;
@@ -241,7 +241,7 @@ impl Job {
         self.progress.about.store(bytes, Ordering::Relaxed);
     }
 
-    /// Unpacks the stream of the backup into a folder, and counts its bytes.
+    /// Unpacks the stream of the backup into a directory, and counts its bytes.
     async fn receive(&self, copy: &Path, options: &Options) -> Result<(), DriverError> {
         let own = [
             "mariadb-backup".to_owned(),
@@ -347,10 +347,10 @@ impl Job {
 /// A setting with which the server would not start on a copy.
 fn misplaced(datadir: &Path, places: &Row) -> Option<&'static str> {
     let logs = datadir.join(places.text("logs"));
-    let is_in_subfolder = logs.starts_with(datadir) && logs.parent() != Some(datadir);
+    let is_in_subdirectory = logs.starts_with(datadir) && logs.parent() != Some(datadir);
     let mut of_innodb = OF_INNODB.into_iter();
     let other = of_innodb.find(|it| datadir.join(places.text(it)) != datadir);
-    other.or(is_in_subfolder.then_some("log_bin"))
+    other.or(is_in_subdirectory.then_some("log_bin"))
 }
 
 fn failed(argv: &[String], why: &str) -> DriverError {
@@ -365,16 +365,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_needs_all_files_of_innodb_in_the_data_folder() {
+    fn a_copy_needs_all_files_of_innodb_in_the_data_directory() {
         let redo = Some("innodb_log_group_home_dir");
-        for (logs, folder, wrong) in [
+        for (logs, directory, wrong) in [
             ("/data/bin", "./", None),
             ("/logs/bin", "/data", None),
             ("/data/logs/bin", "", Some("log_bin")),
             ("/data/bin", "/redo", redo),
             ("/data/bin", "redo", redo),
         ] {
-            let places = Row::of(&[("logs", logs), ("innodb_log_group_home_dir", folder)]);
+            let places = Row::of(&[("logs", logs), ("innodb_log_group_home_dir", directory)]);
             assert_eq!(misplaced(Path::new("/data/"), &places), wrong, "{places:?}");
         }
     }

@@ -510,12 +510,12 @@ impl Mysql {
     }
 
     async fn keep_logs(&mut self, own: &Status) -> Result<PathBuf, DriverError> {
-        let (logs, folder) = (self.logs().await?, self.settings.save_dir.clone());
+        let (logs, directory) = (self.logs().await?, self.settings.save_dir.clone());
         let prefix = format!("{}.binlogs", self.instance.service);
         let keep = move || {
-            let kept = swap::keep_logs(&logs, &folder, &prefix);
+            let kept = swap::keep_logs(&logs, &directory, &prefix);
             kept.map_err(|error| {
-                DriverError::file("cannot keep the binary logs in", &folder, error)
+                DriverError::file("cannot keep the binary logs in", &directory, error)
             })
         };
         self.keeping

@@ -153,7 +153,7 @@ impl Settings {
             apply_within: within("apply_within", raw.apply_within, 10, 60_000)?,
             on_diverged: raw.on_diverged,
             readers: raw.readers,
-            save_dir: raw.save_dir.unwrap_or(instance.folder.join("tails")),
+            save_dir: raw.save_dir.unwrap_or(instance.directory.join("tails")),
             backup: argv("backup", raw.backup)?,
             reclone: argv("reclone", raw.reclone)?,
             reclone_within: within("reclone_within", raw.reclone_within, 1_000, 604_800_000)?,
@@ -170,7 +170,7 @@ mod tests {
         let instance = InstanceAt {
             service: ServiceName::new("mysql-server").unwrap(),
             endpoint: Endpoint::new("10.0.0.1:3306").unwrap(),
-            folder: PathBuf::from("/nowhere"),
+            directory: PathBuf::from("/nowhere"),
         };
         Settings::parse(&instance, text.parse().unwrap())
     }

@@ -202,7 +202,7 @@ mod tests {
         let instance = tenure_agent::driver::InstanceAt {
             service: "s".parse().unwrap(),
             endpoint: tenure_core::Endpoint::new("127.0.0.1:2").unwrap(),
-            folder: "/nowhere".into(),
+            directory: "/nowhere".into(),
         };
         let table = "password = 'a'".parse().unwrap();
         let settings = crate::settings::Settings::parse(&instance, table).unwrap();

@@ -1,4 +1,4 @@
-//! Files for a copy of the data: the options of the copy tool, the exchange of folders, and what is kept.
+//! Files for a copy of the data: the options of the copy tool, the exchange of directories, and what is kept.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -13,11 +13,11 @@ use super::dialect::Dialect;
 use super::gtid::Gtids;
 use super::settings::Settings;
 
-/// The ending of the folder with the data that a copy has replaced.
+/// The ending of the directory with the data that a copy has replaced.
 const OLD: &str = "tenure-old";
 /// The files in which copy tools record the position of a copy.
 const COPY_SAYS: [&str; 2] = ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];
-const KEPT_FOLDERS: usize = 3;
+const KEPT_DIRECTORIES: usize = 3;
 const COPIED_BYTES_MAX: u64 = 1 << 30;
 
 /// A file of options with a password. Dropping this removes the file.
@@ -44,7 +44,7 @@ impl Options {
         text.extend(settings.tls.as_ref().map(super::tls::backup_options));
         let path = settings.save_dir.join("backup.cnf");
         let write = || -> io::Result<()> {
-            tenure_agent::driver::store::create_private_folder(&settings.save_dir)?;
+            tenure_agent::driver::store::create_private_directory(&settings.save_dir)?;
             let mut options = fs::File::options();
             let mut file = options
                 .write(true)
@@ -59,16 +59,16 @@ impl Options {
     }
 }
 
-/// A folder beside the data, on the same file system.
+/// A directory beside the data, on the same file system.
 pub(crate) fn beside(datadir: &Path, what: &str) -> PathBuf {
     let name = datadir.file_name().unwrap_or_default().to_string_lossy();
     datadir.with_file_name(format!("{name}.{what}"))
 }
 
-pub(crate) fn remove(folder: &Path) -> Result<(), DriverError> {
-    match fs::remove_dir_all(folder) {
+pub(crate) fn remove(directory: &Path) -> Result<(), DriverError> {
+    match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(DriverError::file("cannot remove", folder, error))
+            Err(DriverError::file("cannot remove", directory, error))
         }
         Ok(()) | Err(_) => Ok(()),
     }
@@ -105,7 +105,7 @@ pub(crate) fn replace(datadir: &Path, copy: &Path) -> Result<(), DriverError> {
     synced.map_err(|error| DriverError::file("cannot sync", parent, error))
 }
 
-/// Moves binary logs that lie outside the data folder into `BASE-tenure-old`. The copy would otherwise start with the
+/// Moves binary logs that lie outside the data directory into `BASE-tenure-old`. The copy would otherwise start with the
 /// GTIDs of the old data. `base` is `log_bin_basename`.
 pub(crate) fn set_logs_aside(base: &Path) -> Result<(), DriverError> {
     let name = base.file_name().unwrap_or_default().to_string_lossy();
@@ -139,17 +139,17 @@ pub(crate) fn remove_log_index(index: &Path) -> Result<(), DriverError> {
     }
 }
 
-/// Promise 11: keeps log files that the server is about to delete, in a new folder `PREFIX-SECONDS`. Deletes all but the
-/// latest [`KEPT_FOLDERS`] of these folders.
+/// Promise 11: keeps log files that the server is about to delete, in a new directory `PREFIX-SECONDS`. Deletes all but the
+/// latest [`KEPT_DIRECTORIES`] of these directories.
 ///
 /// A hard link costs nothing. Where none is possible, this copies the newest files up to [`COPIED_BYTES_MAX`].
 pub(crate) fn keep_logs(logs: &[PathBuf], save_dir: &Path, prefix: &str) -> io::Result<PathBuf> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let folder = save_dir.join(format!("{prefix}-{}", now.as_secs()));
-    tenure_agent::driver::store::create_private_folder(&folder)?;
+    let directory = save_dir.join(format!("{prefix}-{}", now.as_secs()));
+    tenure_agent::driver::store::create_private_directory(&directory)?;
     let mut copied = 0;
     for log in logs.iter().rev() {
-        let to = folder.join(log.file_name().unwrap_or_default());
+        let to = directory.join(log.file_name().unwrap_or_default());
         // A copy onto a link of the same file would empty it.
         let _missing = fs::remove_file(&to);
         if fs::hard_link(log, &to).is_err() && copied < COPIED_BYTES_MAX {
@@ -163,12 +163,12 @@ pub(crate) fn keep_logs(logs: &[PathBuf], save_dir: &Path, prefix: &str) -> io::
     all.sort();
     all.iter()
         .rev()
-        .skip(KEPT_FOLDERS)
+        .skip(KEPT_DIRECTORIES)
         .try_for_each(fs::remove_dir_all)?;
-    Ok(folder)
+    Ok(directory)
 }
 
-/// The position that the copy tool has recorded in a data folder.
+/// The position that the copy tool has recorded in a data directory.
 pub(crate) fn copied_up_to(datadir: &Path) -> Option<Gtids> {
     COPY_SAYS.iter().find_map(|name| {
         let text = fs::read_to_string(datadir.join(name)).ok()?;
@@ -183,7 +183,7 @@ pub(crate) fn forget_copy(datadir: &Path) {
     }
 }
 
-/// Gives a folder and everything in it to the owner of the data.
+/// Gives a directory and everything in it to the owner of the data.
 fn own(path: &Path, user: u32, group: u32) -> io::Result<()> {
     let found = fs::symlink_metadata(path)?;
     if (found.uid(), found.gid()) != (user, group) {
@@ -203,8 +203,8 @@ mod tests {
 
     #[test]
     fn the_copy_replaces_the_data() {
-        let folder = tempfile::tempdir().unwrap();
-        let datadir = folder.path().join("data");
+        let directory = tempfile::tempdir().unwrap();
+        let datadir = directory.path().join("data");
         let copy = beside(&datadir, "tenure-copy");
         for (path, text) in [(&datadir, "old"), (&copy, "new")] {
             fs::create_dir(path).unwrap();
@@ -223,12 +223,15 @@ mod tests {
 
     #[test]
     fn the_position_of_a_copy_is_read_from_its_files() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(copied_up_to(folder.path()), None);
-        let path = folder.path().join("xtrabackup_binlog_info");
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(copied_up_to(directory.path()), None);
+        let path = directory.path().join("xtrabackup_binlog_info");
         std::fs::write(&path, "binlog.000003\t4711\t0-2-99\n").unwrap();
-        assert_eq!(copied_up_to(folder.path()).unwrap().to_string(), "0-2-99");
+        assert_eq!(
+            copied_up_to(directory.path()).unwrap().to_string(),
+            "0-2-99"
+        );
         std::fs::write(&path, "binlog.000003\t4711\t\n").unwrap();
-        assert_eq!(copied_up_to(folder.path()), None);
+        assert_eq!(copied_up_to(directory.path()), None);
     }
 }

@@ -168,9 +168,10 @@ impl<'a> Sink<'a> {
         let mut file = None;
         if let Some(to) = &wanted.to {
             part = to.with_extension("part");
-            if let Some(folder) = to.parent() {
-                tenure_agent::driver::store::create_private_folder(folder)
-                    .map_err(|error| DriverError::file("cannot create folder", folder, error))?;
+            if let Some(directory) = to.parent() {
+                tenure_agent::driver::store::create_private_directory(directory).map_err(
+                    |error| DriverError::file("cannot create directory", directory, error),
+                )?;
             }
             let mut options = File::options();
             // The transactions contain clients' data, so only the agent may read the file.
@@ -274,8 +275,8 @@ mod tests {
     use super::super::binlog::tests::{event, format, gtid, query, table};
     use super::*;
 
-    fn log(folder: &Path, name: &str, events: &[Vec<u8>]) -> PathBuf {
-        let path = folder.join(name);
+    fn log(directory: &Path, name: &str, events: &[Vec<u8>]) -> PathBuf {
+        let path = directory.join(name);
         let mut bytes = MAGIC.to_vec();
         bytes.extend(format());
         bytes.extend(events.concat());
@@ -296,7 +297,7 @@ mod tests {
 
     #[test]
     fn events_after_the_fork_are_copied_unchanged() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let own = [gtid(0, 1, 3), query("", "BEGIN"), table("tenure")];
         let change = [
             gtid(0, 1, 4),
@@ -306,10 +307,10 @@ mod tests {
         ];
         let before = [gtid(0, 1, 1), table("app"), gtid(0, 1, 2), table("app")];
         let logs = vec![
-            log(folder.path(), "log.1", &before),
-            log(folder.path(), "log.2", &[own.concat(), change.concat()]),
+            log(directory.path(), "log.1", &before),
+            log(directory.path(), "log.2", &[own.concat(), change.concat()]),
         ];
-        let to = folder.path().join("tails").join("tail.binlog");
+        let to = directory.path().join("tails").join("tail.binlog");
         let wanted = wanted(logs, "0-1-2", Some(to.clone()));
         let tail = read(&wanted, &AtomicU64::new(0)).unwrap();
         assert_eq!((tail.transactions, tail.changes), (2, 1));
@@ -320,10 +321,10 @@ mod tests {
 
     #[test]
     fn probe_writes_alone_are_not_saved() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let events = [gtid(0, 1, 1), table("app"), gtid(0, 2, 2), table("tenure")];
-        let logs = vec![log(folder.path(), "log.1", &events)];
-        let to = folder.path().join("tail.binlog");
+        let logs = vec![log(directory.path(), "log.1", &events)];
+        let to = directory.path().join("tail.binlog");
         let tail = read(
             &wanted(logs.clone(), "0-1-1", Some(to.clone())),
             &AtomicU64::new(0),
@@ -337,8 +338,8 @@ mod tests {
 
     #[test]
     fn a_file_that_is_not_a_binary_log_is_reported() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log.1");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("log.1");
         std::fs::write(&path, b"rubbish").unwrap();
         let error = read(&wanted(vec![path], "", None), &AtomicU64::new(0)).unwrap_err();
         assert!(

@@ -119,7 +119,7 @@ impl FileCheck {
     }
 }
 
-/// The path to the file through the process's own root folder, because Redis may run in a container.
+/// The path to the file through the process's own root directory, because Redis may run in a container.
 fn path(process: Option<&LocalProcess>, file: &str) -> Result<PathBuf, String> {
     if file.is_empty() {
         return Err("does not exist".to_owned());
@@ -288,7 +288,7 @@ fn replace(path: &Path, old: &[u8], content: &[u8]) -> io::Result<()> {
     if !about.is_file() {
         return Err(io::Error::other("it is a link"));
     }
-    // The right to write the folder must not replace the right to write the file.
+    // The right to write the directory must not replace the right to write the file.
     OpenOptions::new().append(true).open(path)?;
     let new = path.with_added_extension("tenure-new");
     let _missing = std::fs::remove_file(&new);
@@ -363,8 +363,8 @@ mod tests {
 
     #[test]
     fn missing_lines_are_appended_once_in_a_file_of_any_encoding() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("redis.conf");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("redis.conf");
         let own =
             b"port 6379\n# f\xfcr die G\xe4ste\nreplicaof 10.0.0.1 6379\nMin-Slaves-To-Write 1";
         std::fs::write(&path, own).unwrap();
@@ -380,17 +380,17 @@ mod tests {
         std::fs::write(&path, included).unwrap();
         let is_fragile = |path| matches!(check(path, false), Ok((Restart::Fragile(_), _)));
         assert!(is_fragile(&path));
-        let link = folder.path().join("link");
+        let link = directory.path().join("link");
         std::os::unix::fs::symlink(&path, &link).unwrap();
         std::fs::write(&path, own).unwrap();
         assert!(is_fragile(&link));
-        assert!(check(&folder.path().join("none"), true).is_err());
+        assert!(check(&directory.path().join("none"), true).is_err());
     }
 
     #[test]
     fn a_file_that_changed_is_read_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("redis.conf");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("redis.conf");
         std::fs::write(&path, "port 6379\n").unwrap();
         let first = look_at(&path, true, None);
         assert_eq!(first.restart, Restart::Fenced);

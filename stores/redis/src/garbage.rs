@@ -59,7 +59,7 @@ fn connector(port: u16) -> Connector {
     let at = InstanceAt {
         service: ServiceName::new("redis-server").expect("the setup works"),
         endpoint: Endpoint::new(&format!("127.0.0.1:{port}")).expect("the setup works"),
-        folder: "nowhere".into(),
+        directory: "nowhere".into(),
     };
     Connector::new(&Settings::parse(&at, toml::Table::new()).expect("the setup works"))
 }
@@ -132,17 +132,17 @@ fn a_tail_is_saved_completely_or_not_at_all() {
                 let _ = stream.read(&mut asked).await;
                 let _ = stream.write_all(&sent).await;
             });
-            let folder = tempfile::tempdir().expect("the setup works");
+            let directory = tempfile::tempdir().expect("the setup works");
             let wanted = TailSpec {
                 history: "a".to_owned(),
                 fork: Some(fork),
                 to: fork + to,
                 backlog_from: Some(1),
-                stem: Some(folder.path().join("tail")),
+                stem: Some(directory.path().join("tail")),
             };
             let read = read(connector(port), wanted, Arc::new(AtomicU64::new(0))).await;
             answering.await.expect("the setup works");
-            let left: Vec<_> = std::fs::read_dir(folder.path())
+            let left: Vec<_> = std::fs::read_dir(directory.path())
                 .expect("the setup works")
                 .flatten()
                 .collect();

@@ -154,7 +154,7 @@ impl Settings {
             min_replicas_max_lag: lag.as_secs(),
             on_restart: raw.on_restart,
             on_diverged: raw.on_diverged,
-            save_dir: raw.save_dir.unwrap_or(instance.folder.join("tails")),
+            save_dir: raw.save_dir.unwrap_or(instance.directory.join("tails")),
         })
     }
 }
@@ -185,7 +185,7 @@ mod tests {
         let instance = InstanceAt {
             service: ServiceName::new("redis-server").unwrap(),
             endpoint: Endpoint::new("10.0.0.1:6379").unwrap(),
-            folder: PathBuf::from("/nowhere"),
+            directory: PathBuf::from("/nowhere"),
         };
         Settings::parse(&instance, text.parse().unwrap())
     }

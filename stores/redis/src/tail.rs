@@ -295,9 +295,10 @@ impl Sink {
                 file: None,
             });
         };
-        if let Some(folder) = stem.parent() {
-            tenure_agent::driver::store::create_private_folder(folder)
-                .map_err(|error| DriverError::file("cannot make the folder", folder, error))?;
+        if let Some(directory) = stem.parent() {
+            tenure_agent::driver::store::create_private_directory(directory).map_err(|error| {
+                DriverError::file("cannot make the directory", directory, error)
+            })?;
         }
         let part = ending(stem, "part");
         let mut options = File::options();

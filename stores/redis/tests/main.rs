@@ -1,6 +1,6 @@
 //! The driver of Redis against real `redis-server` processes on loopback.
 //!
-//! Each test starts its own servers with their own ports and folders, and kills them by their
+//! Each test starts its own servers with their own ports and directories, and kills them by their
 //! process ids.
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]

@@ -56,7 +56,7 @@ async fn a_disk_that_fails_stops_writes_and_is_seen() {
     driver.observe().await;
     let mut client = server.client();
     assert!(client.ask(&["SET", "a", "1"]).is("OK"));
-    // A save into a folder that is gone fails as one onto a full disk does.
+    // A save into a directory that is gone fails as one onto a full disk does.
     let gone = server.path().join("gone");
     std::fs::create_dir(&gone).unwrap();
     assert!(

@@ -75,8 +75,8 @@ pub fn set(server: &Server, key: &str, value: &str) {
 }
 
 pub fn saved(server: &Server) -> Vec<PathBuf> {
-    let folder = server.path().join("agent").join("tails");
-    let Ok(files) = std::fs::read_dir(folder) else {
+    let directory = server.path().join("agent").join("tails");
+    let Ok(files) = std::fs::read_dir(directory) else {
         return Vec::new();
     };
     files.map(|file| file.unwrap().path()).collect()

@@ -233,13 +233,13 @@ async fn redis_writes_the_fence_where_the_agent_cannot() {
 #[ignore = "needs redis-server"]
 async fn an_unwritable_configuration_file_is_reported() {
     let mut server = Server::stopped(&[]);
-    let folder = server.path().join("etc");
-    std::fs::create_dir(&folder).unwrap();
-    let file = folder.join("redis.conf");
+    let directory = server.path().join("etc");
+    std::fs::create_dir(&directory).unwrap();
+    let file = directory.join("redis.conf");
     std::fs::write(&file, "save \"\"\n").unwrap();
     server.configured_by(&file);
     server.launch();
-    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::remove_dir_all(&directory).unwrap();
     let mut own = driver(&server, PLAIN);
     promote(&mut *own, 1).await;
     let warned = |seen: &Observation| seen.facts.warning.is_some();

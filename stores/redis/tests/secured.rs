@@ -88,16 +88,16 @@ async fn the_rights_in_the_documentation_are_enough() {
 }
 
 /// A certificate of `issuer` for 127.0.0.1, and its key. It expires in two and a half days.
-fn write_certificate(folder: &Path, issuer: &CertifiedIssuer<'_, KeyPair>) {
+fn write_certificate(directory: &Path, issuer: &CertifiedIssuer<'_, KeyPair>) {
     let key = KeyPair::generate().unwrap();
     let names = vec!["127.0.0.1".to_owned()];
     let mut params = CertificateParams::new(names).unwrap();
     let now = rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap();
     params.not_after = now + Duration::from_hours(60);
     let certificate = params.signed_by(&key, issuer).unwrap();
-    std::fs::write(folder.join("cert"), certificate.pem()).unwrap();
-    write_secret(&folder.join("key"), &key.serialize_pem());
-    std::fs::write(folder.join("ca"), issuer.pem()).unwrap();
+    std::fs::write(directory.join("cert"), certificate.pem()).unwrap();
+    write_secret(&directory.join("key"), &key.serialize_pem());
+    std::fs::write(directory.join("ca"), issuer.pem()).unwrap();
 }
 
 fn authority() -> CertifiedIssuer<'static, KeyPair> {
@@ -142,14 +142,14 @@ fn driver_of(server: &Server, endpoint: &Endpoint, tls: &str) -> Box<dyn Driver>
     let instance = InstanceAt {
         service: ServiceName::new("redis-server").unwrap(),
         endpoint: endpoint.clone(),
-        folder: server.path().join("agent"),
+        directory: server.path().join("agent"),
     };
     let slow = PLAIN.replace("probe_every = '20ms'", "probe_every = '60s'");
     (tenure_redis::KIND.make)(instance, format!("{slow}\n[tls]\n{tls}").parse().unwrap()).unwrap()
 }
 
-fn files(folder: &Path) -> String {
-    let path = |name: &str| folder.join(name).display().to_string();
+fn files(directory: &Path) -> String {
+    let path = |name: &str| directory.join(name).display().to_string();
     format!(
         "ca_file = {:?}\ncert_file = {:?}\nkey_file = {:?}",
         path("ca"),
@@ -243,16 +243,16 @@ async fn expiring_certificates_and_plain_replication_are_named() {
 #[ignore = "needs redis-server"]
 fn a_secret_that_others_can_read_is_refused() {
     use std::os::unix::fs::PermissionsExt as _;
-    let folder = tempfile::tempdir().unwrap();
-    write_certificate(folder.path(), &authority());
+    let directory = tempfile::tempdir().unwrap();
+    write_certificate(directory.path(), &authority());
     let [config, password, key] =
-        ["agent.toml", "password", "key"].map(|it| folder.path().join(it));
+        ["agent.toml", "password", "key"].map(|it| directory.path().join(it));
     write_secret(&password, SECRET);
     for (settings, secret) in [
         (format!("password = {SECRET:?}"), &config),
         (format!("password_file = {password:?}"), &password),
         (
-            format!("[services.settings.tls]\n{}", files(folder.path())),
+            format!("[services.settings.tls]\n{}", files(directory.path())),
             &key,
         ),
     ] {

@@ -17,7 +17,7 @@ const LISTENS: &str = "0A";
 
 pub struct Server {
     pub port: u16,
-    pub folder: TempDir,
+    pub directory: TempDir,
     arguments: Vec<String>,
     password: Option<String>,
     file: Option<String>,
@@ -46,7 +46,7 @@ impl Server {
     pub fn stopped(arguments: &[&str]) -> Self {
         Self {
             port: free_port(),
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
             arguments: arguments.iter().map(|it| (*it).to_owned()).collect(),
             password: None,
             file: None,
@@ -80,7 +80,7 @@ impl Server {
             "--bind",
             "127.0.0.1",
             "--dir",
-            &self.folder.path().display().to_string(),
+            &self.directory.path().display().to_string(),
             "--logfile",
             "log",
             "--repl-diskless-sync-delay",
@@ -163,7 +163,7 @@ impl Server {
     }
 
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+        std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
     }
 
     pub fn client(&self) -> Client {
@@ -179,7 +179,7 @@ impl Server {
     }
 
     pub fn path(&self) -> &Path {
-        self.folder.path()
+        self.directory.path()
     }
 
     fn signal(&self, signal: Signal) {

@@ -26,12 +26,12 @@ pub fn endpoint(server: &Server) -> Endpoint {
     Endpoint::new(&server.endpoint()).unwrap()
 }
 
-/// The driver of a server, with these settings. It keeps its files in the server's folder.
+/// The driver of a server, with these settings. It keeps its files in the server's directory.
 pub fn driver(server: &Server, settings: &str) -> Box<dyn Driver> {
     let instance = InstanceAt {
         service: ServiceName::new("redis-server").unwrap(),
         endpoint: endpoint(server),
-        folder: server.path().join("agent"),
+        directory: server.path().join("agent"),
     };
     (tenure_redis::KIND.make)(instance, settings.parse().unwrap()).expect("the settings are right")
 }

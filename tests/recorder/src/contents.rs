@@ -236,7 +236,7 @@ fn syncing(fd: c_int, partly: bool, real: impl Fn() -> c_long) -> c_int {
     let turn = Turn::take(watch);
     let answer = real();
     if answer == 0 {
-        let kind = match target.is_folder {
+        let kind = match target.is_directory {
             true => Kind::SyncDir,
             false if partly => Kind::SyncRange,
             false => Kind::SyncFile,

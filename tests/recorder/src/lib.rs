@@ -1,7 +1,7 @@
-//! A library for `LD_PRELOAD` that traces a program's file operations below one folder. The trace
-//! has, in one order, every operation that affects the folder's state after a power cut.
+//! A library for `LD_PRELOAD` that traces a program's file operations below one directory. The trace
+//! has, in one order, every operation that affects the directory's state after a power cut.
 //!
-//! - `TENURE_RECORDER_FOLDER` names the folder: an absolute path without symbolic links.
+//! - `TENURE_RECORDER_DIRECTORY` names the directory: an absolute path without symbolic links.
 //! - `TENURE_RECORDER_TRACE` names the trace file.
 //! - `TENURE_RECORDER_MARKS` names a file whose writes become marks in the trace. So the trace
 //!   shows whether "entry 7 was acknowledged" came after the sync that it needs.
@@ -11,7 +11,7 @@
 //!   stay in the page cache: the next process sees them, but a power cut loses them.
 //!
 //! The recorder sees only calls through the C library. To detect a missed call, a test must compare
-//! the real folder with the result of replaying the trace.
+//! the real directory with the result of replaying the trace.
 
 // Overriding the C library and making system calls needs `unsafe`. Only tests load this library.
 #![allow(unsafe_code)]

@@ -1,4 +1,4 @@
-//! The functions that create, rename and remove files and folders.
+//! The functions that create, rename and remove files and directories.
 
 use std::ffi::CStr;
 
@@ -12,11 +12,11 @@ use crate::{
 };
 
 /// Opens a file, and records whether that created or truncated it.
-fn opening(folder: c_int, path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
+fn opening(directory: c_int, path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
     let real = || {
         call!(
             libc::SYS_openat,
-            folder,
+            directory,
             path,
             flags | libc::O_LARGEFILE,
             mode
@@ -27,7 +27,7 @@ fn opening(folder: c_int, path: *const c_char, flags: c_int, mode: mode_t) -> c_
     };
     let turn = Turn::take(watch);
     // SAFETY: the caller gives a path, as `open` demands.
-    let existed = system::exists(folder, unsafe { CStr::from_ptr(path) });
+    let existed = system::exists(directory, unsafe { CStr::from_ptr(path) });
     let fd = real();
     if fd >= 0
         && let Some(target) = watch.target(fd)
@@ -55,22 +55,22 @@ unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: mode_t) -> 
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn openat(
-    folder: c_int,
+    directory: c_int,
     path: *const c_char,
     flags: c_int,
     mode: mode_t,
 ) -> c_int {
-    opening(folder, path, flags, mode)
+    opening(directory, path, flags, mode)
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn openat64(
-    folder: c_int,
+    directory: c_int,
     path: *const c_char,
     flags: c_int,
     mode: mode_t,
 ) -> c_int {
-    opening(folder, path, flags, mode)
+    opening(directory, path, flags, mode)
 }
 
 #[unsafe(no_mangle)]
@@ -84,10 +84,14 @@ unsafe extern "C" fn creat(path: *const c_char, mode: mode_t) -> c_int {
 }
 
 /// Runs a call that creates or removes `path`, and records it.
-fn naming(kind: Kind, folder: c_int, path: *const c_char, real: impl Fn() -> c_int) -> c_int {
+fn naming(kind: Kind, directory: c_int, path: *const c_char, real: impl Fn() -> c_int) -> c_int {
     // SAFETY: the caller gives a path, as all these functions demand.
-    let watched = watch()
-        .and_then(|watch| Some((watch, watch.name(folder, unsafe { CStr::from_ptr(path) })?)));
+    let watched = watch().and_then(|watch| {
+        Some((
+            watch,
+            watch.name(directory, unsafe { CStr::from_ptr(path) })?,
+        ))
+    });
     let Some((watch, name)) = watched else {
         return real();
     };
@@ -100,14 +104,14 @@ fn naming(kind: Kind, folder: c_int, path: *const c_char, real: impl Fn() -> c_i
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn unlinkat(folder: c_int, path: *const c_char, flags: c_int) -> c_int {
+unsafe extern "C" fn unlinkat(directory: c_int, path: *const c_char, flags: c_int) -> c_int {
     let kind = if flags & libc::AT_REMOVEDIR == 0 {
         Kind::Unlink
     } else {
         Kind::RemoveDir
     };
-    naming(kind, folder, path, || {
-        call!(libc::SYS_unlinkat, folder, path, flags) as c_int
+    naming(kind, directory, path, || {
+        call!(libc::SYS_unlinkat, directory, path, flags) as c_int
     })
 }
 
@@ -124,9 +128,9 @@ unsafe extern "C" fn rmdir(path: *const c_char) -> c_int {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn mkdirat(folder: c_int, path: *const c_char, mode: mode_t) -> c_int {
-    naming(Kind::MakeDir, folder, path, || {
-        call!(libc::SYS_mkdirat, folder, path, mode) as c_int
+unsafe extern "C" fn mkdirat(directory: c_int, path: *const c_char, mode: mode_t) -> c_int {
+    naming(Kind::MakeDir, directory, path, || {
+        call!(libc::SYS_mkdirat, directory, path, mode) as c_int
     })
 }
 
@@ -138,21 +142,33 @@ unsafe extern "C" fn mkdir(path: *const c_char, mode: mode_t) -> c_int {
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn renameat2(
-    from_folder: c_int,
+    from_directory: c_int,
     from: *const c_char,
-    to_folder: c_int,
+    to_directory: c_int,
     to: *const c_char,
     flags: c_uint,
 ) -> c_int {
-    let real = || call!(libc::SYS_renameat2, from_folder, from, to_folder, to, flags) as c_int;
+    let real = || {
+        call!(
+            libc::SYS_renameat2,
+            from_directory,
+            from,
+            to_directory,
+            to,
+            flags
+        ) as c_int
+    };
     let Some(watch) = watch() else { return real() };
     // SAFETY: the caller gives two paths, as `rename` demands.
     let (from, to) = unsafe { (CStr::from_ptr(from), CStr::from_ptr(to)) };
-    let (from, to) = match (watch.name(from_folder, from), watch.name(to_folder, to)) {
+    let (from, to) = match (
+        watch.name(from_directory, from),
+        watch.name(to_directory, to),
+    ) {
         (None, None) => return real(),
         (Some(from), Some(to)) if flags & libc::RENAME_EXCHANGE == 0 => (from, to),
         _ => system::give_up(
-            "a rename across the edge of the watched folder, or an exchange, cannot be traced",
+            "a rename across the edge of the watched directory, or an exchange, cannot be traced",
         ),
     };
     let turn = Turn::take(watch);
@@ -168,13 +184,13 @@ unsafe extern "C" fn renameat2(
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn renameat(
-    from_folder: c_int,
+    from_directory: c_int,
     from: *const c_char,
-    to_folder: c_int,
+    to_directory: c_int,
     to: *const c_char,
 ) -> c_int {
     // SAFETY: same contract.
-    unsafe { renameat2(from_folder, from, to_folder, to, 0) }
+    unsafe { renameat2(from_directory, from, to_directory, to, 0) }
 }
 
 #[unsafe(no_mangle)]

@@ -4,7 +4,7 @@
 const MAGIC: u8 = 0xA7;
 const HEADER: usize = 2 + 3 * 8 + 3 * 4;
 
-/// What happened to the watched folder.
+/// What happened to the watched directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A new, empty file has the name `path`.
@@ -25,9 +25,9 @@ pub enum Kind {
     Rename = 8,
     /// The name `path` of a file is gone.
     Unlink = 9,
-    /// The folder `path` exists.
+    /// The directory `path` exists.
     MakeDir = 10,
-    /// The folder `path` is gone.
+    /// The directory `path` is gone.
     RemoveDir = 11,
     /// The traced program wrote the mark `bytes`.
     Mark = 12,
@@ -61,7 +61,7 @@ pub struct Record {
     pub offset: u64,
     /// How many bytes are written, or the length of the file.
     pub length: u64,
-    /// The name, relative to the watched folder; empty for that folder itself.
+    /// The name, relative to the watched directory; empty for that directory itself.
     pub path: Vec<u8>,
     /// The new name of a rename.
     pub to: Vec<u8>,

@@ -24,11 +24,11 @@ pub(crate) fn stat(fd: c_int) -> Option<libc::stat> {
 }
 
 /// Whether `path` names something.
-pub(crate) fn exists(folder: c_int, path: &CStr) -> bool {
-    call!(libc::SYS_faccessat, folder, path.as_ptr(), libc::F_OK) == 0
+pub(crate) fn exists(directory: c_int, path: &CStr) -> bool {
+    call!(libc::SYS_faccessat, directory, path.as_ptr(), libc::F_OK) == 0
 }
 
-/// The path by which the kernel knows the open file `fd`, or the current folder for `AT_FDCWD`.
+/// The path by which the kernel knows the open file `fd`, or the current directory for `AT_FDCWD`.
 pub(crate) fn path_of(fd: c_int) -> Option<Vec<u8>> {
     let link = if fd == libc::AT_FDCWD {
         "/proc/self/cwd\0".to_owned()

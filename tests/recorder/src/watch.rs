@@ -25,10 +25,10 @@ pub(crate) struct Watch {
 
 /// A watched file that the program has open.
 pub(crate) struct Target {
-    /// Relative to the watched folder.
+    /// Relative to the watched directory.
     pub(crate) path: Vec<u8>,
     pub(crate) inode: u64,
-    pub(crate) is_folder: bool,
+    pub(crate) is_directory: bool,
     /// Whether writes to this file are marks.
     pub(crate) is_marks: bool,
 }
@@ -45,14 +45,14 @@ pub(crate) fn watch() -> Option<&'static Watch> {
 
 impl Watch {
     fn from_environment() -> Option<Self> {
-        let root = std::env::var_os("TENURE_RECORDER_FOLDER")?.into_vec();
+        let root = std::env::var_os("TENURE_RECORDER_DIRECTORY")?.into_vec();
         let marks = std::env::var_os("TENURE_RECORDER_MARKS")
             .map(OsString::into_vec)
             .unwrap_or_default();
         let sync_time = Duration::from_micros(number("TENURE_RECORDER_SYNC_MICROS").unwrap_or(0));
         let records = number("TENURE_RECORDER_KILL_AFTER").unwrap_or(u64::MAX);
         let Some(trace) = std::env::var_os("TENURE_RECORDER_TRACE") else {
-            system::give_up("TENURE_RECORDER_FOLDER is set but TENURE_RECORDER_TRACE is not");
+            system::give_up("TENURE_RECORDER_DIRECTORY is set but TENURE_RECORDER_TRACE is not");
         };
         let mut trace = trace.into_vec();
         trace.push(0);
@@ -79,8 +79,8 @@ impl Watch {
     /// The watched file behind `fd`, if it is one.
     pub(crate) fn target(&self, fd: c_int) -> Option<Target> {
         let stat = system::stat(fd)?;
-        let is_folder = stat.st_mode & libc::S_IFMT == libc::S_IFDIR;
-        if !is_folder && stat.st_mode & libc::S_IFMT != libc::S_IFREG {
+        let is_directory = stat.st_mode & libc::S_IFMT == libc::S_IFDIR;
+        if !is_directory && stat.st_mode & libc::S_IFMT != libc::S_IFREG {
             return None;
         }
         let mut path = system::path_of(fd)?;
@@ -99,16 +99,16 @@ impl Watch {
         Some(Target {
             path,
             inode: stat.st_ino,
-            is_folder,
+            is_directory,
             is_marks,
         })
     }
 
-    /// The name in the trace of `path` as seen from the open folder `folder`; `None` outside the watched folder.
-    pub(crate) fn name(&self, folder: c_int, path: &CStr) -> Option<Vec<u8>> {
+    /// The name in the trace of `path` as seen from the open directory `directory`; `None` outside the watched directory.
+    pub(crate) fn name(&self, directory: c_int, path: &CStr) -> Option<Vec<u8>> {
         let mut whole = Vec::new();
         if !path.to_bytes().starts_with(b"/") {
-            whole = system::path_of(folder)?;
+            whole = system::path_of(directory)?;
             whole.push(b'/');
         }
         whole.extend(path.to_bytes());

@@ -42,7 +42,7 @@ pub fn example(name: &str) -> Result<PathBuf, ClusterError> {
 pub fn recorder() -> std::io::Result<PathBuf> {
     static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     // `cargo test` has built all other libraries in the usual profile, and `--package` would compile libc again.
-    let is_usual = profile_folder().is_ok_and(|it| it.ends_with("debug"));
+    let is_usual = profile_directory().is_ok_and(|it| it.ends_with("debug"));
     let target = if is_usual {
         "--lib"
     } else {
@@ -53,18 +53,18 @@ pub fn recorder() -> std::io::Result<PathBuf> {
 }
 
 fn build(name: &str, target: &str) -> Result<PathBuf, String> {
-    let folder = profile_folder()?;
+    let directory = profile_directory()?;
     if std::env::var_os(BUILT_BY_THE_GATE).is_some() {
-        return Ok(folder.join(name));
+        return Ok(directory.join(name));
     }
-    let profile = match folder.file_name().and_then(|name| name.to_str()) {
+    let profile = match directory.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "dev",
         Some(other) => other,
     };
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.args(["build", "--locked", "--quiet", target, "--profile", profile]);
-    // In the root, cargo selects features for the default members, as `cargo test` does. In a package's folder it would
+    // In the root, cargo selects features for the default members, as `cargo test` does. In a package's directory it would
     // select others, and compile the dependencies again.
     command.current_dir(crate::tools::in_repository(""));
     // Cargo's variables for this test's package are wrong for the packages built now. The build script of ring
@@ -84,7 +84,7 @@ fn build(name: &str, target: &str) -> Result<PathBuf, String> {
             output.status
         ));
     }
-    let program = folder.join(name);
+    let program = directory.join(name);
     if program.is_file() {
         Ok(program)
     } else {
@@ -107,14 +107,14 @@ fn is_about_a_package(name: &str) -> bool {
     .any(|prefix| name.starts_with(prefix))
 }
 
-/// The build's profile folder, such as `target/debug`. A test binary lies one level lower, in `deps`.
-fn profile_folder() -> Result<PathBuf, String> {
+/// The build's profile directory, such as `target/debug`. A test binary lies one level lower, in `deps`.
+fn profile_directory() -> Result<PathBuf, String> {
     let own =
         std::env::current_exe().map_err(|error| format!("this program's own path: {error}"))?;
-    let folder = own.parent().unwrap_or(Path::new("."));
-    let folder = match folder.file_name() {
-        Some(name) if name == "deps" => folder.parent().unwrap_or(folder),
-        Some(_) | None => folder,
+    let directory = own.parent().unwrap_or(Path::new("."));
+    let directory = match directory.file_name() {
+        Some(name) if name == "deps" => directory.parent().unwrap_or(directory),
+        Some(_) | None => directory,
     };
-    Ok(folder.to_path_buf())
+    Ok(directory.to_path_buf())
 }

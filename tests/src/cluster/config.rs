@@ -147,7 +147,7 @@ pub struct ServerConfig<'a> {
     pub cluster: &'a str,
     /// The id and addresses of the server that reads this file.
     pub own: &'a Listed,
-    /// The server's data folder.
+    /// The server's data directory.
     pub data_dir: &'a Path,
     /// The servers that form the cluster; empty for one that is added later.
     pub servers: &'a [Listed],

@@ -85,10 +85,10 @@ impl Cluster {
         }
     }
 
-    /// Removes the data folder of a server that is down.
+    /// Removes the data directory of a server that is down.
     ///
     /// # Errors
-    /// The folder cannot be removed.
+    /// The directory cannot be removed.
     pub fn wipe(&mut self, at: usize) -> Result<(), ClusterError> {
         let data = self.servers[at].data();
         std::fs::remove_dir_all(data).map_err(ClusterError::file("remove", data))

@@ -327,7 +327,7 @@ impl Cluster {
             .collect()
     }
 
-    /// The folder that holds configurations, logs and data of all servers.
+    /// The directory that holds configurations, logs and data of all servers.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()

@@ -1,4 +1,4 @@
-//! One server of a cluster under test: its folder, its process, its log.
+//! One server of a cluster under test: its directory, its process, its log.
 
 use std::path::{Path, PathBuf};
 
@@ -74,7 +74,7 @@ impl Server {
         &self.process
     }
 
-    /// The server's data folder.
+    /// The server's data directory.
     #[must_use]
     pub fn data(&self) -> &Path {
         &self.data

@@ -59,7 +59,7 @@ fn arrives(from: &UdpSocket, to: &UdpSocket, other: &UdpSocket) -> bool {
 #[test]
 #[ignore = "needs root for namespaces"]
 fn a_one_way_cut_leaves_the_other_direction_open() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     enter_new(dir.path()).expect("a namespace");
     let network = Network::namespaces(3, None, dir.path()).expect("three hosts");
     let sockets: Vec<UdpSocket> = network.hosts.iter().map(socket_at).collect();

@@ -42,42 +42,42 @@ pub const KEEPER: Login = Login {
     password: "a keeper's word",
 };
 
-/// The files of one `mariadbd` in its folder.
+/// The files of one `mariadbd` in its directory.
 #[derive(Clone, Debug)]
 pub struct Files {
-    /// The folder that holds all files of the server.
-    pub folder: PathBuf,
+    /// The directory that holds all files of the server.
+    pub directory: PathBuf,
 }
 
 impl Files {
     /// The path of the server's configuration file.
     #[must_use]
     pub fn config(&self) -> PathBuf {
-        self.folder.join("my.cnf")
+        self.directory.join("my.cnf")
     }
 
-    /// The path of the server's data folder.
+    /// The path of the server's data directory.
     #[must_use]
     pub fn data(&self) -> PathBuf {
-        self.folder.join("data")
+        self.directory.join("data")
     }
 
     /// The path of the server's log file.
     #[must_use]
     pub fn log(&self) -> PathBuf {
-        self.folder.join("mariadbd.log")
+        self.directory.join("mariadbd.log")
     }
 
     /// The agent creates this file to request a start.
     #[must_use]
     pub fn wanted(&self) -> PathBuf {
-        self.folder.join("start")
+        self.directory.join("start")
     }
 
     /// The path of the file with the agent's password.
     #[must_use]
     pub fn password(&self) -> PathBuf {
-        self.folder.join("agent.password")
+        self.directory.join("agent.password")
     }
 }
 
@@ -113,8 +113,8 @@ pub fn mysqld(files: &Files, address: SocketAddr, number: u64, more: &str) -> St
 
 fn common(files: &Files, address: SocketAddr, number: u64) -> String {
     let (ip, port) = (address.ip(), address.port());
-    let (data, folder) = (files.data(), &files.folder);
-    let (data, folder) = (data.display(), folder.display());
+    let (data, directory) = (files.data(), &files.directory);
+    let (data, directory) = (data.display(), directory.display());
     let user = if rustix::process::geteuid().is_root() {
         "user = root\n"
     } else {
@@ -122,7 +122,7 @@ fn common(files: &Files, address: SocketAddr, number: u64) -> String {
     };
     // A starting server deletes all temporary tables in its `tmpdir`. Another MariaDB with the same one would crash.
     format!(
-        "{user}datadir = {data}\ntmpdir = {folder}\nsocket = {folder}/s\npid-file = {folder}/pid\n\
+        "{user}datadir = {data}\ntmpdir = {directory}\nsocket = {directory}/s\npid-file = {directory}/pid\n\
          bind-address = {ip}\nport = {port}\nserver-id = {number}\nskip-name-resolve\n"
     )
 }

@@ -8,20 +8,20 @@ pub enum Dialect {
     /// `mariadbd`, found in the path.
     #[default]
     MariaDb,
-    /// `mysqld`, found by [`mysql_folder`].
+    /// `mysqld`, found by [`mysql_directory`].
     MySql,
 }
 
-/// Names the folder of an unpacked MySQL, in place of the one that `cargo xtask` makes.
-pub const FOLDER_KEY: &str = "TENURE_MYSQL";
+/// Names the directory of an unpacked MySQL, in place of the one that `cargo xtask` makes.
+pub const DIRECTORY_KEY: &str = "TENURE_MYSQL";
 
-/// The folder that holds `bin/mysqld`; None when there is no MySQL on this machine.
+/// The directory that holds `bin/mysqld`; None when there is no MySQL on this machine.
 #[must_use]
-pub fn mysql_folder() -> Option<PathBuf> {
-    let named = std::env::var_os(FOLDER_KEY).map(PathBuf::from);
+pub fn mysql_directory() -> Option<PathBuf> {
+    let named = std::env::var_os(DIRECTORY_KEY).map(PathBuf::from);
     let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/stores/mysql-9.6.0");
-    let folder = named.unwrap_or(usual).canonicalize().ok()?;
-    folder.join("bin/mysqld").is_file().then_some(folder)
+    let directory = named.unwrap_or(usual).canonicalize().ok()?;
+    directory.join("bin/mysqld").is_file().then_some(directory)
 }
 
 impl Dialect {
@@ -37,8 +37,8 @@ impl Dialect {
     /// A program that comes with the store, by its name in MySQL. MariaDB has `mariadb` in the place of `mysql`.
     #[must_use]
     pub fn tool(self, name: &str) -> PathBuf {
-        match (self, mysql_folder()) {
-            (Self::MySql, Some(folder)) => folder.join("bin").join(name),
+        match (self, mysql_directory()) {
+            (Self::MySql, Some(directory)) => directory.join("bin").join(name),
             (Self::MySql, None) => name.into(),
             (Self::MariaDb, _) => name.replacen("mysql", "mariadb-", 1).into(),
         }
@@ -66,10 +66,11 @@ impl Dialect {
 /// Finds `mariadbd` in `PATH` or in `/usr/sbin`.
 #[must_use]
 pub fn program() -> PathBuf {
-    let folder = Path::new("/usr/sbin");
-    let usual = folder.join("mariadbd");
+    let directory = Path::new("/usr/sbin");
+    let usual = directory.join("mariadbd");
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_there = std::env::split_paths(&path).any(|folder| folder.join("mariadbd").is_file());
+    let is_there =
+        std::env::split_paths(&path).any(|directory| directory.join("mariadbd").is_file());
     if is_there || !usual.is_file() {
         return "mariadbd".into();
     }

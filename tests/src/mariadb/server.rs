@@ -51,7 +51,7 @@ impl Mariadb {
     /// Writes the server's data and configuration, and does not start it. `process` must have [`arguments`].
     ///
     /// # Errors
-    /// [`TemplateError`]. A retry is safe in an empty folder.
+    /// [`TemplateError`]. A retry is safe in an empty directory.
     pub fn new(
         template: &Template,
         files: Files,

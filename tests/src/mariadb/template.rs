@@ -1,4 +1,4 @@
-//! The initial data folder of every server: system tables and accounts, with an empty binary log.
+//! The initial data directory of every server: system tables and accounts, with an empty binary log.
 //! Making it takes seconds, so tests copy one template.
 
 use std::fs::{self, File};
@@ -43,14 +43,14 @@ pub enum TemplateError {
     /// A file could not be written.
     #[error("cannot write {path}: {source}", path = path.display())]
     Write {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The system's error.
         source: io::Error,
     },
 }
 
-/// A data folder that is only copied.
+/// A data directory that is only copied.
 #[derive(Clone, Debug)]
 pub struct Template {
     data: PathBuf,
@@ -111,7 +111,7 @@ impl Template {
             let path = path.to_path_buf();
             move |source| TemplateError::Write { path, source }
         };
-        fs::create_dir_all(&files.folder).map_err(failed(&files.folder))?;
+        fs::create_dir_all(&files.directory).map_err(failed(&files.directory))?;
         let mut copy = Command::new("cp");
         // A write into a hole would fail when a test fills the disk. So the copy has no holes.
         copy.args(["--archive", "--sparse=never"])
@@ -194,14 +194,14 @@ fn make_mysql(data: &Path, accounts: &str) -> Result<(), TemplateError> {
         let path = path.to_path_buf();
         move |source| TemplateError::Write { path, source }
     };
-    let folder = data.parent().unwrap_or(Path::new("."));
-    let (config, init) = (folder.join("my.cnf"), folder.join("accounts.sql"));
+    let directory = data.parent().unwrap_or(Path::new("."));
+    let (config, init) = (directory.join("my.cnf"), directory.join("accounts.sql"));
     fs::write(&init, accounts).map_err(failed(&init))?;
     let text = format!(
         "[mysqld]\n{}datadir = {}\ntmpdir = {}\ninit-file = {}\n",
         Dialect::MySql.own_settings(),
         data.display(),
-        folder.display(),
+        directory.display(),
         init.display()
     );
     fs::write(&config, text).map_err(failed(&config))?;

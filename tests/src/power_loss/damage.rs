@@ -1,4 +1,4 @@
-//! Damage to an otherwise intact folder: bits that flipped, pages that were lost, files that are gone.
+//! Damage to an otherwise intact directory: bits that flipped, pages that were lost, files that are gone.
 
 use std::{fmt, io, thread};
 
@@ -10,12 +10,12 @@ use super::{
     trace::{Kind, Record},
 };
 
-/// A damaged folder.
+/// A damaged directory.
 #[derive(Clone, Debug)]
 pub struct Damaged {
     /// A description of the damage.
     pub what: String,
-    /// The folder's contents, including the damage.
+    /// The directory's contents, including the damage.
     pub image: Image,
     /// The damage is in the last write, so it looks like a write torn by a power cut.
     pub at_tail: bool,
@@ -24,7 +24,7 @@ pub struct Damaged {
 /// Counts of the outcomes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Damaged folders that were opened.
+    /// Damaged directories that were opened.
     pub images: usize,
     /// Refused, with no file changed.
     pub refused: usize,
@@ -47,7 +47,7 @@ impl fmt::Display for Counts {
         } = self;
         write!(
             f,
-            "{images} damaged folders: {refused} refused unchanged, {harmless} harmless, {mended} rebuilt, "
+            "{images} damaged directories: {refused} refused unchanged, {harmless} harmless, {mended} rebuilt, "
         )?;
         write!(
             f,
@@ -56,11 +56,11 @@ impl fmt::Display for Counts {
     }
 }
 
-/// Opens every damaged folder. Returns the counts and some of the failures. `intact` is the state
-/// of the undamaged folder.
+/// Opens every damaged directory. Returns the counts and some of the failures. `intact` is the state
+/// of the undamaged directory.
 ///
 /// # Errors
-/// When a folder cannot be written.
+/// When a directory cannot be written.
 pub fn try_all<S: Subject>(
     subject: &S,
     intact: &S::State,

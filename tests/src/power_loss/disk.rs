@@ -10,7 +10,7 @@ use super::{
     trace::{Kind, Record},
 };
 
-/// The watched folder after a prefix of a trace, and its durable part.
+/// The watched directory after a prefix of a trace, and its durable part.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     names: Names,
@@ -23,13 +23,13 @@ impl Disk {
     /// A machine that starts with `image` on its disk.
     ///
     /// # Errors
-    /// When a path in `image` has no parent folder.
+    /// When a path in `image` has no parent directory.
     pub fn from_image(image: &Image) -> io::Result<Self> {
         let mut disk = Self::default();
         for (path, pages) in &image.0 {
             let path = path.as_os_str().as_encoded_bytes();
             match pages {
-                None => disk.names.add_folder(path)?,
+                None => disk.names.add_directory(path)?,
                 Some(pages) => {
                     disk.names.add_file(path, FileId(disk.files.len()))?;
                     disk.files.push(Contents::durable(pages.clone()));
@@ -43,7 +43,7 @@ impl Disk {
     /// Applies the next event of the trace.
     ///
     /// # Errors
-    /// When the trace uses a file or folder that it never created.
+    /// When the trace uses a file or directory that it never created.
     pub fn apply(&mut self, record: &Record) -> io::Result<()> {
         match record.kind {
             Kind::Create => {
@@ -65,19 +65,19 @@ impl Disk {
             Kind::SyncDir => self.names.sync(&record.path)?,
             Kind::Rename => self.names.rename(&record.path, &record.to)?,
             Kind::Unlink | Kind::RemoveDir => self.names.remove(&record.path)?,
-            Kind::MakeDir => self.names.add_folder(&record.path)?,
+            Kind::MakeDir => self.names.add_directory(&record.path)?,
             Kind::SyncRange | Kind::Mark => {}
         }
         Ok(())
     }
 
-    /// The folder as the machine finds it when the power is cut now.
+    /// The directory as the machine finds it when the power is cut now.
     #[must_use]
     pub fn after_cut(&self, treatment: Treatment) -> Image {
         let mut image = Image::default();
         for (path, entry) in self.names.after_cut(treatment.names) {
             let pages = match entry {
-                Entry::Folder(_) => None,
+                Entry::Directory(_) => None,
                 Entry::File(FileId(file)) => {
                     let fate = match treatment.contents {
                         Fate::Partial(seed) => {
@@ -97,7 +97,7 @@ impl Disk {
         let known = self.inodes.get(&record.inode).copied();
         let found = known.or_else(|| match self.names.find(&record.path) {
             Some(Entry::File(file)) => Some(file),
-            Some(Entry::Folder(_)) | None => None,
+            Some(Entry::Directory(_)) | None => None,
         });
         let Some(file) = found else {
             let path = String::from_utf8_lossy(&record.path);

@@ -1,4 +1,4 @@
-//! The contents of a folder on disk.
+//! The contents of a directory on disk.
 
 use std::{
     collections::BTreeMap,
@@ -11,12 +11,12 @@ use std::{
 
 use super::pages::{PAGE, Pages, ZEROS};
 
-/// The paths in a folder, relative to it; `None` stands for a folder.
+/// The paths in a directory, relative to it; `None` stands for a directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Image(pub BTreeMap<PathBuf, Option<Pages>>);
 
 impl Image {
-    /// Reads the folder `root`.
+    /// Reads the directory `root`.
     ///
     /// # Errors
     /// When something in it cannot be read.
@@ -40,7 +40,7 @@ impl Image {
         Ok(())
     }
 
-    /// Writes this image into the empty folder `root`.
+    /// Writes this image into the empty directory `root`.
     ///
     /// # Errors
     /// When something in it cannot be written.
@@ -99,7 +99,7 @@ impl Image {
 fn describe(entry: Option<&Option<Pages>>) -> &'static str {
     match entry {
         None => "absent",
-        Some(None) => "a folder",
+        Some(None) => "a directory",
         Some(Some(_)) => "a file",
     }
 }

@@ -1,13 +1,13 @@
-//! Simulates the state of a folder after a power cut.
+//! Simulates the state of a directory after a power cut.
 //!
 //! A program runs with the recorder preloaded ([`run`]). A model of a disk ([`disk`]) replays the
-//! trace, operation by operation. After any operation, the model can give an [`image`]: the folder
+//! trace, operation by operation. After any operation, the model can give an [`image`]: the directory
 //! after a power cut at that point. A [`Treatment`] decides which unsynced changes survive.
 //!
 //! The model treats these as durable:
 //! - A file's contents and length, up to its last completed `fsync` or `fdatasync`.
 //!   `sync_file_range` does not count.
-//! - A name, up to the last completed `fsync` of its folder.
+//! - A name, up to the last completed `fsync` of its directory.
 //!
 //! An unsynced page, or a 512-byte sector of a torn page, may survive in any version that it had.
 //! Unsynced changes of names reach the disk in program order.

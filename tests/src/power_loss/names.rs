@@ -1,4 +1,4 @@
-//! The names in a folder and below it, and which of them a power cut leaves.
+//! The names in a directory and below it, and which of them a power cut leaves.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,9 +8,9 @@ use std::{
 
 use super::{Fate, chance::Chance};
 
-/// A folder, whatever its name is at the moment.
+/// A directory, whatever its name is at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FolderId(usize);
+pub struct DirectoryId(usize);
 
 /// A file, whatever its name is at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,24 +19,24 @@ pub struct FileId(pub usize);
 /// The target of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// The name refers to this folder.
-    Folder(FolderId),
+    /// The name refers to this directory.
+    Directory(DirectoryId),
     /// The name refers to this file.
     File(FileId),
 }
 
-const ROOT: FolderId = FolderId(0);
+const ROOT: DirectoryId = DirectoryId(0);
 
 type Name = Vec<u8>;
 
-/// Every folder with the names in it, reachable or not.
+/// Every directory with the names in it, reachable or not.
 #[derive(Clone, Debug, Default)]
-struct Tree(BTreeMap<FolderId, BTreeMap<Name, Entry>>);
+struct Tree(BTreeMap<DirectoryId, BTreeMap<Name, Entry>>);
 
 impl Tree {
     fn apply(&mut self, change: &NameChange) {
-        for (folder, name, entry) in &change.0 {
-            let names = self.0.entry(*folder).or_default();
+        for (directory, name, entry) in &change.0 {
+            let names = self.0.entry(*directory).or_default();
             match entry {
                 Some(entry) => drop(names.insert(name.clone(), *entry)),
                 None => drop(names.remove(name)),
@@ -45,25 +45,25 @@ impl Tree {
     }
 
     fn find(&self, path: &[u8]) -> Option<Entry> {
-        let mut at = Entry::Folder(ROOT);
+        let mut at = Entry::Directory(ROOT);
         for name in path
             .split(|byte| *byte == b'/')
             .filter(|name| !name.is_empty())
         {
-            let Entry::Folder(folder) = at else {
+            let Entry::Directory(directory) = at else {
                 return None;
             };
-            at = *self.0.get(&folder)?.get(name)?;
+            at = *self.0.get(&directory)?.get(name)?;
         }
         Some(at)
     }
 
-    fn walk(&self, folder: FolderId, path: &Path, found: &mut Vec<(PathBuf, Entry)>) {
-        for (name, entry) in self.0.get(&folder).into_iter().flatten() {
+    fn walk(&self, directory: DirectoryId, path: &Path, found: &mut Vec<(PathBuf, Entry)>) {
+        for (name, entry) in self.0.get(&directory).into_iter().flatten() {
             let path = path.join(String::from_utf8_lossy(name).as_ref());
             found.push((path.clone(), *entry));
-            if let Entry::Folder(folder) = entry {
-                self.walk(*folder, &path, found);
+            if let Entry::Directory(directory) = entry {
+                self.walk(*directory, &path, found);
             }
         }
     }
@@ -71,7 +71,7 @@ impl Tree {
 
 /// An atomic change of one or more names.
 #[derive(Clone, Debug)]
-struct NameChange(Vec<(FolderId, Name, Option<Entry>)>);
+struct NameChange(Vec<(DirectoryId, Name, Option<Entry>)>);
 
 /// The names as the program sees them, as of the last syncs, and the changes in between.
 #[derive(Clone, Debug, Default)]
@@ -79,7 +79,7 @@ pub struct Names {
     live: Tree,
     synced: Tree,
     changes: Vec<NameChange>,
-    folders: usize,
+    directories: usize,
 }
 
 impl Names {
@@ -92,65 +92,69 @@ impl Names {
     /// The program created a file at `path`.
     ///
     /// # Errors
-    /// When the parent folder does not exist.
+    /// When the parent directory does not exist.
     pub fn add_file(&mut self, path: &[u8], file: FileId) -> io::Result<()> {
-        let (folder, name) = self.place(path)?;
-        self.change(vec![(folder, name, Some(Entry::File(file)))]);
+        let (directory, name) = self.place(path)?;
+        self.change(vec![(directory, name, Some(Entry::File(file)))]);
         Ok(())
     }
 
-    /// The program created a folder.
+    /// The program created a directory.
     ///
     /// # Errors
-    /// When the parent folder does not exist.
-    pub fn add_folder(&mut self, path: &[u8]) -> io::Result<()> {
-        let (folder, name) = self.place(path)?;
-        self.folders += 1;
-        let made = Entry::Folder(FolderId(self.folders));
-        self.change(vec![(folder, name, Some(made))]);
+    /// When the parent directory does not exist.
+    pub fn add_directory(&mut self, path: &[u8]) -> io::Result<()> {
+        let (directory, name) = self.place(path)?;
+        self.directories += 1;
+        let made = Entry::Directory(DirectoryId(self.directories));
+        self.change(vec![(directory, name, Some(made))]);
         Ok(())
     }
 
     /// The program removed `path`.
     ///
     /// # Errors
-    /// When the parent folder does not exist.
+    /// When the parent directory does not exist.
     pub fn remove(&mut self, path: &[u8]) -> io::Result<()> {
-        let (folder, name) = self.place(path)?;
-        self.change(vec![(folder, name, None)]);
+        let (directory, name) = self.place(path)?;
+        self.change(vec![(directory, name, None)]);
         Ok(())
     }
 
     /// The program renamed `from` to `to`.
     ///
     /// # Errors
-    /// When `from` or the folder of either does not exist.
+    /// When `from` or the directory of either does not exist.
     pub fn rename(&mut self, from: &[u8], to: &[u8]) -> io::Result<()> {
         let entry = self.find(from).ok_or_else(|| unknown(from))?;
-        let (old_folder, old_name) = self.place(from)?;
-        let (new_folder, new_name) = self.place(to)?;
+        let (old_directory, old_name) = self.place(from)?;
+        let (new_directory, new_name) = self.place(to)?;
         self.change(vec![
-            (old_folder, old_name, None),
-            (new_folder, new_name, Some(entry)),
+            (old_directory, old_name, None),
+            (new_directory, new_name, Some(entry)),
         ]);
         Ok(())
     }
 
-    /// A sync of the folder `path` returned.
+    /// A sync of the directory `path` returned.
     ///
     /// # Errors
-    /// When there is no such folder.
+    /// When there is no such directory.
     pub fn sync(&mut self, path: &[u8]) -> io::Result<()> {
-        let Some(Entry::Folder(folder)) = self.find(path) else {
+        let Some(Entry::Directory(directory)) = self.find(path) else {
             return Err(unknown(path));
         };
         // A durable change makes its prerequisites durable. For a rename, that is the creation of
         // the renamed file.
-        let mut folders = BTreeSet::from([folder]);
+        let mut directories = BTreeSet::from([directory]);
         let mut durable = Vec::new();
         for (at, change) in self.changes.iter().enumerate().rev() {
-            if change.0.iter().any(|(folder, ..)| folders.contains(folder)) {
-                folders.extend(change.0.iter().map(|(folder, ..)| *folder));
+            if change
+                .0
+                .iter()
+                .any(|(directory, ..)| directories.contains(directory))
+            {
+                directories.extend(change.0.iter().map(|(directory, ..)| *directory));
                 durable.push(at);
             }
         }
@@ -186,19 +190,19 @@ impl Names {
         found
     }
 
-    fn change(&mut self, edits: Vec<(FolderId, Name, Option<Entry>)>) {
+    fn change(&mut self, edits: Vec<(DirectoryId, Name, Option<Entry>)>) {
         let change = NameChange(edits);
         self.live.apply(&change);
         self.changes.push(change);
     }
 
-    /// The folder that `path` is in, and the last part of it.
-    fn place(&self, path: &[u8]) -> io::Result<(FolderId, Name)> {
+    /// The directory that `path` is in, and the last part of it.
+    fn place(&self, path: &[u8]) -> io::Result<(DirectoryId, Name)> {
         let cut = path.iter().rposition(|byte| *byte == b'/');
-        let (folder, name) = cut.map_or((&b""[..], path), |at| (&path[..at], &path[at + 1..]));
-        match self.find(folder) {
-            Some(Entry::Folder(id)) => Ok((id, name.to_vec())),
-            Some(Entry::File(_)) | None => Err(unknown(folder)),
+        let (directory, name) = cut.map_or((&b""[..], path), |at| (&path[..at], &path[at + 1..]));
+        match self.find(directory) {
+            Some(Entry::Directory(id)) => Ok((id, name.to_vec())),
+            Some(Entry::File(_)) | None => Err(unknown(directory)),
         }
     }
 }
@@ -223,16 +227,16 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_durable_after_its_folder_was_synced_and_not_before() {
+    fn a_name_is_durable_after_its_directory_was_synced_and_not_before() {
         let mut names = Names::default();
-        names.add_folder(b"log").unwrap();
+        names.add_directory(b"log").unwrap();
         names.add_file(b"log/1", FileId(1)).unwrap();
         assert_eq!(paths(&names, Fate::Dropped), [""; 0]);
         names.sync(b"log").unwrap();
         assert_eq!(
             paths(&names, Fate::Dropped),
             [""; 0],
-            "the folder itself has no durable name yet"
+            "the directory itself has no durable name yet"
         );
         names.sync(b"").unwrap();
         assert_eq!(paths(&names, Fate::Dropped), ["log", "log/1"]);
@@ -247,8 +251,8 @@ mod tests {
     #[test]
     fn a_durable_rename_makes_the_creation_of_its_file_durable() {
         let mut names = Names::default();
-        names.add_folder(b"a").unwrap();
-        names.add_folder(b"b").unwrap();
+        names.add_directory(b"a").unwrap();
+        names.add_directory(b"b").unwrap();
         names.sync(b"").unwrap();
         names.add_file(b"a/x", FileId(1)).unwrap();
         names.rename(b"a/x", b"b/x").unwrap();

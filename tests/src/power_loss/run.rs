@@ -16,22 +16,22 @@ use super::{
     trace::{self, Record},
 };
 
-/// A program's trace, and its final folder.
+/// A program's trace, and its final directory.
 #[derive(Debug)]
 pub struct Traced {
-    /// The program's operations on the folder and its marks, in order.
+    /// The program's operations on the directory and its marks, in order.
     pub trace: Vec<Record>,
     /// The number of records when the last process started.
     pub restart: usize,
-    /// The folder's contents after the program's exit.
-    pub folder: Image,
+    /// The directory's contents after the program's exit.
+    pub directory: Image,
 }
 
-/// Runs `program` on a fresh folder that holds `before`. The last two arguments are the folder and
+/// Runs `program` on a fresh directory that holds `before`. The last two arguments are the directory and
 /// the marks file.
 ///
 /// # Errors
-/// When the program cannot start or fails. Also when its folder differs from the replayed trace:
+/// When the program cannot start or fails. Also when its directory differs from the replayed trace:
 /// the recorder then missed a call, and the trace is useless.
 pub fn traced(program: &Path, arguments: &[&str], before: &Image) -> io::Result<Traced> {
     let place = Place::new(before)?;
@@ -40,7 +40,7 @@ pub fn traced(program: &Path, arguments: &[&str], before: &Image) -> io::Result<
     place.read(before, 0)
 }
 
-/// Runs `program` on an empty folder with `arguments` until it has made `records` records, kills it, and runs it again
+/// Runs `program` on an empty directory with `arguments` until it has made `records` records, kills it, and runs it again
 /// with `then`.
 ///
 /// # Errors
@@ -69,7 +69,7 @@ pub fn traced_twice(
 
 /// Where a program is traced.
 struct Place {
-    folder: PathBuf,
+    directory: PathBuf,
     marks: PathBuf,
     trace: PathBuf,
     _scratch: TempDir,
@@ -79,11 +79,15 @@ impl Place {
     fn new(before: &Image) -> io::Result<Self> {
         let scratch = scratch()?;
         let base = scratch.path().canonicalize()?;
-        let (folder, marks, trace) = (base.join("folder"), base.join("marks"), base.join("trace"));
-        fs::create_dir(&folder)?;
-        before.write(&folder)?;
+        let (directory, marks, trace) = (
+            base.join("directory"),
+            base.join("marks"),
+            base.join("trace"),
+        );
+        fs::create_dir(&directory)?;
+        before.write(&directory)?;
         Ok(Self {
-            folder,
+            directory,
             marks,
             trace,
             _scratch: scratch,
@@ -92,10 +96,13 @@ impl Place {
 
     fn command(&self, program: &Path, arguments: &[&str]) -> io::Result<Command> {
         let mut command = Command::new(program);
-        command.args(arguments).arg(&self.folder).arg(&self.marks);
+        command
+            .args(arguments)
+            .arg(&self.directory)
+            .arg(&self.marks);
         command
             .env("LD_PRELOAD", crate::cluster::binary::recorder()?)
-            .env("TENURE_RECORDER_FOLDER", &self.folder);
+            .env("TENURE_RECORDER_DIRECTORY", &self.directory);
         command
             .env("TENURE_RECORDER_MARKS", &self.marks)
             .env("TENURE_RECORDER_TRACE", &self.trace);
@@ -104,20 +111,20 @@ impl Place {
     }
 
     fn read(&self, before: &Image, restart: usize) -> io::Result<Traced> {
-        let (trace, folder) = (trace::read(&self.trace)?, Image::read(&self.folder)?);
+        let (trace, directory) = (trace::read(&self.trace)?, Image::read(&self.directory)?);
         let mut disk = Disk::from_image(before)?;
         for record in &trace {
             disk.apply(record)?;
         }
-        match disk.after_cut(Treatment::KEPT).difference(&folder) {
+        match disk.after_cut(Treatment::KEPT).difference(&directory) {
             None => Ok(Traced {
                 trace,
                 restart,
-                folder,
+                directory,
             }),
             Some(what) => {
                 let text = format!(
-                    "the replayed trace differs from the real folder, so the recorder missed a call: {what}"
+                    "the replayed trace differs from the real directory, so the recorder missed a call: {what}"
                 );
                 Err(io::Error::other(text))
             }
@@ -125,7 +132,7 @@ impl Place {
     }
 }
 
-/// A folder for images, in memory if possible, because tests write and delete thousands.
+/// A directory for images, in memory if possible, because tests write and delete thousands.
 ///
 /// # Errors
 /// When it cannot be made.

@@ -29,11 +29,11 @@ pub trait Subject: Sync {
     /// The contents of an opened store.
     type State: Send;
 
-    /// Opens the store in `folder`, reads everything in it and closes it; an error is a refusal.
+    /// Opens the store in `directory`, reads everything in it and closes it; an error is a refusal.
     ///
     /// # Errors
     /// With the text of the store's error.
-    fn open(&self, folder: &Path) -> Result<Self::State, String>;
+    fn open(&self, directory: &Path) -> Result<Self::State, String>;
 
     /// Checks that `state` is allowed after a power cut at `progress`.
     ///
@@ -41,13 +41,13 @@ pub trait Subject: Sync {
     /// A description of the missing or extra data.
     fn judge(&self, state: &Self::State, progress: Progress) -> Result<(), String>;
 
-    /// Uses the store in `folder` as a restarted server would, and checks that new writes are kept.
+    /// Uses the store in `directory` as a restarted server would, and checks that new writes are kept.
     ///
     /// # Errors
     /// A description of the failure.
-    fn go_on(&self, folder: &Path, state: &Self::State) -> Result<(), String>;
+    fn go_on(&self, directory: &Path, state: &Self::State) -> Result<(), String>;
 
-    /// Describes a change to a refused folder, which should have stayed untouched.
+    /// Describes a change to a refused directory, which should have stayed untouched.
     fn altered(&self, before: &Image, after: &Image) -> Option<String> {
         before.difference(after)
     }
@@ -57,7 +57,7 @@ pub trait Subject: Sync {
         thread::available_parallelism().map_or(2, |cores| cores.get().clamp(2, 8))
     }
 
-    /// Whether the damaged folder's state `found` is as good as the undamaged state `intact`.
+    /// Whether the damaged directory's state `found` is as good as the undamaged state `intact`.
     fn mended(&self, _intact: &Self::State, _found: &Self::State) -> bool {
         false
     }
@@ -76,16 +76,16 @@ pub struct Restarted<'a, S> {
 impl<S: Subject> Subject for Restarted<'_, S> {
     type State = S::State;
 
-    fn open(&self, folder: &Path) -> Result<Self::State, String> {
-        self.subject.open(folder)
+    fn open(&self, directory: &Path) -> Result<Self::State, String> {
+        self.subject.open(directory)
     }
 
     fn judge(&self, state: &Self::State, _: Progress) -> Result<(), String> {
         self.subject.judge(state, self.progress)
     }
 
-    fn go_on(&self, folder: &Path, state: &Self::State) -> Result<(), String> {
-        self.subject.go_on(folder, state)
+    fn go_on(&self, directory: &Path, state: &Self::State) -> Result<(), String> {
+        self.subject.go_on(directory, state)
     }
 
     fn altered(&self, before: &Image, after: &Image) -> Option<String> {
@@ -200,8 +200,8 @@ fn open_all<S: Subject>(
 }
 
 pub(super) fn look_at<S: Subject>(subject: &S, image: &Image) -> io::Result<Seen<S::State>> {
-    let folder = run::scratch()?;
-    let path = folder.path();
+    let directory = run::scratch()?;
+    let path = directory.path();
     image.write(path)?;
     let opened = match catch_unwind(AssertUnwindSafe(|| subject.open(path))) {
         Ok(Ok(state)) => Opened::As(state),
@@ -250,7 +250,7 @@ fn said(panic: &(dyn std::any::Any + Send)) -> String {
         .to_owned()
 }
 
-/// The folder after one power cut, and the program's progress at that point.
+/// The directory after one power cut, and the program's progress at that point.
 ///
 /// # Errors
 /// When the trace cannot be played.

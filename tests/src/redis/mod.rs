@@ -33,22 +33,22 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Prepares an instance with its data in `folder`, and does not start it. `settings` override the defaults.
+    /// Prepares an instance with its data in `directory`, and does not start it. `settings` override the defaults.
     pub fn new(
         launcher: &Launcher,
         program: &Path,
         host: &Host,
-        folder: &Path,
+        directory: &Path,
         settings: &str,
     ) -> Result<Self, Error> {
-        std::fs::create_dir_all(folder).map_err(Error::file("create", folder))?;
+        std::fs::create_dir_all(directory).map_err(Error::file("create", directory))?;
         let address = host.free_address()?;
         let (ip, port) = (address.ip(), address.port());
         let config = format!(
-            "bind {ip}\nport {port}\nprotected-mode no\ndir {folder:?}\n\
+            "bind {ip}\nport {port}\nprotected-mode no\ndir {directory:?}\n\
              save \"\"\nappendonly no\nrepl-diskless-sync-delay 0\n{settings}\n"
         );
-        let file = folder.join("redis.conf");
+        let file = directory.join("redis.conf");
         let args = vec![file.display().to_string()];
         let process = launcher.process(host, &format!("redis-{port}"), program, args);
         let redis = Self {
@@ -72,8 +72,8 @@ impl Redis {
         let settings = format!("{LARGE_BACKLOG}{settings}");
         let mut all = Vec::new();
         for (at, host) in hosts.iter().enumerate() {
-            let folder = launcher.dir.join(format!("{service}-on-{at}"));
-            let mut redis = Self::new(launcher, program, host, &folder, &settings)?;
+            let directory = launcher.dir.join(format!("{service}-on-{at}"));
+            let mut redis = Self::new(launcher, program, host, &directory, &settings)?;
             redis.start()?;
             all.push(redis);
         }

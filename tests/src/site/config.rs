@@ -31,7 +31,7 @@ pub struct AgentFile {
     pub node: NodeName,
     /// The node's failure domain.
     pub zone: Option<String>,
-    /// The folder for the agent's state.
+    /// The directory for the agent's state.
     pub state_dir: PathBuf,
     /// The address for health checks of load balancers.
     pub checks: Option<SocketAddr>,

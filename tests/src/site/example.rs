@@ -172,7 +172,7 @@ async fn write_items(client: &Client) -> Result<(), tenure_client::Error> {
             checksum: tenure_client::copies::Checksum::new(&[1; 8]).ok(),
             size: 1 << 20,
             holders: at.expect("three healthy nodes have room").writable,
-            folders: Vec::new(),
+            directories: Vec::new(),
         });
         copies.report(&written.collect::<Vec<_>>()).await?;
     }

@@ -61,7 +61,7 @@ pub struct Store {
     pub name: String,
     /// Its agent.
     pub process: Process,
-    /// Holds a folder for each service.
+    /// Holds a directory for each service.
     pub disk: PathBuf,
     ports: [SocketAddr; 2],
 }
@@ -73,9 +73,9 @@ impl Store {
         self.ports[usize::from(service == GIT)]
     }
 
-    /// The folder with the versions of a file, or the repository. None if the disk has nothing of the item.
+    /// The directory with the versions of a file, or the repository. None if the disk has nothing of the item.
     #[must_use]
-    pub fn folder_of(&self, service: &str, item: &str) -> Option<PathBuf> {
+    pub fn directory_of(&self, service: &str, item: &str) -> Option<PathBuf> {
         let top = self.disk.join(service);
         let parts = std::fs::read_dir(top.join("items"))
             .into_iter()
@@ -90,22 +90,22 @@ impl Store {
     /// Replaces the disk of a stopped node by an empty one.
     pub fn new_disk(&self) {
         std::fs::remove_dir_all(&self.disk).expect("it can be removed");
-        self.make_folders();
+        self.make_directories();
     }
 
-    /// Makes the folders on a new disk, as its operator must.
-    pub fn make_folders(&self) {
+    /// Makes the directories on a new disk, as its operator must.
+    pub fn make_directories(&self) {
         for service in [FILES, GIT] {
-            std::fs::create_dir_all(self.disk.join(service)).expect("a folder");
+            std::fs::create_dir_all(self.disk.join(service)).expect("a directory");
         }
     }
 
     /// Changes one byte in each version of a file, or in each pack of a repository. Returns in how many.
     pub fn rot(&self, service: &str, item: &str) -> usize {
-        let folder = self
-            .folder_of(service, item)
+        let directory = self
+            .directory_of(service, item)
             .map(|it| it.join(if service == GIT { "objects/pack" } else { "" }));
-        let files = folder
+        let files = directory
             .and_then(|it| std::fs::read_dir(it).ok())
             .into_iter()
             .flatten()
@@ -216,7 +216,7 @@ impl Site {
         let mut tables = String::new();
         for service in self.wanted.services {
             tables += &config::service(service, service, ports[usize::from(*service == GIT)]);
-            tables += &format!("settings.folder = {:?}\n", disk.join(service));
+            tables += &format!("settings.directory = {:?}\n", disk.join(service));
         }
         let process = self.cluster.start_agent(host, &config, &tables).await;
         self.stores.push(Store {
@@ -332,7 +332,7 @@ impl Site {
         .await;
     }
 
-    /// A command of `tenure` that runs in the site's folder, as an admin.
+    /// A command of `tenure` that runs in the site's directory, as an admin.
     #[must_use]
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = self.program(self.cluster.program());
@@ -340,7 +340,7 @@ impl Site {
         command
     }
 
-    /// A program that runs in the site's folder, without the settings of this machine. `tenure` finds the site from there.
+    /// A program that runs in the site's directory, without the settings of this machine. `tenure` finds the site from there.
     #[must_use]
     pub fn program(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = self.application.program_in(self.dir(), program);

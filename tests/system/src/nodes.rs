@@ -43,11 +43,11 @@ pub fn lock(stores: &Stores) -> MutexGuard<'_, Site> {
 }
 
 /// The configuration of a node's agent.
-pub fn config(node: usize, folder: &Path) -> AgentConfig {
+pub fn config(node: usize, directory: &Path) -> AgentConfig {
     let host = host(node);
     let servers: Vec<String> = (0..SERVERS).map(|at| format!("{:?}", api(at))).collect();
     let text = format!(
-        "cluster = \"simulated\"\nservers = [{}]\nnode = \"{host}\"\nstate_dir = {folder:?}\n\
+        "cluster = \"simulated\"\nservers = [{}]\nnode = \"{host}\"\nstate_dir = {directory:?}\n\
          [pledge]\nlisten = \"0.0.0.0:{PLEDGES}\"\nadvertise = \"{host}:{PLEDGES}\"\n\
          [[services]]\nname = \"store\"\ndriver = \"embedded\"\nendpoint = \"{host}:{STORE}\"\n",
         servers.join(", ")

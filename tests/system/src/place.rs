@@ -1,7 +1,7 @@
-//! The servers' folders, and their state after a power cut.
+//! The servers' directories, and their state after a power cut.
 //!
 //! The recorder of the power-loss tests is preloaded, and traces every write and sync below one
-//! folder. A model disk replays the trace, and so knows the durable state at any moment.
+//! directory. A model disk replays the trace, and so knows the durable state at any moment.
 
 use std::env;
 use std::fs::{self, File};
@@ -10,37 +10,37 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
-use tenure_storage::accept_folder;
+use tenure_storage::accept_directory;
 use testkit::power_loss::{Treatment, chance::Chance, disk::Disk, image::Image, run, trace};
 
-const FOLDER: &str = "TENURE_RECORDER_FOLDER";
+const DIRECTORY: &str = "TENURE_RECORDER_DIRECTORY";
 const TRACE: &str = "TENURE_RECORDER_TRACE";
 
 /// Whether this is the program that runs one seed, with the recorder preloaded.
 pub fn is_recorded() -> bool {
-    env::var_os(FOLDER).is_some()
+    env::var_os(DIRECTORY).is_some()
 }
 
 /// A command that runs this program with `arguments` and the recorder preloaded. Also returns its
-/// temporary folder.
+/// temporary directory.
 ///
 /// # Errors
-/// When the recorder cannot be built or the folders cannot be made.
+/// When the recorder cannot be built or the directories cannot be made.
 pub fn recorded(arguments: &[String]) -> io::Result<(Command, TempDir)> {
     let place = run::scratch()?;
     let base = place.path().canonicalize()?;
-    let folder = base.join("folder");
-    fs::create_dir(&folder)?;
+    let directory = base.join("directory");
+    fs::create_dir(&directory)?;
     let mut command = Command::new(env::current_exe()?);
     command
         .args(arguments)
         .env("LD_PRELOAD", testkit::cluster::binary::recorder()?)
-        .env(FOLDER, &folder)
+        .env(DIRECTORY, &directory)
         .env(TRACE, base.join("trace"));
     Ok((command, place))
 }
 
-/// The folders of the simulation that this program runs.
+/// The directories of the simulation that this program runs.
 pub struct Place {
     root: PathBuf,
     trace: File,
@@ -61,7 +61,7 @@ impl Place {
             value.ok_or_else(|| io::Error::other(format!("{name} is not set")))
         };
         Ok(Self {
-            root: PathBuf::from(named(FOLDER)?),
+            root: PathBuf::from(named(DIRECTORY)?),
             trace: File::open(named(TRACE)?)?,
             unread: Vec::new(),
             disk: Disk::default(),
@@ -69,12 +69,12 @@ impl Place {
         })
     }
 
-    /// The folder of a server.
+    /// The directory of a server.
     pub fn of(&self, server: &str) -> PathBuf {
         self.root.join(server)
     }
 
-    /// The folder of a server as it is found after a power cut now.
+    /// The directory of a server as it is found after a power cut now.
     ///
     /// # Errors
     /// When the trace cannot be read.
@@ -94,7 +94,7 @@ impl Place {
         Ok(())
     }
 
-    /// The servers' folders after a common power cut, between any two writes or syncs since the
+    /// The servers' directories after a common power cut, between any two writes or syncs since the
     /// last mark.
     ///
     /// # Errors
@@ -137,28 +137,28 @@ impl Place {
         Image(own.collect())
     }
 
-    /// Replaces a server's folder with `image`, durably.
+    /// Replaces a server's directory with `image`, durably.
     ///
     /// # Errors
     /// When it cannot be written.
     pub fn restore(&self, server: &str, image: &Image) -> io::Result<()> {
-        let folder = self.of(server);
-        if folder.exists() {
-            fs::remove_dir_all(&folder)?;
+        let directory = self.of(server);
+        if directory.exists() {
+            fs::remove_dir_all(&directory)?;
         }
-        fs::create_dir(&folder)?;
-        image.write(&folder)?;
+        fs::create_dir(&directory)?;
+        image.write(&directory)?;
         for (path, pages) in &image.0 {
             if pages.is_some() {
-                File::open(folder.join(path))?.sync_all()?;
+                File::open(directory.join(path))?.sync_all()?;
             }
         }
         for (path, _) in image.0.iter().filter(|(_, pages)| pages.is_none()) {
-            File::open(folder.join(path))?.sync_all()?;
+            File::open(directory.join(path))?.sync_all()?;
         }
-        File::open(&folder)?.sync_all()?;
-        // The server would refuse the rewritten folder as a copy. After a real power cut, the folder is the original.
-        accept_folder(&folder).map_err(io::Error::other)?;
+        File::open(&directory)?.sync_all()?;
+        // The server would refuse the rewritten directory as a copy. After a real power cut, the directory is the original.
+        accept_directory(&directory).map_err(io::Error::other)?;
         File::open(&self.root)?.sync_all()
     }
 

@@ -109,7 +109,7 @@ impl<'a> Run<'a> {
             .max_message_latency(latency)
             .tcp_capacity(1 << 16)
             .build();
-        let place = Place::new(plan.lying_disk).map_err(|why| format!("no folder: {why}"))?;
+        let place = Place::new(plan.lying_disk).map_err(|why| format!("no directory: {why}"))?;
         let mut run = Self {
             plan: plan.clone(),
             sim,
@@ -144,8 +144,8 @@ impl<'a> Run<'a> {
     }
 
     fn add_node(&mut self, node: usize) {
-        let folder = self.place.of(&nodes::host(node));
-        let config = nodes::config(node, &folder);
+        let directory = self.place.of(&nodes::host(node));
+        let config = nodes::config(node, &directory);
         let stores = self.stores.clone();
         self.sim.host(nodes::host(node), move || {
             nodes::attend(config.clone(), stores.clone(), node)
@@ -153,8 +153,8 @@ impl<'a> Run<'a> {
     }
 
     fn add_server(&mut self, server: usize, keeping: Keeping, delay: Duration) {
-        let folder = self.place.of(&host(server));
-        let config = servers::config(server, &folder, keeping);
+        let directory = self.place.of(&host(server));
+        let config = servers::config(server, &directory, keeping);
         let probe = Probe::default();
         self.probes.push(probe.clone());
         let wanted = if server == 0 {

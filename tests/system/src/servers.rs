@@ -38,14 +38,14 @@ pub struct Keeping {
 }
 
 /// The configuration of a server.
-pub fn config(server: usize, folder: &Path, keeping: Keeping) -> ServerConfig {
+pub fn config(server: usize, directory: &Path, keeping: Keeping) -> ServerConfig {
     let listed = (0..SERVERS).map(|at| {
         let (id, host) = (at + 1, host(at));
         format!("[[servers]]\nid = {id}\nraft = \"{host}:{RAFT}\"\napi = \"{host}:{API}\"\n")
     });
     let Keeping { checkpoint, log } = keeping;
     let text = format!(
-        "cluster = \"simulated\"\nserver = {}\ndata_dir = {folder:?}\naccess.open = true\n\
+        "cluster = \"simulated\"\nserver = {}\ndata_dir = {directory:?}\naccess.open = true\n\
          raft.listen = \"0.0.0.0:{RAFT}\"\napi.listen = \"0.0.0.0:{API}\"\n\
          [storage]\ncheckpoint_entries = {checkpoint}\nlog_keep_entries = {log}\n{}",
         server + 1,

@@ -101,16 +101,16 @@ fn weave(file: &str, text: &str, mutants: &[Mutant]) -> String {
     lines.concat()
 }
 
-/// Builds the tests of a copy in `folder`. Removes the mutants that do not compile from the list.
-pub fn build(folder: &Path, mutants: &mut Vec<Mutant>) -> Result<Checks, String> {
+/// Builds the tests of a copy in `directory`. Removes the mutants that do not compile from the list.
+pub fn build(directory: &Path, mutants: &mut Vec<Mutant>) -> Result<Checks, String> {
     loop {
-        copy_with(&root(), folder, |file| {
+        copy_with(&root(), directory, |file| {
             Ok(weave(&file.path, &file.text, mutants))
         })?;
-        let Err(said) = cargo(folder, &["build", "--profile=test"]) else {
-            return Checks::build(folder);
+        let Err(said) = cargo(directory, &["build", "--profile=test"]) else {
+            return Checks::build(directory);
         };
-        let blamed: Vec<usize> = said.lines().filter_map(|it| blame(folder, it)).collect();
+        let blamed: Vec<usize> = said.lines().filter_map(|it| blame(directory, it)).collect();
         if blamed.is_empty() {
             return Err(said);
         }
@@ -119,9 +119,9 @@ pub fn build(folder: &Path, mutants: &mut Vec<Mutant>) -> Result<Checks, String>
 }
 
 /// The number of the mutant that an error of the compiler points at.
-fn blame(folder: &Path, message: &str) -> Option<usize> {
+fn blame(directory: &Path, message: &str) -> Option<usize> {
     let mut place = message.split_once(": error")?.0.split(':');
-    let text = read(&folder.join(place.next()?)).ok()?;
+    let text = read(&directory.join(place.next()?)).ok()?;
     let line = text.lines().nth(place.next()?.parse::<usize>().ok()? - 1)?;
     line.rsplit_once(MARK)?.1.parse().ok()
 }

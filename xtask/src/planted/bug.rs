@@ -18,7 +18,7 @@ pub struct Bug {
 /// occur exactly once in its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hunk {
-    /// The path, relative to the core's folder.
+    /// The path, relative to the core's directory.
     pub file: String,
     /// The original text.
     pub old: String,
@@ -82,14 +82,14 @@ fn join(text: &mut String, line: &str) {
     text.push_str(line);
 }
 
-/// Reads every bug of a folder, by name.
+/// Reads every bug of a directory, by name.
 ///
 /// # Errors
 /// A sentence that names the file that cannot be read or is not understood.
-pub fn read_all(folder: &Path) -> Result<Vec<Bug>, String> {
-    let unreadable = |error: std::io::Error| format!("{}: {error}", folder.display());
+pub fn read_all(directory: &Path) -> Result<Vec<Bug>, String> {
+    let unreadable = |error: std::io::Error| format!("{}: {error}", directory.display());
     let mut bugs = Vec::new();
-    for entry in fs::read_dir(folder).map_err(unreadable)? {
+    for entry in fs::read_dir(directory).map_err(unreadable)? {
         let path = entry.map_err(unreadable)?.path();
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         let text = fs::read_to_string(&path)

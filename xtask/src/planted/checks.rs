@@ -17,7 +17,7 @@ const FAULTS: &str = "random faults";
 /// The programs that hold all checks of the core.
 #[derive(Debug)]
 pub struct Checks {
-    folder: PathBuf,
+    directory: PathBuf,
     unit: PathBuf,
     integration: PathBuf,
     /// The names of the integration tests.
@@ -59,23 +59,25 @@ impl Found {
 }
 
 impl Checks {
-    /// Builds the copy in `folder`, with its own target folder.
+    /// Builds the copy in `directory`, with its own target directory.
     ///
     /// # Errors
     /// When the build fails, for example because a bug does not compile.
-    pub fn build(folder: &Path) -> Result<Self, String> {
-        let said = cargo(folder, &["test", "--no-run"])?;
-        let folder = &folder.canonicalize().map_err(|error| error.to_string())?;
+    pub fn build(directory: &Path) -> Result<Self, String> {
+        let said = cargo(directory, &["test", "--no-run"])?;
+        let directory = &directory
+            .canonicalize()
+            .map_err(|error| error.to_string())?;
         let program = |of: &str| {
             executable(&said, of)
-                .map(|path| folder.join(path))
+                .map(|path| directory.join(path))
                 .ok_or_else(|| format!("cargo did not say where the tests of {of} are:\n{said}"))
         };
         let integration = program("tests/main.rs")?;
         let (_, listed) = output(Command::new(&integration).arg("--list"), false)?;
         let names = listed.lines().filter_map(|it| it.strip_suffix(": test"));
         Ok(Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             unit: program("src/lib.rs")?,
             integration,
             names: names.map(str::to_owned).collect(),
@@ -153,16 +155,16 @@ impl Checks {
         }
         command
             .arg("--test-threads=1")
-            .current_dir(self.folder.join("core"));
+            .current_dir(self.directory.join("core"));
         Ok(command)
     }
 }
 
-/// Runs cargo on the copy in `folder`, and returns its messages.
+/// Runs cargo on the copy in `directory`, and returns its messages.
 ///
 /// # Errors
 /// When cargo fails. The error has one line for each error of the compiler.
-pub fn cargo(folder: &Path, arguments: &[&str]) -> Result<String, String> {
+pub fn cargo(directory: &Path, arguments: &[&str]) -> Result<String, String> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let output = Command::new(cargo)
         .args(arguments)
@@ -172,7 +174,7 @@ pub fn cargo(folder: &Path, arguments: &[&str]) -> Result<String, String> {
             "--color=never",
             "--target-dir=target",
         ])
-        .current_dir(folder)
+        .current_dir(directory)
         .env_remove("CARGO_MANIFEST_DIR")
         .output()
         .map_err(|error| format!("cargo cannot be started: {error}"))?;

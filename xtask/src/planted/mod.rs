@@ -25,9 +25,9 @@ pub struct Planted {
     /// Stop at the first test that finds a bug; the quick tests run first.
     #[arg(long)]
     first: bool,
-    /// A folder for the copy and its build, kept for the next time; otherwise a temporary one.
+    /// A directory for the copy and its build, kept for the next time; otherwise a temporary one.
     #[arg(long)]
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     /// Only these bugs; all when none is named.
     names: Vec<String>,
 }
@@ -49,12 +49,12 @@ impl Planted {
         let bugs = bug::read_all(&root().join("core/tests/planted"))?;
         self.are_known(&bugs)?;
         let temporary = tempfile::tempdir()
-            .map_err(|error| format!("there is no temporary folder: {error}"))?;
-        let folder = self.folder.as_deref().unwrap_or(temporary.path());
-        weave::copy(&root(), folder, &bugs)?;
+            .map_err(|error| format!("there is no temporary directory: {error}"))?;
+        let directory = self.directory.as_deref().unwrap_or(temporary.path());
+        weave::copy(&root(), directory, &bugs)?;
         let began = Instant::now();
         println!("==> planted: builds {} bugs", bugs.len());
-        let checks = Checks::build(folder)?;
+        let checks = Checks::build(directory)?;
         println!("    in {:.1} s", began.elapsed().as_secs_f64());
         let search = Search {
             kinds: &[QUICK, SLOW].concat(),

@@ -57,11 +57,11 @@ fn switch(number: usize, old: &str, new: &str) -> String {
     }
 }
 
-/// Copies the core of the repository at `root` into `folder`, as a workspace of its own with every bug in it.
+/// Copies the core of the repository at `root` into `directory`, as a workspace of its own with every bug in it.
 ///
 /// # Errors
 /// The errors of [`weave`], and those of reading and writing, with the path.
-pub fn copy(root: &Path, folder: &Path, bugs: &[Bug]) -> Result<(), String> {
+pub fn copy(root: &Path, directory: &Path, bugs: &[Bug]) -> Result<(), String> {
     let core = root.join("core");
     let files = source::files(&core).map_err(|error| format!("{}: {error}", core.display()))?;
     for bug in bugs {
@@ -70,16 +70,16 @@ pub fn copy(root: &Path, folder: &Path, bugs: &[Bug]) -> Result<(), String> {
             return Err(format!("{}: there is no file core/{}", bug.name, hunk.file));
         }
     }
-    copy_with(root, folder, |file| weave(&file.path, &file.text, bugs))
+    copy_with(root, directory, |file| weave(&file.path, &file.text, bugs))
 }
 
-/// Copies the core into `folder`, with the switch and with the text that `woven` gives for each file.
+/// Copies the core into `directory`, with the switch and with the text that `woven` gives for each file.
 ///
 /// # Errors
 /// The errors of `woven`, and those of reading and writing, with the path.
 pub fn copy_with(
     root: &Path,
-    folder: &Path,
+    directory: &Path,
     woven: impl Fn(&source::SourceFile) -> Result<String, String>,
 ) -> Result<(), String> {
     let core = root.join("core");
@@ -88,12 +88,12 @@ pub fn copy_with(
         if ROOTS.contains(&file.path.as_str()) {
             text.push_str(&module());
         }
-        write(&folder.join("core").join(&file.path), &text)?;
+        write(&directory.join("core").join(&file.path), &text)?;
     }
     let manifest = read(&root.join("Cargo.toml"))?;
-    write(&folder.join("Cargo.toml"), &alone(&manifest))?;
+    write(&directory.join("Cargo.toml"), &alone(&manifest))?;
     let lock = read(&root.join("Cargo.lock"))?;
-    write(&folder.join("Cargo.lock"), &lock)
+    write(&directory.join("Cargo.lock"), &lock)
 }
 
 fn module() -> String {
@@ -111,7 +111,7 @@ mod planted {{
     )
 }
 
-/// The manifest of a workspace with the core alone. The copy lacks the folder `vendor`.
+/// The manifest of a workspace with the core alone. The copy lacks the directory `vendor`.
 fn alone(manifest: &str) -> String {
     let kept = manifest
         .lines()
@@ -144,8 +144,8 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
     if fs::read_to_string(path).is_ok_and(|known| known == text) {
         return Ok(());
     }
-    let folder = path.parent().unwrap_or(path);
-    fs::create_dir_all(folder)
+    let directory = path.parent().unwrap_or(path);
+    fs::create_dir_all(directory)
         .and_then(|()| fs::write(path, text))
         .map_err(|error| format!("{} cannot be written: {error}", path.display()))
 }

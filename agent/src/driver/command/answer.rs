@@ -49,7 +49,7 @@ fn known(verb: &str) -> &'static [&'static str] {
         }
         "probe" => &["sees"],
         "fetch" | "drop" | "verify" => &["missing", "version", "checksum", "size"],
-        "room" => &["folder", "data", "free", "total", "load"],
+        "room" => &["directory", "data", "free", "total", "load"],
         _ => &[],
     }
 }
@@ -222,15 +222,15 @@ impl Answer {
             }
         };
         Ok(Capacity {
-            folder: self.get("data").map_or(0, run_number),
+            directory: self.get("data").map_or(0, run_number),
             bytes,
             load: self.number("load")?.unwrap_or(0),
         })
     }
 
-    /// The folder whose disk holds the copies.
-    pub(super) fn folder(&self) -> Option<&str> {
-        self.get("folder")
+    /// The directory whose disk holds the copies.
+    pub(super) fn directory(&self) -> Option<&str> {
+        self.get("directory")
     }
 
     /// The observation, and the id of the process to watch.

@@ -46,14 +46,14 @@ impl Copies {
     }
 }
 
-/// The space for copies. If the program names only a folder, the agent measures the disk of that folder.
+/// The space for copies. If the program names only a directory, the agent measures the disk of that directory.
 fn capacity(answer: &Answer) -> Result<Capacity, DriverError> {
     let capacity = answer.capacity()?;
-    let (Some(folder), None) = (answer.folder(), capacity.bytes) else {
+    let (Some(directory), None) = (answer.directory(), capacity.bytes) else {
         return Ok(capacity);
     };
-    let disk = rustix::fs::statvfs(Path::new(folder)).map_err(|why| DriverError::Local {
-        what: format!("cannot measure the space on the disk of {folder}"),
+    let disk = rustix::fs::statvfs(Path::new(directory)).map_err(|why| DriverError::Local {
+        what: format!("cannot measure the space on the disk of {directory}"),
         why: why.to_string(),
     })?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);

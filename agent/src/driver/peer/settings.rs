@@ -157,7 +157,7 @@ mod tests {
         let instance = InstanceAt {
             service: ServiceName::new("web").unwrap(),
             endpoint: Endpoint::new("10.0.0.1:80").unwrap(),
-            folder: "/nowhere".into(),
+            directory: "/nowhere".into(),
         };
         let table = [
             ("", "missing field `check`"),

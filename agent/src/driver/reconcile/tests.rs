@@ -15,11 +15,11 @@ struct Counter {
     journal: Journal<()>,
 }
 
-fn counter(folder: &tempfile::TempDir, value: u32) -> Reconciler<Counter> {
+fn counter(directory: &tempfile::TempDir, value: u32) -> Reconciler<Counter> {
     let instance = InstanceAt {
         service: ServiceName::new("s").unwrap(),
         endpoint: Endpoint::new("a:1").unwrap(),
-        folder: folder.path().to_owned(),
+        directory: directory.path().to_owned(),
     };
     let journal = Journal::of(&instance);
     Reconciler::new(Counter {
@@ -123,13 +123,13 @@ const PROMOTE: Action = Action::Promote {
 
 #[tokio::test]
 async fn an_error_is_a_refusal_only_if_no_step_was_sent() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (held_at, refuses_at, is_unknown) in [
         (Some(1), None, false),
         (Some(2), None, true),
         (None, Some(1), true),
     ] {
-        let mut driver = counter(&folder, 1);
+        let mut driver = counter(&directory, 1);
         (driver.store.held_at, driver.store.refuses_at) = (held_at, refuses_at);
         let error = driver.act(PROMOTE).await.unwrap_err();
         assert_eq!(error.is_unknown(), is_unknown, "{error:?}");
@@ -138,16 +138,16 @@ async fn an_error_is_a_refusal_only_if_no_step_was_sent() {
 
 #[tokio::test]
 async fn steps_without_effect_end_the_action() {
-    let folder = tempfile::tempdir().unwrap();
-    let error = counter(&folder, 4).act(PROMOTE).await.unwrap_err();
+    let directory = tempfile::tempdir().unwrap();
+    let error = counter(&directory, 4).act(PROMOTE).await.unwrap_err();
     assert!(error.to_string().contains("has no effect"), "{error}");
 }
 
 #[tokio::test]
 async fn the_third_destruction_for_one_reason_waits_for_an_operator() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for _ in 0..2 {
-        let mut driver = counter(&folder, 0);
+        let mut driver = counter(&directory, 0);
         // A retry of an act that has not ended does not count.
         driver.store.refuses_at = Some(0);
         driver.act(PROMOTE).await.unwrap_err();
@@ -163,7 +163,7 @@ async fn the_third_destruction_for_one_reason_waits_for_an_operator() {
         );
         driver.store.journal.flush().await.unwrap();
     }
-    let mut driver = counter(&folder, 0);
+    let mut driver = counter(&directory, 0);
     assert!(!driver.act(PROMOTE).await.unwrap_err().retry_helps());
     driver.set_maintenance(true);
     driver.set_maintenance(false);
@@ -172,9 +172,9 @@ async fn the_third_destruction_for_one_reason_waits_for_an_operator() {
 
 #[tokio::test]
 async fn in_maintenance_only_the_fence_is_repaired() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (in_maintenance, steps) in [(false, 2), (true, 1)] {
-        let mut driver = counter(&folder, 0);
+        let mut driver = counter(&directory, 0);
         driver.set_maintenance(in_maintenance);
         driver.observe().await;
         assert_eq!(driver.store.value, steps);
@@ -183,12 +183,12 @@ async fn in_maintenance_only_the_fence_is_repaired() {
 
 #[tokio::test]
 async fn a_destruction_waits_for_the_end_of_maintenance_and_a_restarted_agent_reports_it() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let reported = async || {
-        let seen = counter(&folder, 3).observe().await;
+        let seen = counter(&directory, 3).observe().await;
         seen.facts.destroyed.map(|it| it.to_string())
     };
-    let mut driver = counter(&folder, 0);
+    let mut driver = counter(&directory, 0);
     driver.set_maintenance(true);
     assert!(driver.act(PROMOTE).await.unwrap_err().retry_helps());
     assert_eq!((driver.store.value, reported().await), (0, None));
@@ -199,9 +199,9 @@ async fn a_destruction_waits_for_the_end_of_maintenance_and_a_restarted_agent_re
 
 #[tokio::test]
 async fn an_unreadable_journal_makes_the_instance_unknown_until_an_operator_has_looked() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("s.journal"), "{ half a jour").unwrap();
-    let mut driver = counter(&folder, 0);
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("s.journal"), "{ half a jour").unwrap();
+    let mut driver = counter(&directory, 0);
     assert!(matches!(
         driver.act(PROMOTE).await,
         Err(DriverError::Held(_))
@@ -212,7 +212,7 @@ async fn an_unreadable_journal_makes_the_instance_unknown_until_an_operator_has_
     // A readable journal has replaced the damaged one by now. That must not count as good news.
     driver.store.journal.close();
     driver.store.journal.flush().await.unwrap();
-    let mut restarted = counter(&folder, 3);
+    let mut restarted = counter(&directory, 3);
     assert!(restarted.observe().await.facts.never_primary);
 
     restarted.set_maintenance(true);

@@ -46,11 +46,11 @@ pub struct LastSeen {
 
 impl LastSeen {
     /// `patience`: how long an instance may be silent while its process is busy.
-    pub fn new(folder: &Path, service: &ServiceName, patience: Duration) -> Self {
+    pub fn new(directory: &Path, service: &ServiceName, patience: Duration) -> Self {
         Self {
             last: None,
             exits: 0,
-            known: StateFile::new(folder, service, "process"),
+            known: StateFile::new(directory, service, "process"),
             process: None,
             work: None,
             busy_since: None,
@@ -187,16 +187,16 @@ mod tests {
         }
     }
 
-    fn last_seen(folder: &Path) -> LastSeen {
+    fn last_seen(directory: &Path) -> LastSeen {
         let service = ServiceName::new("s").unwrap();
-        LastSeen::new(folder, &service, Duration::from_secs(60))
+        LastSeen::new(directory, &service, Duration::from_secs(60))
     }
 
     #[tokio::test]
     async fn the_role_is_kept_for_the_same_process_only() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let denied = StoreError::Denied(Denial::Login("no".to_owned()));
-        let mut last_seen = last_seen(folder.path());
+        let mut last_seen = last_seen(directory.path());
         assert_eq!(last_seen.instead(&denied, 0), None);
         last_seen.saw(&seen(Observed::Writable), None, 0);
         let unseen = last_seen.instead(&denied, 0).unwrap();
@@ -215,29 +215,29 @@ mod tests {
 
     #[tokio::test]
     async fn a_restarted_agent_knows_the_process_while_it_lives() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let denied = StoreError::Denied(Denial::Full("no".to_owned()));
         let mut child = std::process::Command::new("sleep")
             .arg("60")
             .spawn()
             .unwrap();
         let id = i32::try_from(child.id()).unwrap();
-        let mut first = last_seen(folder.path());
+        let mut first = last_seen(directory.path());
         first.saw(&seen(Observed::Writable), Some(id), 0);
-        let written = folder.path().join("s.process");
+        let written = directory.path().join("s.process");
         while !written.exists() {
             tokio::task::yield_now().await;
         }
-        let unseen = last_seen(folder.path()).instead(&denied, 0).unwrap();
+        let unseen = last_seen(directory.path()).instead(&denied, 0).unwrap();
         assert_eq!((unseen.role, unseen.run), (Observed::Nothing, 7));
         child.kill().unwrap();
         child.wait().unwrap();
-        assert_eq!(last_seen(folder.path()).instead(&denied, 0), None);
+        assert_eq!(last_seen(directory.path()).instead(&denied, 0), None);
     }
 
     #[tokio::test]
     async fn a_process_that_works_is_busy_and_one_that_sleeps_is_not() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let silent = StoreError::Timeout(Duration::from_millis(250));
         for (program, busy) in [("while :; do :; done", true), ("read nothing", false)] {
             let mut shell = std::process::Command::new("sh");
@@ -245,7 +245,7 @@ mod tests {
                 .args(["-c", program])
                 .stdin(std::process::Stdio::piped());
             let mut child = shell.spawn().unwrap();
-            let mut last_seen = last_seen(folder.path());
+            let mut last_seen = last_seen(directory.path());
             let id = i32::try_from(child.id()).unwrap();
             let until = Instant::now() + Duration::from_secs(20);
             // A shell that starts runs and waits for the disk in turn, whatever its program is.

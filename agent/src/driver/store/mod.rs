@@ -50,11 +50,11 @@ pub fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Creates a folder and its missing parents. Only the agent's user may enter them: they can hold clients' data.
+/// Creates a directory and its missing parents. Only the agent's user may enter them: they can hold clients' data.
 ///
 /// # Errors
 /// The system's error. A retry is safe.
-pub fn create_private_folder(path: &std::path::Path) -> std::io::Result<()> {
+pub fn create_private_directory(path: &std::path::Path) -> std::io::Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     std::fs::DirBuilder::new()
         .recursive(true)

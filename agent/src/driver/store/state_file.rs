@@ -62,8 +62,8 @@ pub struct StateFile<M> {
 
 impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> StateFile<M> {
     /// Reads the file `SERVICE.ENDING`.
-    pub fn new(folder: &Path, service: &ServiceName, ending: &str) -> Self {
-        let path = folder.join(format!("{service}.{ending}"));
+    pub fn new(directory: &Path, service: &ServiceName, ending: &str) -> Self {
+        let path = directory.join(format!("{service}.{ending}"));
         let found = read(&path);
         if let Err(error) = &found {
             tracing::warn!(path = %path.display(), %error, "cannot read what an earlier agent has saved");
@@ -128,26 +128,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_agents_user_may_enter_new_folders() {
+    fn only_the_agents_user_may_enter_new_directories() {
         use std::os::unix::fs::MetadataExt as _;
-        let folder = tempfile::tempdir().unwrap();
-        write(&"a".to_owned(), &folder.path().join("a/b/s.word")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        write(&"a".to_owned(), &directory.path().join("a/b/s.word")).unwrap();
         for made in ["a", "a/b"] {
-            let mode = folder.path().join(made).metadata().unwrap().mode();
+            let mode = directory.path().join(made).metadata().unwrap().mode();
             assert_eq!(mode & 0o777, 0o700, "{made}");
         }
     }
 
     #[test]
     fn saved_state_is_read_back_and_garbage_is_noticed() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let service = ServiceName::new("s").unwrap();
         let latest = || {
-            let file = StateFile::<String>::new(folder.path(), &service, "word");
+            let file = StateFile::<String>::new(directory.path(), &service, "word");
             (file.latest, file.was_unreadable)
         };
         assert_eq!(latest(), (None, false));
-        let path = folder.path().join("s.word");
+        let path = directory.path().join("s.word");
         write(&"a".to_owned(), &path).unwrap();
         assert_eq!(latest(), (Some("a".to_owned()), false));
         let whole = std::fs::read(&path).unwrap();

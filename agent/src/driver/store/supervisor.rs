@@ -76,7 +76,7 @@ impl Supervisor {
             }),
             starter: Starter::new(settings.start.clone(), settings.start_within),
             settings,
-            last_seen: LastSeen::new(&instance.folder, &instance.service, patience),
+            last_seen: LastSeen::new(&instance.directory, &instance.service, patience),
             managed: false,
             readiness: super::Readiness::default(),
             fence_due: false,

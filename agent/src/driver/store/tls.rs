@@ -138,7 +138,7 @@ impl TlsSettings {
             ("cert", self.cert_file.as_ref()),
             ("key", self.key_file.as_ref()),
         ];
-        // A store would look for a relative path in its own folder.
+        // A store would look for a relative path in its own directory.
         all.into_iter().filter_map(|(kind, path)| {
             Some((kind, std::path::absolute(path?).ok()?.display().to_string()))
         })

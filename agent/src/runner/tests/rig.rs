@@ -22,7 +22,7 @@ use super::store::{Store, kept};
 use crate::clock;
 use crate::instance::{Instance, InstanceEvent, InstanceMessage, Order, Slot};
 use crate::shared_state::SharedState;
-use crate::state::{Folder, StateError, StateFile, StateWriter};
+use crate::state::{Directory, StateError, StateFile, StateWriter};
 
 const BOUND: Duration = Duration::from_secs(30);
 const SESSION: u64 = 5;
@@ -143,8 +143,8 @@ pub(super) struct Setup {
 impl Rig {
     pub(super) fn start(setup: Setup) -> Self {
         let place = tempfile::tempdir().unwrap();
-        let folder = Arc::new(Folder::open(place.path()).unwrap());
-        let (mut file, _) = StateFile::open(&folder, BOOT, NodeId(1), 1).unwrap();
+        let directory = Arc::new(Directory::open(place.path()).unwrap());
+        let (mut file, _) = StateFile::open(&directory, BOOT, NodeId(1), 1).unwrap();
         let disk_is_full = Arc::new(AtomicBool::new(setup.full_disk));
         let is_full = disk_is_full.clone();
         let write = move |kept: &PersistentState| match is_full.load(Ordering::SeqCst) {
@@ -154,7 +154,7 @@ impl Rig {
                 why: "the disk is full".to_owned(),
             }),
         };
-        let store = Store::new(folder);
+        let store = Store::new(directory);
         let machine = Agent::new(start(&setup.kept), clock::now());
         let shared = Arc::new(SharedState::new(machine, [service()].into_iter()));
         let (tell, told) = mpsc::channel(64);
@@ -321,7 +321,7 @@ impl Rig {
     }
 
     pub(super) fn kept(&self) -> Option<PersistentService> {
-        kept(&self.store.folder)
+        kept(&self.store.directory)
     }
 
     pub(super) fn kept_when_promoted(&self) -> Option<PersistentService> {

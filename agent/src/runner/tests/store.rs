@@ -7,7 +7,7 @@ use tenure_core::{Health, NodeId, Position, Presence};
 
 use super::rig::{BOOT, service};
 use crate::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
-use crate::state::{Folder, StateFile};
+use crate::state::{Directory, StateFile};
 
 type Matches = Box<dyn Fn(&Action) -> bool + Send>;
 
@@ -24,11 +24,11 @@ pub(super) struct Inner {
 pub(super) struct Store {
     pub(super) inner: Arc<Mutex<Inner>>,
     pub(super) teller: PresenceSender,
-    pub(super) folder: Arc<Folder>,
+    pub(super) directory: Arc<Directory>,
 }
 
 impl Store {
-    pub(super) fn new(folder: Arc<Folder>) -> Self {
+    pub(super) fn new(directory: Arc<Directory>) -> Self {
         let store = Self {
             inner: Arc::new(Mutex::new(Inner {
                 seen: Observation {
@@ -48,7 +48,7 @@ impl Store {
                 looks_hang: false,
             })),
             teller: PresenceSender::new(),
-            folder,
+            directory,
         };
         store.teller.say(Presence::Running);
         store
@@ -60,8 +60,8 @@ impl Store {
 }
 
 /// The state that the agent has saved so far.
-pub(super) fn kept(folder: &Folder) -> Option<PersistentService> {
-    let (_, kept) = StateFile::open(folder, BOOT, NodeId(1), 1).unwrap();
+pub(super) fn kept(directory: &Directory) -> Option<PersistentService> {
+    let (_, kept) = StateFile::open(directory, BOOT, NodeId(1), 1).unwrap();
     kept?.services.get(&service()).copied()
 }
 
@@ -85,7 +85,7 @@ impl Driver for Store {
             let position = self.lock().seen.position.clone();
             let (role, action_result) = match action {
                 Action::Promote { .. } => {
-                    let kept = kept(&self.folder);
+                    let kept = kept(&self.directory);
                     self.lock().kept_when_promoted = kept;
                     (Observed::Writable, ActionResult::Done)
                 }

@@ -18,7 +18,7 @@ use tenure_core::{
     Severity::{self, Critical, Unknown},
 };
 
-/// How deep the check of owners looks below the data folder. Deeper files are items, and may be millions.
+/// How deep the check of owners looks below the data directory. Deeper files are items, and may be millions.
 const DEPTH: usize = 3;
 
 /// Reads a configuration. None if the file does not exist, or is invalid.
@@ -46,9 +46,9 @@ pub(super) fn config<T, E: Display>(
 /// Finds a file that the user of the units cannot use, as after a start by hand as root.
 pub(super) fn owners(home: &Home) -> Option<Checked> {
     let owner = home.owner().filter(|it| *it != 0)?;
-    let inside = |folder: &PathBuf| {
+    let inside = |directory: &PathBuf| {
         Vec::from_iter(
-            fs::read_dir(folder)
+            fs::read_dir(directory)
                 .into_iter()
                 .flatten()
                 .flatten()
@@ -81,7 +81,11 @@ pub(super) fn owners(home: &Home) -> Option<Checked> {
 }
 
 /// What a server or an agent needs: its identity, its disk and its ports.
-pub(super) fn process(folder: &Path, login: &Path, listens: &[(&str, SocketAddr)]) -> Vec<Checked> {
+pub(super) fn process(
+    directory: &Path,
+    login: &Path,
+    listens: &[(&str, SocketAddr)],
+) -> Vec<Checked> {
     // An open cluster has no logins, and a first server writes its own when it starts.
     let identity = login.exists().then(|| match Login::load(login) {
         Ok(it) => Checked::new(
@@ -97,7 +101,7 @@ pub(super) fn process(folder: &Path, login: &Path, listens: &[(&str, SocketAddr)
         .map(|(key, address)| port(key, *address, &listeners));
     identity
         .into_iter()
-        .chain(disk(folder))
+        .chain(disk(directory))
         .chain(ports)
         .collect()
 }
@@ -134,9 +138,9 @@ fn port(key: &str, address: SocketAddr, listeners: &[pid::Listening]) -> Checked
     Checked::new(severity, format!("{key} {address}"), what)
 }
 
-fn disk(folder: &Path) -> Vec<Checked> {
-    let subject = format!("disk of {}", folder.display());
-    let existing = folder
+fn disk(directory: &Path) -> Vec<Checked> {
+    let subject = format!("disk of {}", directory.display());
+    let existing = directory
         .ancestors()
         .find(|it| it.is_dir())
         .unwrap_or(Path::new("."));
@@ -167,9 +171,9 @@ fn disk(folder: &Path) -> Vec<Checked> {
 }
 
 /// The file has no name, so a running server never sees it, and nothing is left after a kill.
-fn measure(folder: &Path) -> io::Result<DiskUsage> {
-    let space = rustix::fs::statvfs(folder)?;
-    let (mut file, mut sync) = (tempfile::tempfile_in(folder)?, Millis(u64::MAX));
+fn measure(directory: &Path) -> io::Result<DiskUsage> {
+    let space = rustix::fs::statvfs(directory)?;
+    let (mut file, mut sync) = (tempfile::tempfile_in(directory)?, Millis(u64::MAX));
     for _ in 0..3 {
         let began = Instant::now();
         file.write_all(&[0; 4096])?;

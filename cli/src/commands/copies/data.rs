@@ -69,16 +69,16 @@ Example:
         #[arg(long, value_name = "VERSION")]
         expected: Option<u64>,
     },
-    /// Store all files, or all repositories, that lie below a folder
+    /// Store all files, or all repositories, that lie below a directory
     #[command(after_help = "\
-The path below the folder is the item's name. The folder stays as it is, and no item is replaced. So you can repeat
+The path below the directory is the item's name. The directory stays as it is, and no item is replaced. So you can repeat
 the command. Exit code 1 when something was left out; the output names it.
 
 Example:
   tenure copies adopt /srv/old-git --service git-server")]
     Adopt {
-        /// Folder on this machine
-        folder: PathBuf,
+        /// Directory on this machine
+        directory: PathBuf,
         #[command(flatten)]
         of: OfService,
     },
@@ -198,8 +198,8 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
                 .await?;
             context.say(&format!("{item} is removed"))
         }
-        DataCommand::Adopt { folder, of } => {
-            adopt(&open(of.service, context).await?, &folder, context).await
+        DataCommand::Adopt { directory, of } => {
+            adopt(&open(of.service, context).await?, &directory, context).await
         }
         DataCommand::Rebuild { of, accept_loss } => {
             rebuild(&open(of.service, context).await?, accept_loss, context).await
@@ -313,8 +313,8 @@ async fn get(
     Ok(Exit::Ok)
 }
 
-async fn adopt(front: &Front, folder: &Path, context: &Context) -> Result<Exit, CommandError> {
-    let ((total, outcomes), mut bar) = (front.adopt(folder).await?, Bar::new(context.out.json));
+async fn adopt(front: &Front, directory: &Path, context: &Context) -> Result<Exit, CommandError> {
+    let ((total, outcomes), mut bar) = (front.adopt(directory).await?, Bar::new(context.out.json));
     let (mut outcomes, mut stored, mut known, mut left) =
         (std::pin::pin!(outcomes), 0, 0, Vec::new());
     while let Some(it) = outcomes.next().await {

@@ -121,7 +121,7 @@ pub(in crate::controller) struct Members(BTreeMap<NodeId, MemberState>);
 impl Members {
     /// Records a heartbeat, if it is new.
     ///
-    /// Two processes may speak for one member: a copied state folder, or a forger. If the later one took
+    /// Two processes may speak for one member: a copied state directory, or a forger. If the later one took
     /// over, a healthy primary would lose its role. So another session counts only after the known one has
     /// ended or fallen silent.
     pub fn hear(

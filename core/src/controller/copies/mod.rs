@@ -494,10 +494,10 @@ const _: () = assert!(PER_ENTRY <= ITEMS_PER_REQUEST_MAX);
 fn may_have_other_data(cluster: &Cluster, service: &ServiceName, holder: &HolderState) -> bool {
     let known = cluster.members.get(holder.node());
     let status = known.and_then(|it| it.status(service));
-    let folder = status.map(|it| it.holder.as_ref().map(|told| told.folder));
+    let directory = status.map(|it| it.holder.as_ref().map(|told| told.directory));
     !holder.is_lost()
-        && holder.folder() != 0
-        && folder.is_some_and(|it| it != Some(holder.folder()))
+        && holder.directory() != 0
+        && directory.is_some_and(|it| it != Some(holder.directory()))
 }
 
 /// The command for a holder that is lost, is back, or has other data. None if nothing changed.
@@ -511,11 +511,11 @@ fn change_of(
     let known = cluster.members.get(node.id);
     let status = known.and_then(|known| known.status(service));
     let told = status.and_then(|status| status.holder.as_ref());
-    let folder = told.map_or(0, |told| told.folder);
+    let directory = told.map_or(0, |told| told.directory);
     let member = node.member();
     let silent = is_silent(ctx, cluster, service, node.id);
-    if folder != 0 && folder != holder.folder() && !silent {
-        return Some(CopiesCommand::Renew { member, folder });
+    if directory != 0 && directory != holder.directory() && !silent {
+        return Some(CopiesCommand::Renew { member, directory });
     }
     let gone = status
         .is_some_and(|it| it.presence == Presence::Exited || it.report.health == Health::Failing);

@@ -145,7 +145,7 @@ impl CopiesState {
                     checksum: order.checksum,
                     size: 0,
                     holders: vec![node],
-                    folders: Vec::new(),
+                    directories: Vec::new(),
                 });
                 self.results.reports_of.push((node, key.clone()));
                 self.confirm(node, &key);

@@ -227,7 +227,7 @@ fn assigning_a_copy_again_cancels_its_delete_order() {
     }
 }
 
-/// The node is back before the leader misses it. Only the new folder id shows that the data are gone.
+/// The node is back before the leader misses it. Only the new directory id shows that the data are gone.
 #[test]
 fn the_copies_on_a_replaced_disk_no_longer_count() {
     let mut bench = Bench::new(20, 600_000);
@@ -236,7 +236,7 @@ fn the_copies_on_a_replaced_disk_no_longer_count() {
     let ledger = bench.state.ledger(&service()).expect("the ledger exists");
     let held = ledger.items_on(tenure_core::NodeId(1)).len() as u64;
     assert!(held > 0);
-    bench.folder = 2;
+    bench.directory = 2;
     bench.pass(2_000, &[1]);
     assert_eq!(bench.lacking(), held);
 }
@@ -246,7 +246,7 @@ fn an_item_without_a_fresh_copy_is_salvaged_from_a_holder_that_has_its_data() {
     let all = [1, 2, 3, 4, 5];
     let mut bench = Bench::new(1, 0);
     bench.pass(2_000, &all);
-    bench.folder = 2;
+    bench.directory = 2;
     bench.pass(3_000, &all);
     let fresh = |bench: &Bench| -> Vec<u64> {
         let ledger = bench.state.ledger(&service()).expect("the ledger exists");
@@ -275,7 +275,7 @@ fn a_search_that_finds_nothing_is_repeated_with_a_backoff() {
     let all = [1, 2, 3, 4, 5];
     let mut bench = Bench::new(1, 0);
     bench.pass(2_000, &all);
-    bench.folder = 2;
+    bench.directory = 2;
     let mut searches = 0;
     for _second in 0..70 {
         bench.pass(1_000, &all);

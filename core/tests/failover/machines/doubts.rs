@@ -68,7 +68,7 @@ fn write(bench: &mut Bench, version: u64, holders: &[u64]) {
         checksum: sum(version),
         size: 10,
         holders: holders.iter().copied().map(NodeId).collect(),
-        folders: Vec::new(),
+        directories: Vec::new(),
     }]));
 }
 

@@ -50,8 +50,8 @@ pub struct Bench {
     pub notes: Vec<Notice>,
     /// Whether the other servers are heard.
     pub hears: bool,
-    /// The id of the data folder that the next heartbeats report.
-    pub folder: u64,
+    /// The id of the data directory that the next heartbeats report.
+    pub directory: u64,
     /// The node whose holder says that it fails.
     pub failing: Option<u64>,
 }
@@ -66,7 +66,7 @@ impl Bench {
             proposed: Vec::new(),
             notes: Vec::new(),
             hears: true,
-            folder: 1,
+            directory: 1,
             failing: None,
         };
         bench.commit(Command::AddService {
@@ -103,7 +103,7 @@ impl Bench {
             checksum: sum(1),
             size: 10,
             holders,
-            folders: Vec::new(),
+            directories: Vec::new(),
         };
         bench.on_copies(CopiesCommand::Report(both().map(wrote).collect()));
         bench.lead(5);
@@ -288,7 +288,7 @@ impl Bench {
             surveyed: None,
             returned: None,
             holder: Some(HolderStatus {
-                folder: self.folder,
+                directory: self.directory,
                 orders,
                 ..HolderStatus::default()
             }),

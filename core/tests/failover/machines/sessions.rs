@@ -184,7 +184,7 @@ fn joins(bench: &mut Bench, node: u64) -> Result<(), tenure_core::Reject> {
     admitted.expect("a leader")
 }
 
-/// A second agent with its own folder would start a new incarnation, and so depose the node's
+/// A second agent with its own directory would start a new incarnation, and so depose the node's
 /// primary.
 #[test]
 fn a_join_is_rejected_while_the_agent_of_that_node_is_heard() {

@@ -28,7 +28,7 @@ Milliseconds since the transcript began. !: an event of the scenario. sN: a serv
 nN: an agent's action on its instance, and when the instance may take writes. =: the receipt.
 ";
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/failover/transcripts")
 }
 
@@ -59,14 +59,14 @@ fn transcripts_match_the_stored_files() {
     let anew = std::env::var("TENURE_TRANSCRIPTS").is_ok_and(|it| it == "write");
     let mut changed = Vec::new();
     for case in cases::ALL {
-        let path = folder().join(format!("{}.txt", case.name));
+        let path = directory().join(format!("{}.txt", case.name));
         let text = transcript(case);
         let known = std::fs::read_to_string(&path).unwrap_or_default();
         if known == text {
             continue;
         }
         if anew {
-            std::fs::write(&path, &text).expect("the folder is writable");
+            std::fs::write(&path, &text).expect("the directory is writable");
         } else {
             let (at, (was, is)) = (1..)
                 .zip(known.lines().chain(std::iter::repeat("")).zip(text.lines()))
@@ -86,7 +86,7 @@ fn transcripts_match_the_stored_files() {
 #[test]
 fn every_transcript_has_its_case() {
     let known = |name: &str| cases::ALL.iter().any(|case| case.name == name);
-    for entry in std::fs::read_dir(folder()).expect("the folder exists") {
+    for entry in std::fs::read_dir(directory()).expect("the directory exists") {
         let path = entry.expect("a readable entry").path();
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         let is_text = path.extension().is_some_and(|it| it == "txt");

@@ -27,7 +27,7 @@ type OrderKey = (OrderKind, ItemName, u64);
 #[derive(Clone, Default)]
 pub struct Shelf {
     /// Identifies the disk.
-    pub folder: u64,
+    pub directory: u64,
     /// The files on the disk. The node keeps all versions of an item until one version is settled.
     pub files: Files,
     orders: Vec<CopyOrder>,
@@ -74,9 +74,9 @@ impl Items {
     pub fn set_up(&mut self, service: usize, nodes: usize) {
         self.service = Some(service);
         for _ in 0..nodes {
-            let folder = self.number();
+            let directory = self.number();
             self.shelves.push(Shelf {
-                folder,
+                directory,
                 ..Shelf::default()
             });
         }
@@ -204,7 +204,7 @@ impl World {
             }
         };
         let store = HolderStatus {
-            folder: shelf.folder,
+            directory: shelf.directory,
             orders: shelf.orders.iter().map(report).collect(),
             ..HolderStatus::default()
         };
@@ -242,13 +242,15 @@ impl World {
         if self.items.service.is_none() {
             return;
         }
-        let folder = self.items.number();
+        let directory = self.items.number();
         let shelf = self.items.shelf(node);
-        (shelf.folder, shelf.files, shelf.snapshot) = (folder, Files::default(), Files::default());
+        (shelf.directory, shelf.files, shelf.snapshot) =
+            (directory, Files::default(), Files::default());
         // A writer cannot name a disk that the ledger has not heard of.
         for Pending { report, .. } in &mut self.items.pending {
-            let named = std::iter::zip(report.holders.clone(), report.folders.clone());
-            (report.holders, report.folders) = named.filter(|it| *it != (NodeId(node), 0)).unzip();
+            let named = std::iter::zip(report.holders.clone(), report.directories.clone());
+            (report.holders, report.directories) =
+                named.filter(|it| *it != (NodeId(node), 0)).unzip();
         }
         self.forget_orders(node);
         let gone: Vec<ItemName> = self

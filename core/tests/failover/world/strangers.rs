@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    /// A second agent speaks for a node's member at every server. Sometimes it has an old state folder, and
+    /// A second agent speaks for a node's member at every server. Sometimes it has an old state directory, and
     /// speaks for an earlier incarnation of the node.
     ///
     /// A follower has just lost its connection with the node's own agent. So it lets the second one in, and
@@ -103,7 +103,7 @@ impl World {
         }
     }
 
-    /// A second agent with an empty state folder asks to join under the name of a node that the leader hears.
+    /// A second agent with an empty state directory asks to join under the name of a node that the leader hears.
     pub fn join_again(&mut self, node: u64) {
         let lease = self.state.automation().fast_lease;
         let Some(leader) = self.leader().filter(|leader| self.is_awake(*leader)) else {

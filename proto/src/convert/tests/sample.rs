@@ -189,11 +189,11 @@ pub(super) fn assignments() -> Vec<Assignment> {
 }
 
 pub(super) fn servers() -> Vec<ServerRecord> {
-    let with = |folder_id, status| ServerRecord {
+    let with = |directory_id, status| ServerRecord {
         id: ServerId(2),
         raft: endpoint(),
         api: endpoint(),
-        folder_id,
+        directory_id,
         status,
         modified: Revision(2),
     };

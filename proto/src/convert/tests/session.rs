@@ -77,7 +77,7 @@ pub(super) fn holder() -> HolderStatus {
         progress,
     };
     HolderStatus {
-        folder: 1 << 63,
+        directory: 1 << 63,
         free: Some(0),
         total: Some(1 << 50),
         load: 1_500,

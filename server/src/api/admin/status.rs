@@ -328,9 +328,9 @@ fn primaries<'a>(
 }
 
 fn disk_findings(log: &v1::RaftStatusResponse) -> Vec<Finding> {
-    let (server, why) = (ServerId(log.server), log.folder_lost.clone());
+    let (server, why) = (ServerId(log.server), log.directory_lost.clone());
     if !why.is_empty() {
-        return vec![Problem::FolderLost(why).of(Subject::Server(server), Severity::Critical)];
+        return vec![Problem::DirectoryLost(why).of(Subject::Server(server), Severity::Critical)];
     }
     let (free, total, sync) = (log.free_bytes, log.total_bytes, Millis(log.sync_ms));
     let late = log.late_backup_ms.map(|age| {
@@ -391,7 +391,7 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
     let sync = consensus.meters().sync_p99();
     // The real disk would leak into a simulation too.
     let disk = Some(consensus.disk()).filter(|_| !tenure_proto::net::is_simulated());
-    let folder_lost = disk.clone().and_then(Result::err).unwrap_or_default();
+    let directory_lost = disk.clone().and_then(Result::err).unwrap_or_default();
     let disk = disk.and_then(Result::ok);
     let (late, backup_error) = consensus.meters().late_backup().unzip();
     v1::RaftStatusResponse {
@@ -412,7 +412,7 @@ pub(super) fn own_log(consensus: &Consensus) -> v1::RaftStatusResponse {
         free_bytes: disk.map_or(0, |it| it.free),
         total_bytes: disk.map_or(0, |it| it.total),
         sync_ms: disk.map_or(0, |it| it.sync.0),
-        folder_lost,
+        directory_lost,
         feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
         clock_ms: clock::wall().0,
         late_backup_ms: late.map(|it| it.0),

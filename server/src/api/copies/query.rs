@@ -27,7 +27,7 @@ fn holder_at(state: &State, service: &ServiceName, node: NodeId) -> v1::Holder {
     let holder = state.ledger(service).and_then(|it| it.holder(node));
     v1::Holder {
         node: node.0,
-        folder: holder.map_or(0, |it| it.folder()),
+        directory: holder.map_or(0, |it| it.directory()),
         name: record.map(|it| it.name.to_string()).unwrap_or_default(),
         zone: record
             .and_then(|it| it.zone.as_ref())
@@ -267,7 +267,7 @@ fn summaries(
             name: holder_at(state, service, holder.node()).name,
             free_bytes: report.and_then(|report| report.free),
             total_bytes: report.and_then(|report| report.total),
-            folder: holder.folder(),
+            directory: holder.directory(),
             load_permille: report.map_or(0, |report| report.load),
             ..holder.into()
         }

@@ -1,36 +1,36 @@
 use super::*;
 use crate::raft::Links;
-use tenure_storage::{DataFolder, FolderHistory, FolderOwner, Storage, StorageOptions};
+use tenure_storage::{DataDirectory, DirectoryHistory, DirectoryOwner, Storage, StorageOptions};
 
 /// The peers of server 1 with an empty state, at feature level 1.
-fn peers(quiet: Duration) -> (tempfile::TempDir, DataFolder, Peers) {
+fn peers(quiet: Duration) -> (tempfile::TempDir, DataDirectory, Peers) {
     let dir = tempfile::tempdir().unwrap();
-    let identity = FolderOwner {
+    let identity = DirectoryOwner {
         cluster: "test".into(),
         server: 1,
     };
-    let folder = DataFolder::open(dir.path().join("data"), identity).unwrap();
-    let store = Storage::open(&folder, StorageOptions::default()).unwrap();
-    let past = FolderHistory::open(&folder).unwrap();
-    let rollback = RollbackGuard::new(folder.folder_id(), store.log.reader(), past);
+    let directory = DataDirectory::open(dir.path().join("data"), identity).unwrap();
+    let store = Storage::open(&directory, StorageOptions::default()).unwrap();
+    let past = DirectoryHistory::open(&directory).unwrap();
+    let rollback = RollbackGuard::new(directory.directory_id(), store.log.reader(), past);
     let peers = Peers::new(
         "test".into(),
         1,
-        folder.folder_id(),
+        directory.directory_id(),
         store.reader,
         quiet,
         rollback.into(),
         BTreeMap::new(),
     );
     peers.has_asked();
-    (dir, folder, peers)
+    (dir, directory, peers)
 }
 
 fn answer(feature_level: u32) -> pb::HelloResponse {
     pb::HelloResponse {
         cluster: "test".into(),
         server: 2,
-        folder_id: vec![2; 16].into(),
+        directory_id: vec![2; 16].into(),
         feature_level,
         ..pb::HelloResponse::default()
     }
@@ -38,7 +38,7 @@ fn answer(feature_level: u32) -> pb::HelloResponse {
 
 #[test]
 fn a_server_below_the_feature_level_of_the_cluster_is_refused() {
-    let (_dir, _folder, peers) = peers(Duration::ZERO);
+    let (_dir, _directory, peers) = peers(Duration::ZERO);
     let welcome = peers
         .check_answerer(2, &answer(1))
         .map(|hello| hello.feature_level);
@@ -54,7 +54,7 @@ fn a_server_below_the_feature_level_of_the_cluster_is_refused() {
         let identity = pb::Identity {
             from: 2,
             to: 1,
-            folder_id: answer(0).folder_id,
+            directory_id: answer(0).directory_id,
             feature_level,
             ..peers.identity(2)
         };
@@ -68,8 +68,8 @@ fn a_server_below_the_feature_level_of_the_cluster_is_refused() {
 
 #[test]
 fn a_restarted_server_does_not_vote_during_its_quiet_time() {
-    let (_dir, _folder, started) = peers(Duration::from_secs(3_600));
+    let (_dir, _directory, started) = peers(Duration::from_secs(3_600));
     assert!(started.is_quiet());
-    let (_dir, _folder, long_up) = peers(Duration::ZERO);
+    let (_dir, _directory, long_up) = peers(Duration::ZERO);
     assert!(!long_up.is_quiet());
 }

@@ -28,10 +28,10 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 /// How many items `adopt` writes at the same time.
 const AT_A_TIME: usize = 8;
 
-/// What became of one file or repository of a folder.
+/// What became of one file or repository of a directory.
 #[derive(Debug)]
 pub struct Adopted {
-    /// Its path below the folder.
+    /// Its path below the directory.
     pub path: String,
     /// The item. None if it was there already, with the same content.
     pub outcome: Result<Option<Written>, Error>,
@@ -95,18 +95,18 @@ impl Front {
         }
     }
 
-    /// Stores each file, or each repository, below a folder. Returns their number, and the outcomes as they come. It
-    /// changes nothing in the folder and replaces no item, so it may be repeated.
+    /// Stores each file, or each repository, below a directory. Returns their number, and the outcomes as they come. It
+    /// changes nothing in the directory and replaces no item, so it may be repeated.
     ///
     /// # Errors
-    /// The folder cannot be listed, or the service has no holder yet.
+    /// The directory cannot be listed, or the service has no holder yet.
     pub async fn adopt(
         &self,
-        folder: &Path,
+        directory: &Path,
     ) -> Result<(usize, impl Stream<Item = Adopted>), Error> {
         let kind = self.kind().unwrap_or(ItemKind::Files);
         self.name(kind, "any")?;
-        let top = folder.canonicalize().map_err(at(folder))?;
+        let top = directory.canonicalize().map_err(at(directory))?;
         let all = blocking(move || {
             if kind == ItemKind::Git {
                 git::repositories(&top, true)
@@ -225,7 +225,7 @@ impl Front {
     }
 }
 
-/// All that is below a folder and is no folder. Each has its path from there.
+/// All that is below a directory and is no directory. Each has its path from there.
 fn files(top: &Path) -> Result<Vec<(String, PathBuf)>, Error> {
     let (mut found, mut left) = (Vec::new(), names(top)?);
     while let Some(name) = left.pop() {

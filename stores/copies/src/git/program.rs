@@ -5,7 +5,7 @@ use crate::{
     Error, ErrorKind,
     error::at,
     item::OWN,
-    shelf::{make_folder, names, sync, write_durably},
+    shelf::{make_directory, names, sync, write_durably},
     stream::CHUNK,
 };
 use serde::{Deserialize, Serialize};
@@ -148,17 +148,17 @@ const SKELETON: [(&str, &str); 2] = [
 
 /// Makes an empty bare repository, durably.
 pub(crate) fn create(repository: &Path) -> Result<(), Error> {
-    make_folder(&repository.join(PACKS))?;
+    make_directory(&repository.join(PACKS))?;
     SKELETON
         .iter()
         .try_for_each(|(name, text)| write_durably(&repository.join(name), text.as_bytes()))?;
-    make_folder(&repository.join("refs"))
+    make_directory(&repository.join("refs"))
 }
 
-/// Makes the folder of a write a repository that sees the objects of `base`. What it receives stays apart from those.
+/// Makes the directory of a write a repository that sees the objects of `base`. What it receives stays apart from those.
 pub(crate) fn prepare(work: &Path, base: Option<&Path>) -> Result<(), Error> {
-    let mut folders = [PACKS, "objects/info", "refs"].iter();
-    folders.try_for_each(|it| fs::create_dir_all(work.join(it)))?;
+    let mut directories = [PACKS, "objects/info", "refs"].iter();
+    directories.try_for_each(|it| fs::create_dir_all(work.join(it)))?;
     SKELETON
         .iter()
         .try_for_each(|(name, text)| fs::write(work.join(name), text))?;
@@ -252,19 +252,20 @@ pub(crate) fn link_packs(work: &Path, repository: &Path) -> Result<(), Error> {
 
 /// Fails if a ref has a file of its own. Tenure writes none, and it would hide the packed one.
 pub(crate) fn check_loose_refs(repository: &Path) -> Result<(), Error> {
-    let mut folders = vec![repository.join("refs")];
-    while let Some(folder) = folders.pop() {
-        let damaged = |why: String| ErrorKind::Damaged.of(format!("{}: {why}", folder.display()));
-        if !folder.is_dir() {
+    let mut directories = vec![repository.join("refs")];
+    while let Some(directory) = directories.pop() {
+        let damaged =
+            |why: String| ErrorKind::Damaged.of(format!("{}: {why}", directory.display()));
+        if !directory.is_dir() {
             return Err(damaged(
                 "somebody has changed the refs past Tenure".to_owned(),
             ));
         }
-        folders.extend(
-            names(&folder)?
+        directories.extend(
+            names(&directory)?
                 .iter()
                 .filter(|it| !it.ends_with(".lock"))
-                .map(|it| folder.join(it)),
+                .map(|it| directory.join(it)),
         );
     }
     Ok(())
@@ -439,15 +440,15 @@ pub(crate) fn repack(repository: &Path) -> Result<(), Error> {
 
 /// The bytes of all packs.
 pub(crate) fn size(repository: &Path) -> Result<u64, Error> {
-    let folder = repository.join(PACKS);
-    let all = names(&folder)?.into_iter();
+    let directory = repository.join(PACKS);
+    let all = names(&directory)?.into_iter();
     Ok(all
-        .flat_map(|it| fs::metadata(folder.join(it)))
+        .flat_map(|it| fs::metadata(directory.join(it)))
         .map(|it| it.len())
         .sum())
 }
 
-/// The repositories below a folder, bare or not. Each has its path from there, and its git folder. With `nested`,
+/// The repositories below a directory, bare or not. Each has its path from there, and its git directory. With `nested`,
 /// also those that lie inside another one.
 pub(crate) fn repositories(top: &Path, nested: bool) -> Result<Vec<(String, PathBuf)>, Error> {
     let is_bare = |it: &Path| it.join("HEAD").is_file() && it.join("objects").is_dir();
@@ -457,8 +458,9 @@ pub(crate) fn repositories(top: &Path, nested: bool) -> Result<Vec<(String, Path
         let inner = path.join(".git");
         let is_repository =
             inner.exists() || is_bare(&path) || (name.ends_with(".git") && path.is_dir());
-        let is_folder = name != OWN && name != "lost+found" && path.is_dir() && !path.is_symlink();
-        if is_folder && (nested || !is_repository) {
+        let is_directory =
+            name != OWN && name != "lost+found" && path.is_dir() && !path.is_symlink();
+        if is_directory && (nested || !is_repository) {
             let inside = names(&path)?.into_iter().filter(|it| it != ".git");
             left.extend(inside.map(|it| format!("{name}/{it}")));
         }

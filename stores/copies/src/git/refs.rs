@@ -92,8 +92,8 @@ impl Refs {
             };
         }
         for name in after.all.keys() {
-            let mut folders = name.match_indices('/').map(|(at, _)| &name[..at]);
-            if let Some(other) = folders.find(|it| after.all.contains_key(*it)) {
+            let mut directories = name.match_indices('/').map(|(at, _)| &name[..at]);
+            if let Some(other) = directories.find(|it| after.all.contains_key(*it)) {
                 return Err(ErrorKind::Invalid.of(format!("{other} and {name} cannot both exist")));
             }
         }

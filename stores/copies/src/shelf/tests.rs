@@ -27,8 +27,8 @@ proptest! {
 
     #[test]
     fn a_reader_gets_the_ledgers_version_whatever_losers_and_late_requests_do(events in prop::collection::vec(event(), 1..16)) {
-        let (folder, name) = (tempfile::tempdir().unwrap(), ItemName::new("a/b").unwrap());
-        let shelf = Shelf::new(ItemKind::Files, folder.path().to_owned());
+        let (directory, name) = (tempfile::tempdir().unwrap(), ItemName::new("a/b").unwrap());
+        let shelf = Shelf::new(ItemKind::Files, directory.path().to_owned());
         shelf.mark(Era(0)).unwrap();
         let mut ledger = Vec::<(Id, u8)>::new();
         for (write, event) in (0..).zip(events.into_iter().chain([Event::Read])) {
@@ -53,7 +53,7 @@ proptest! {
     }
 
     #[test]
-    fn no_name_leads_out_of_the_folder(text in "([./%a-]|\\.git|\\.tenure){1,8}", is_git: bool) {
+    fn no_name_leads_out_of_the_directory(text in "([./%a-]|\\.git|\\.tenure){1,8}", is_git: bool) {
         let kind = if is_git { ItemKind::Git } else { ItemKind::Files };
         let (shelf, name) = (Shelf::new(kind, "/srv".into()), ItemName::new(&text).unwrap());
         if let Ok(item) = shelf.lock(&name) {

@@ -426,7 +426,7 @@ fn saved(tail: &Tail, errant: &str) -> String {
     let rest = if tail.is_complete {
         ""
     } else {
-        "; the others are only in its old data folder"
+        "; the others are only in its old data directory"
     };
     match &tail.path {
         Some(path) => format!(

@@ -23,8 +23,8 @@ pub enum Fault {
     None,
     /// Acknowledges a record before the sync.
     EarlyAcknowledgement,
-    /// Never syncs the folder of new files.
-    UnsyncedFolder,
+    /// Never syncs the directory of new files.
+    UnsyncedDirectory,
     /// Renames a file before its contents are synced.
     EarlyRename,
     /// Keeps its promises, but creates a name by a call that the recorder misses.
@@ -36,7 +36,7 @@ impl Fault {
     pub const ALL: [(&str, Self); 5] = [
         ("none", Self::None),
         ("early-acknowledgement", Self::EarlyAcknowledgement),
-        ("unsynced-folder", Self::UnsyncedFolder),
+        ("unsynced-directory", Self::UnsyncedDirectory),
         ("early-rename", Self::EarlyRename),
         ("unseen-call", Self::UnseenCall),
     ];
@@ -46,11 +46,11 @@ impl Fault {
 ///
 /// # Errors
 /// When a file cannot be written.
-pub fn run(folder: &Path, marks: &Path, fault: Fault, steps: u64) -> io::Result<()> {
+pub fn run(directory: &Path, marks: &Path, fault: Fault, steps: u64) -> io::Result<()> {
     let mut marks = Marks::open(marks)?;
-    let log = folder.join("log");
+    let log = directory.join("log");
     fs::create_dir(&log)?;
-    File::open(folder)?.sync_all()?;
+    File::open(directory)?.sync_all()?;
     let mut file = next_file(&log, 0, fault)?;
     if fault == Fault::UnseenCall {
         fs::hard_link(log.join("0000"), log.join("copy"))?;
@@ -79,7 +79,7 @@ fn next_file(log: &Path, number: u64, fault: Fault) -> io::Result<File> {
         file.sync_data()?;
     }
     fs::rename(&temporary, &path)?;
-    if fault != Fault::UnsyncedFolder {
+    if fault != Fault::UnsyncedDirectory {
         File::open(log)?.sync_all()?;
     }
     Ok(file)
@@ -98,10 +98,10 @@ pub struct Files;
 impl Subject for Files {
     type State = u64;
 
-    fn open(&self, folder: &Path) -> Result<u64, String> {
+    fn open(&self, directory: &Path) -> Result<u64, String> {
         let mut step = 0;
         for number in 0.. {
-            let path = folder.join(format!("log/{number:04}"));
+            let path = directory.join(format!("log/{number:04}"));
             let Ok(bytes) = fs::read(&path) else { break };
             let Some(records) = bytes.strip_prefix(b"head") else {
                 return Err(format!("{} has no head", path.display()));

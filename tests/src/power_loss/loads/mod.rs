@@ -1,4 +1,4 @@
-//! The programs whose power is cut, and the checks of their folders afterwards.
+//! The programs whose power is cut, and the checks of their directories afterwards.
 
 pub mod files;
 pub mod log;

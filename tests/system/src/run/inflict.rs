@@ -190,14 +190,14 @@ impl Run<'_> {
             }
         }
         let images = self.left_of(&going, treatment);
-        let images = images.map_err(|why| format!("the folders of servers: {why}"))?;
+        let images = images.map_err(|why| format!("the directories of servers: {why}"))?;
         for (server, image) in going.iter().zip(images) {
             let host = host(*server);
             self.down[*server] = true;
             self.probes[*server].clear();
             self.sim.crash(host.as_str());
             let restored = self.place.restore(&host, &image);
-            restored.map_err(|why| format!("the folder of {host}: {why}"))?;
+            restored.map_err(|why| format!("the directory of {host}: {why}"))?;
         }
         self.going_on.retain(|fault| fault.until != OPEN);
         for server in servers {

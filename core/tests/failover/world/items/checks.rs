@@ -18,7 +18,7 @@ impl World {
                 let shelf = &self.items.shelves[usize::try_from(node.0).expect("in range") - 1];
                 let same_disk = ledger
                     .holder(*node)
-                    .is_some_and(|it| it.folder() == shelf.folder);
+                    .is_some_and(|it| it.directory() == shelf.directory);
                 let fresh = *state == CopyState::InSync;
                 let has = shelf.has(&item.name, item.version) == item.checksum;
                 let is_damaged = || {
@@ -62,7 +62,8 @@ impl World {
         item.copies.iter().any(|(node, state)| {
             let shelf = &self.items.shelves[usize::try_from(node.0).expect("in range") - 1];
             let holder = self.ledger().and_then(|it| it.holder(*node));
-            let is_replaced = holder.is_some_and(|it| !it.is_lost() && it.folder() != shelf.folder);
+            let is_replaced =
+                holder.is_some_and(|it| !it.is_lost() && it.directory() != shelf.directory);
             *state == CopyState::InSync && is_replaced && self.node(node.0).kept.is_none()
         })
     }
@@ -115,13 +116,13 @@ impl World {
         let items: Vec<Item> = ledger.all_stored().collect();
         let holders: Vec<_> = ledger
             .holders()
-            .map(|it| (it.node(), it.is_lost(), it.is_draining(), it.folder()))
+            .map(|it| (it.node(), it.is_lost(), it.is_draining(), it.directory()))
             .collect();
         let shelves: Vec<_> = self
             .items
             .shelves
             .iter()
-            .map(|it| format!("{:?}", (it.folder, &it.orders, &it.reports, &it.files)))
+            .map(|it| format!("{:?}", (it.directory, &it.orders, &it.reports, &it.files)))
             .collect();
         format!("items {items:#?}\nstores {holders:?}\nshelves {shelves:#?}\n")
     }

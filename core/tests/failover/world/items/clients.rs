@@ -55,10 +55,10 @@ impl World {
         }
         let (late, report) = (self.dice.below(300), self.dice.percent(90));
         if report {
-            let folder = |node: &NodeId| Some(self.ledger()?.holder(*node)?.folder());
-            let folders = holders
+            let directory = |node: &NodeId| Some(self.ledger()?.holder(*node)?.directory());
+            let directories = holders
                 .iter()
-                .map(|it| folder(it).unwrap_or_default())
+                .map(|it| directory(it).unwrap_or_default())
                 .collect();
             let report = Reported {
                 item,
@@ -67,7 +67,7 @@ impl World {
                 checksum: Some(sum),
                 size: 1,
                 holders,
-                folders,
+                directories,
             };
             let due = Moment(self.now.0 + late * late * 10);
             self.items.pending.push(Pending { report, due });
@@ -129,9 +129,9 @@ impl World {
     fn report_write(&mut self, report: Reported) {
         let (item, version) = (report.item.clone(), report.version);
         let (sum, holders) = (report.checksum, report.holders.clone());
-        let mut named = std::iter::zip(&holders, &report.folders);
+        let mut named = std::iter::zip(&holders, &report.directories);
         let met_old_disk =
-            named.any(|(node, it)| ![0, self.items.shelf(node.0).folder].contains(it));
+            named.any(|(node, it)| ![0, self.items.shelf(node.0).directory].contains(it));
         let again = self.dice.percent(10).then(|| report.clone());
         let outcome = self.ask(CopiesCommand::Report(vec![report]));
         let Some(Outcome::Answered { answers, .. }) = outcome else {

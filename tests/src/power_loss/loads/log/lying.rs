@@ -11,8 +11,8 @@ pub enum Lie {
     None,
     /// The sync of files.
     FileSync,
-    /// The sync of folders.
-    FolderSync,
+    /// The sync of directories.
+    DirectorySync,
 }
 
 impl Lie {
@@ -20,7 +20,7 @@ impl Lie {
     pub const ALL: [(&str, Self); 3] = [
         ("none", Self::None),
         ("file-sync", Self::FileSync),
-        ("folder-sync", Self::FolderSync),
+        ("directory-sync", Self::DirectorySync),
     ];
 }
 
@@ -32,14 +32,14 @@ impl LyingDisk {
     fn file(&self, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         match self.0 {
             Lie::FileSync => Arc::new(UnsyncedFile(inner)),
-            Lie::None | Lie::FolderSync => inner,
+            Lie::None | Lie::DirectorySync => inner,
         }
     }
 }
 
 impl Disk for LyingDisk {
-    fn list(&self, folder: &Path) -> io::Result<Vec<String>> {
-        RealDisk.list(folder)
+    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
+        RealDisk.list(directory)
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -58,10 +58,10 @@ impl Disk for LyingDisk {
         RealDisk.remove(path)
     }
 
-    fn sync_folder(&self, folder: &Path) -> io::Result<()> {
+    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
         match self.0 {
-            Lie::FolderSync => Ok(()),
-            Lie::None | Lie::FileSync => RealDisk.sync_folder(folder),
+            Lie::DirectorySync => Ok(()),
+            Lie::None | Lie::FileSync => RealDisk.sync_directory(directory),
         }
     }
 }

@@ -16,19 +16,19 @@ use super::{
 };
 use crate::power_loss::marks::{Mark, Marks};
 
-/// Runs `calls` on the log in `folder`, on a disk with the given `lie`. Writes the progress to
+/// Runs `calls` on the log in `directory`, on a disk with the given `lie`. Writes the progress to
 /// `marks`.
 ///
 /// # Errors
 /// With the first error of the store.
-pub async fn run(folder: &Path, marks: &Path, lie: Lie, calls: &[Call]) -> io::Result<()> {
-    let open = || Store::open_on(Arc::new(LyingDisk(lie)), folder).map_err(io::Error::other);
+pub async fn run(directory: &Path, marks: &Path, lie: Lie, calls: &[Call]) -> io::Result<()> {
+    let open = || Store::open_on(Arc::new(LyingDisk(lie)), directory).map_err(io::Error::other);
     let mut user = User::new(marks)?;
     let mut store = open()?;
     for call in calls {
         user.make(&mut store.log, call).await?;
         if matches!(call, Call::Reopen) {
-            // The old store holds the folder's lock until it is closed.
+            // The old store holds the directory's lock until it is closed.
             drop(store);
             store = open()?;
         }

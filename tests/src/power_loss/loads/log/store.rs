@@ -9,7 +9,7 @@ use openraft::{
 };
 use tenure_storage::internals::disk::{Disk, RealDisk};
 use tenure_storage::types::{Entry, LogId, TypeConfig};
-use tenure_storage::{DataFolder, FolderOwner, LogOptions, LogStore, OpenError};
+use tenure_storage::{DataDirectory, DirectoryOwner, LogOptions, LogStore, OpenError};
 use tokio::runtime::{Builder, Runtime};
 
 use super::contents::{Contents, Held};
@@ -28,37 +28,42 @@ pub struct Found {
 pub struct Store {
     /// The log itself.
     pub log: LogStore,
-    /// Keeps the folder locked.
-    _folder: DataFolder,
+    /// Keeps the directory locked.
+    _directory: DataDirectory,
 }
 
 impl Store {
-    /// Opens the log in the data folder `folder`, which is made if it is empty.
+    /// Opens the log in the data directory `directory`, which is made if it is empty.
     ///
     /// # Errors
     /// The errors of the store.
-    pub fn open(folder: &Path) -> Result<Self, OpenError> {
-        Self::open_on(Arc::new(RealDisk), folder)
+    pub fn open(directory: &Path) -> Result<Self, OpenError> {
+        Self::open_on(Arc::new(RealDisk), directory)
     }
 
     /// [`Store::open`] on a disk that may lie.
     ///
     /// # Errors
     /// The errors of the store.
-    pub fn open_on(disk: Arc<dyn Disk>, folder: &Path) -> Result<Self, OpenError> {
-        let folder = DataFolder::open(folder, identity())?;
-        let log = LogStore::open_on(disk, &folder.log_dir(), folder.folder_id(), options())?;
+    pub fn open_on(disk: Arc<dyn Disk>, directory: &Path) -> Result<Self, OpenError> {
+        let directory = DataDirectory::open(directory, identity())?;
+        let log = LogStore::open_on(
+            disk,
+            &directory.log_dir(),
+            directory.directory_id(),
+            options(),
+        )?;
         Ok(Self {
             log,
-            _folder: folder,
+            _directory: directory,
         })
     }
 }
 
-/// The identity of the data folder.
+/// The identity of the data directory.
 #[must_use]
-pub fn identity() -> FolderOwner {
-    FolderOwner {
+pub fn identity() -> DirectoryOwner {
+    DirectoryOwner {
         cluster: "power-loss".to_owned(),
         server: 1,
     }

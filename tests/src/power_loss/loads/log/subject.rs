@@ -59,11 +59,11 @@ impl Log {
 
     fn opened<T>(
         &self,
-        folder: &Path,
+        directory: &Path,
         work: impl AsyncFnOnce(&mut Store) -> io::Result<T>,
     ) -> Result<T, String> {
         store::runtime().block_on(async {
-            let mut store = Store::open(folder).map_err(|error| error.to_string())?;
+            let mut store = Store::open(directory).map_err(|error| error.to_string())?;
             work(&mut store)
                 .await
                 .map_err(|error| format!("after opening: {error}"))
@@ -74,8 +74,8 @@ impl Log {
 impl Subject for Log {
     type State = Found;
 
-    fn open(&self, folder: &Path) -> Result<Found, String> {
-        self.opened(folder, async |store| {
+    fn open(&self, directory: &Path) -> Result<Found, String> {
+        self.opened(directory, async |store| {
             Ok(store::read(&mut store.log).await?.0)
         })
     }
@@ -111,9 +111,9 @@ impl Subject for Log {
         }
     }
 
-    fn go_on(&self, folder: &Path, found: &Found) -> Result<(), String> {
+    fn go_on(&self, directory: &Path, found: &Found) -> Result<(), String> {
         let entries = following(&found.contents, None);
-        self.opened(folder, async |store| {
+        self.opened(directory, async |store| {
             store::append(&mut store.log, entries.clone()).await
         })?;
         let mut expected = found.clone();
@@ -121,7 +121,7 @@ impl Subject for Log {
             .contents
             .entries
             .extend(entries.iter().map(Held::new));
-        let again = self.open(folder)?;
+        let again = self.open(directory)?;
         match again == expected {
             true => Ok(()),
             false => {

@@ -7,20 +7,20 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use tempfile::TempDir;
 use tenure_storage::types::Entry;
 use tenure_storage::{
-    DataFolder, ImageProbe, SnapshotData, StateMachine, Storage, StorageError, StorageOptions,
+    DataDirectory, ImageProbe, SnapshotData, StateMachine, Storage, StorageError, StorageOptions,
 };
 
 use super::plan::Call;
 use crate::power_loss::loads::log::{plan, run::User, store};
 
-/// Opens the store in `folder`, which is made if it is empty.
+/// Opens the store in `directory`, which is made if it is empty.
 ///
 /// # Errors
 /// The errors of the store.
-pub fn open(folder: &Path, probe: ImageProbe) -> Result<Storage, StorageError> {
-    let folder = DataFolder::open(folder, store::identity())?;
+pub fn open(directory: &Path, probe: ImageProbe) -> Result<Storage, StorageError> {
+    let directory = DataDirectory::open(directory, store::identity())?;
     Storage::open(
-        &folder,
+        &directory,
         StorageOptions {
             probe,
             events_max: 1000,
@@ -38,14 +38,14 @@ pub async fn apply(machine: &mut StateMachine, entries: Vec<Entry>) -> io::Resul
     machine.apply(stream::iter(entries)).await
 }
 
-/// Runs `calls` on the store in `folder`, and writes the progress to `marks`.
+/// Runs `calls` on the store in `directory`, and writes the progress to `marks`.
 ///
 /// # Errors
 /// With the first error of the store.
-pub async fn run(folder: &Path, marks: &Path, calls: &[Call]) -> io::Result<()> {
+pub async fn run(directory: &Path, marks: &Path, calls: &[Call]) -> io::Result<()> {
     let mut user = User::new(marks)?;
     let mut other = Other::beside(marks)?;
-    let mut store = open(folder, ImageProbe::None).map_err(io::Error::other)?;
+    let mut store = open(directory, ImageProbe::None).map_err(io::Error::other)?;
     let mut unapplied = Vec::new();
     for call in calls {
         match call {
@@ -75,7 +75,7 @@ pub async fn run(folder: &Path, marks: &Path, calls: &[Call]) -> io::Result<()> 
             }
             Call::Reopen => {
                 drop(store);
-                store = open(folder, ImageProbe::None).map_err(io::Error::other)?;
+                store = open(directory, ImageProbe::None).map_err(io::Error::other)?;
                 unapplied = unapplied_in(&mut store).await?;
             }
         }
@@ -93,26 +93,26 @@ async fn unapplied_in(store: &mut Storage) -> io::Result<Vec<Entry>> {
         .collect())
 }
 
-/// Another server, which is ahead and sends snapshots. Its folder is not watched.
+/// Another server, which is ahead and sends snapshots. Its directory is not watched.
 struct Other {
     store: Storage,
     /// The entries that this server has not applied yet.
     entries: Vec<Entry>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Other {
-    /// Creates the server's folder beside `marks`. This process may be killed, so the test that owns `marks` cleans up.
+    /// Creates the server's directory beside `marks`. This process may be killed, so the test that owns `marks` cleans up.
     fn beside(marks: &Path) -> io::Result<Self> {
         let place = marks
             .parent()
             .ok_or_else(|| io::Error::other(format!("{} lies nowhere", marks.display())))?;
-        let folder = tempfile::tempdir_in(place)?;
-        let store = open(folder.path(), ImageProbe::None).map_err(io::Error::other)?;
+        let directory = tempfile::tempdir_in(place)?;
+        let store = open(directory.path(), ImageProbe::None).map_err(io::Error::other)?;
         Ok(Self {
             store,
             entries: Vec::new(),
-            _folder: folder,
+            _directory: directory,
         })
     }
 

@@ -88,12 +88,12 @@ impl Store {
 
     fn opened<T>(
         &self,
-        folder: &Path,
+        directory: &Path,
         work: impl AsyncFnOnce(&mut Storage) -> io::Result<T>,
     ) -> Result<T, String> {
         runtime().block_on(async {
             let mut store =
-                run::open(folder, self.probe.clone()).map_err(|error| error.to_string())?;
+                run::open(directory, self.probe.clone()).map_err(|error| error.to_string())?;
             work(&mut store)
                 .await
                 .map_err(|error| format!("after opening: {error}"))
@@ -132,8 +132,8 @@ async fn read(store: &mut Storage) -> io::Result<Found> {
 impl Subject for Store {
     type State = Found;
 
-    fn open(&self, folder: &Path) -> Result<Found, String> {
-        self.opened(folder, read)
+    fn open(&self, directory: &Path) -> Result<Found, String> {
+        self.opened(directory, read)
     }
 
     fn judge(&self, found: &Found, progress: Progress) -> Result<(), String> {
@@ -163,10 +163,10 @@ impl Subject for Store {
         self.is_right(found)
     }
 
-    fn go_on(&self, folder: &Path, found: &Found) -> Result<(), String> {
+    fn go_on(&self, directory: &Path, found: &Found) -> Result<(), String> {
         let entries = following(&found.log.contents, found.image);
         let last = entries.last().map(|entry| entry.log_id.index);
-        self.opened(folder, async |store| {
+        self.opened(directory, async |store| {
             read(store).await?;
             let (applied, _) = store.machine.applied_state().await?;
             let last = store.log.get_log_state().await?.last_log_id;
@@ -185,7 +185,7 @@ impl Subject for Store {
                 .await
                 .map(drop)
         })?;
-        let again = self.open(folder)?;
+        let again = self.open(directory)?;
         if again.image != last || again.loaded != found.replayed || again.rebuilt {
             let (found, again) = (found.image, again.image);
             return Err(format!(
@@ -205,8 +205,8 @@ impl Subject for Store {
             let table = path.to_string_lossy().starts_with("image/snap.");
             !of_database && !table && !path.starts_with("log")
         };
-        let rest = |folder: &Image| {
-            let paths = folder.0.iter().filter(|(path, _)| counted(path));
+        let rest = |directory: &Image| {
+            let paths = directory.0.iter().filter(|(path, _)| counted(path));
             Image(
                 paths
                     .map(|(path, pages)| (path.clone(), pages.clone()))

@@ -1,9 +1,9 @@
-//! Damaged and foreign data folders, and folders that are in use.
+//! Damaged and foreign data directories, and directories that are in use.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use tenure_storage::accept_folder;
+use tenure_storage::accept_directory;
 use testkit::cluster::registers::add_node;
 use testkit::cluster::{Cluster, Listed};
 use testkit::watches::content::{add_nodes, patient};
@@ -11,7 +11,7 @@ use testkit::watches::content::{add_nodes, patient};
 use super::attempt::{Alone, CRITICAL, attempt, copy, refused};
 use super::one_server;
 
-/// The data folder of a killed server, and that server's id and addresses.
+/// The data directory of a killed server, and that server's id and addresses.
 struct Used {
     cluster: Cluster,
     own: Listed,
@@ -33,13 +33,13 @@ impl Used {
         Self { cluster, own }
     }
 
-    /// A copy of the folder under a name, for a test to damage.
+    /// A copy of the directory under a name, for a test to damage.
     fn copy(&self, name: &str) -> PathBuf {
-        let folder = self.cluster.dir().join(name);
-        copy(self.cluster.servers()[0].data(), &folder);
+        let directory = self.cluster.dir().join(name);
+        copy(self.cluster.servers()[0].data(), &directory);
         // Otherwise the server would refuse the copy before it finds the damage.
-        accept_folder(&folder).expect("the copy is accepted as the server's folder");
-        folder
+        accept_directory(&directory).expect("the copy is accepted as the server's directory");
+        directory
     }
 
     fn alone(&self) -> Alone {
@@ -55,8 +55,8 @@ impl Used {
 }
 
 /// The segments of the log, in order.
-fn segments(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder.join("log")).expect("a log");
+fn segments(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory.join("log")).expect("a log");
     let mut paths: Vec<PathBuf> = entries
         .map(|entry| entry.expect("an entry").path())
         .collect();
@@ -71,12 +71,12 @@ fn change(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_folders_are_refused_with_file_and_offset_and_left_alone() {
+async fn damaged_directories_are_refused_with_file_and_offset_and_left_alone() {
     let used = Used::new(10, 100).await;
     let alone = used.alone();
 
-    let folder = used.copy("flipped");
-    let segment = segments(&folder).remove(0);
+    let directory = used.copy("flipped");
+    let segment = segments(&directory).remove(0);
     change(&segment, |bytes| {
         let used = bytes
             .iter()
@@ -87,7 +87,7 @@ async fn damaged_folders_are_refused_with_file_and_offset_and_left_alone() {
     let name = segment.display().to_string();
     refused(
         &alone,
-        &folder,
+        &directory,
         &[
             &name,
             "is damaged at byte",
@@ -96,24 +96,24 @@ async fn damaged_folders_are_refused_with_file_and_offset_and_left_alone() {
         ],
     );
 
-    let folder = used.copy("version");
-    change(&segments(&folder)[0], |bytes| bytes[8] = 99);
+    let directory = used.copy("version");
+    change(&segments(&directory)[0], |bytes| bytes[8] = 99);
     refused(
         &alone,
-        &folder,
+        &directory,
         &[
             "has format version 99 (byte 8)",
             "the version of Tenure that wrote it",
         ],
     );
 
-    let folder = used.copy("other-file");
-    change(&segments(&folder)[0], |bytes| {
+    let directory = used.copy("other-file");
+    change(&segments(&directory)[0], |bytes| {
         bytes[..8].copy_from_slice(b"ELF file")
     });
     refused(
         &alone,
-        &folder,
+        &directory,
         &["is not a file of Tenure", "ELF file", "TENUREWL"],
     );
 
@@ -124,33 +124,33 @@ async fn damaged_folders_are_refused_with_file_and_offset_and_left_alone() {
 async fn damaged_identities_are_refused_and_left_alone() {
     let used = Used::new(1, 10).await;
     let alone = used.alone();
-    let folder = used.copy("identity-garbage");
-    change(&folder.join("identity"), |bytes| bytes.fill(0xa5));
+    let directory = used.copy("identity-garbage");
+    change(&directory.join("identity"), |bytes| bytes.fill(0xa5));
     refused(
         &alone,
-        &folder,
+        &directory,
         &["identity is not a file of Tenure", "TENUREID"],
     );
 
-    let folder = used.copy("identity-flipped");
-    change(&folder.join("identity"), |bytes| {
+    let directory = used.copy("identity-flipped");
+    change(&directory.join("identity"), |bytes| {
         *bytes.last_mut().expect("a body") ^= 1
     });
     refused(
         &alone,
-        &folder,
+        &directory,
         &["identity is damaged at byte", "wrong checksum"],
     );
 
-    let folder = used.copy("identity-version");
-    change(&folder.join("identity"), |bytes| bytes[8] = 7);
-    refused(&alone, &folder, &["identity has format version 7"]);
+    let directory = used.copy("identity-version");
+    change(&directory.join("identity"), |bytes| bytes[8] = 7);
+    refused(&alone, &directory, &["identity has format version 7"]);
 
-    let folder = used.copy("identity-short");
-    change(&folder.join("identity"), |bytes| bytes.truncate(5));
+    let directory = used.copy("identity-short");
+    change(&directory.join("identity"), |bytes| bytes.truncate(5));
     refused(
         &alone,
-        &folder,
+        &directory,
         &[
             "identity is damaged at byte 5",
             "the file ends after 5 bytes",
@@ -161,27 +161,27 @@ async fn damaged_identities_are_refused_and_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn folders_that_lack_a_part_are_refused_and_left_alone() {
+async fn directories_that_lack_a_part_are_refused_and_left_alone() {
     let used = Used::new(1, 10).await;
     let alone = used.alone();
-    let folder = used.copy("no-log");
-    fs::remove_dir_all(folder.join("log")).expect("the log is removed");
+    let directory = used.copy("no-log");
+    fs::remove_dir_all(directory.join("log")).expect("the log is removed");
     refused(
         &alone,
-        &folder,
+        &directory,
         &["log is missing", "remove this server from the cluster"],
     );
 
-    let folder = used.copy("no-segment");
-    fs::remove_file(&segments(&folder)[0]).expect("the only segment is removed");
-    refused(&alone, &folder, &["log", "missing"]);
+    let directory = used.copy("no-segment");
+    fs::remove_file(&segments(&directory)[0]).expect("the only segment is removed");
+    refused(&alone, &directory, &["log", "missing"]);
 
-    let folder = used.copy("no-identity");
-    fs::remove_file(folder.join("identity")).expect("the identity is removed");
+    let directory = used.copy("no-identity");
+    fs::remove_file(directory.join("identity")).expect("the identity is removed");
     refused(
         &alone,
-        &folder,
-        &["is not a data folder of Tenure, and not empty"],
+        &directory,
+        &["is not a data directory of Tenure, and not empty"],
     );
     used.end().await;
 }
@@ -192,24 +192,24 @@ async fn a_log_without_one_of_its_segments_is_refused() {
     let used = Used::new(5_000, 8_000).await;
     let alone = used.alone();
     for (name, at) in [("first", 0), ("middle", 1)] {
-        let folder = used.copy(name);
-        let segments = segments(&folder);
+        let directory = used.copy(name);
+        let segments = segments(&directory);
         assert!(
             segments.len() >= 3,
             "there are {} segments only",
             segments.len()
         );
         fs::remove_file(&segments[at]).expect("a segment is removed");
-        refused(&alone, &folder, &["log", "Nothing was changed"]);
-        fs::remove_dir_all(&folder).expect("the copy is removed");
+        refused(&alone, &directory, &["log", "Nothing was changed"]);
+        fs::remove_dir_all(&directory).expect("the copy is removed");
     }
     used.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn foreign_folders_are_refused_and_left_alone() {
+async fn foreign_directories_are_refused_and_left_alone() {
     let used = Used::new(1, 10).await;
-    let folder = used.copy("foreign");
+    let directory = used.copy("foreign");
 
     let other = Alone {
         cluster: "another".to_owned(),
@@ -217,7 +217,7 @@ async fn foreign_folders_are_refused_and_left_alone() {
     };
     refused(
         &other,
-        &folder,
+        &directory,
         &[
             "belongs to cluster \"test\"",
             "configured for cluster \"another\"",
@@ -232,17 +232,17 @@ async fn foreign_folders_are_refused_and_left_alone() {
     };
     refused(
         &other,
-        &folder,
+        &directory,
         &["belongs to server 1", "configured as server 2"],
     );
 
     let photos = used.cluster.dir().join("photos");
-    fs::create_dir(&photos).expect("a folder");
+    fs::create_dir(&photos).expect("a directory");
     fs::write(photos.join("holiday.jpg"), b"not ours").expect("a file");
     let texts = [
-        "is not a data folder of Tenure, and not empty",
+        "is not a data directory of Tenure, and not empty",
         "holiday.jpg",
-        "an empty or a new folder",
+        "an empty or a new directory",
     ];
     refused(&used.alone(), &photos, &texts);
 
@@ -254,16 +254,16 @@ async fn foreign_folders_are_refused_and_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_server_on_the_same_folder_is_locked_out() {
+async fn a_second_server_on_the_same_directory_is_locked_out() {
     let mut cluster = one_server().await;
-    let folder = cluster.servers()[0].data().to_owned();
+    let directory = cluster.servers()[0].data().to_owned();
     let config = cluster.dir().join("second.toml");
-    fs::write(&config, Alone::new(1).text(&folder)).expect("a configuration");
+    fs::write(&config, Alone::new(1).text(&directory)).expect("a configuration");
     attempt(&config).check(
         CRITICAL,
         &[
             "is in use by another server",
-            "Stop that server, or give this server its own folder",
+            "Stop that server, or give this server its own directory",
         ],
     );
     cluster
@@ -276,7 +276,7 @@ async fn a_second_server_on_the_same_folder_is_locked_out() {
     cluster
         .wait_for_leader()
         .await
-        .expect("the folder is its own");
+        .expect("the directory is its own");
     let first = cluster
         .execute(&add_node("undisturbed"))
         .await

@@ -1,4 +1,4 @@
-//! The small files of a data folder: `{magic, version, length, crc32c}` and a bincode body.
+//! The small files of a data directory: `{magic, version, length, crc32c}` and a bincode body.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -8,7 +8,7 @@ use std::path::Path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::sync_folder;
+use super::sync_directory;
 use crate::error::{Damage, DiskError, OpenError};
 use crate::files::wait_for_free_file;
 
@@ -41,14 +41,14 @@ impl FileKind {
         Ok(bytes)
     }
 
-    /// Writes the file into `folder`. The file is complete and durable when this returns. `body` gets the new
+    /// Writes the file into `directory`. The file is complete and durable when this returns. `body` gets the new
     /// file before anything is written to it.
     pub(crate) fn write<T: Serialize>(
         &self,
-        folder: &Path,
+        directory: &Path,
         body: impl FnOnce(&File) -> Result<T, io::Error>,
     ) -> Result<T, DiskError> {
-        let new = folder.join(self.new);
+        let new = directory.join(self.new);
         let write = || {
             // An interrupted write may have left a file that belongs to another user.
             match fs::remove_file(&new) {
@@ -61,17 +61,20 @@ impl FileKind {
             let body = body(&file)?;
             file.write_all(&self.encode(&body)?)?;
             file.sync_all()?;
-            fs::rename(&new, folder.join(self.name))?;
+            fs::rename(&new, directory.join(self.name))?;
             Ok(body)
         };
         let body = write().map_err(|e| DiskError::new("write", &new, e))?;
-        sync_folder(folder)?;
+        sync_directory(directory)?;
         Ok(body)
     }
 
     /// Reads the file; `None` when there is none.
-    pub(crate) fn read<T: DeserializeOwned>(&self, folder: &Path) -> Result<Option<T>, OpenError> {
-        let path = folder.join(self.name);
+    pub(crate) fn read<T: DeserializeOwned>(
+        &self,
+        directory: &Path,
+    ) -> Result<Option<T>, OpenError> {
+        let path = directory.join(self.name);
         let file = match File::open(&path) {
             Ok(file) => file,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),

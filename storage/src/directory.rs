@@ -1,7 +1,7 @@
-//! A server's data folder. It belongs to one server, and only one process can have it open.
+//! A server's data directory. It belongs to one server, and only one process can have it open.
 //!
 //! ```text
-//! identity   whose folder this is; written last, so a folder with it is complete
+//! identity   whose directory this is; written last, so a directory with it is complete
 //! past       each start of the server, and the log positions seen of other servers
 //! log/       the write-ahead log
 //! image/     state, snapshots and history
@@ -24,43 +24,46 @@ mod history;
 mod identity;
 
 pub(crate) use file::FileKind;
-pub use history::{FolderHistory, Reached, Seen, accept_folder};
+pub use history::{DirectoryHistory, Reached, Seen, accept_directory};
 use identity::FILE as IDENTITY;
 
 const LOG: &str = "log";
 const IMAGE: &str = "image";
-/// All that makes a folder that of one server, the identity first.
+/// All that makes a directory that of one server, the identity first.
 pub(crate) const CONTENT: [&str; 4] = [IDENTITY.name, history::FILE.name, LOG, IMAGE];
 
-/// The server that a folder belongs to.
+/// The server that a directory belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FolderOwner {
+pub struct DirectoryOwner {
     /// The cluster's name.
     pub cluster: String,
     /// The server's id.
     pub server: u64,
 }
 
-/// An open data folder. It stays locked until the last clone is dropped.
+/// An open data directory. It stays locked until the last clone is dropped.
 #[derive(Debug, Clone)]
-pub struct DataFolder {
+pub struct DataDirectory {
     path: PathBuf,
-    identity: FolderOwner,
-    folder_id: u128,
+    identity: DirectoryOwner,
+    directory_id: u128,
     _lock: Arc<DirectoryLock>,
 }
 
-impl DataFolder {
-    /// Opens the folder of `identity`. Creates it when it is missing or empty.
+impl DataDirectory {
+    /// Opens the directory of `identity`. Creates it when it is missing or empty.
     ///
     /// # Errors
     ///
-    /// Refuses any other folder before it writes a byte. The folder must be empty, or belong to exactly this
+    /// Refuses any other directory before it writes a byte. The directory must be empty, or belong to exactly this
     /// cluster and server. See [`OpenError`] for when a retry helps.
-    pub fn open(path: impl AsRef<Path>, identity: FolderOwner) -> Result<DataFolder, OpenError> {
+    pub fn open(
+        path: impl AsRef<Path>,
+        identity: DirectoryOwner,
+    ) -> Result<DataDirectory, OpenError> {
         let path = path.as_ref();
-        create_folders(path)?;
-        let lock = lock_folder(path)?;
+        create_directories(path)?;
+        let lock = lock_directory(path)?;
         let stored = match IDENTITY.read(path)? {
             Some(stored) => {
                 identity::check(&path.join(IDENTITY.name), &stored, &identity)?;
@@ -70,71 +73,71 @@ impl DataFolder {
             None => create(path, &identity)?,
         };
         access::restrict(path)?;
-        Ok(DataFolder {
+        Ok(DataDirectory {
             path: path.to_owned(),
             identity,
-            folder_id: stored.folder_id,
+            directory_id: stored.directory_id,
             _lock: Arc::new(lock),
         })
     }
 
-    /// Opens the folder of whichever server it belongs to. Creates nothing.
-    pub(crate) fn open_any(path: &Path) -> Result<DataFolder, OpenError> {
+    /// Opens the directory of whichever server it belongs to. Creates nothing.
+    pub(crate) fn open_any(path: &Path) -> Result<DataDirectory, OpenError> {
         let missing = || OpenError::Missing {
             path: path.join(IDENTITY.name),
         };
         let identity::Stored {
             cluster, server, ..
         } = IDENTITY.read(path)?.ok_or_else(missing)?;
-        Self::open(path, FolderOwner { cluster, server })
+        Self::open(path, DirectoryOwner { cluster, server })
     }
 
-    /// The folder's path, as given.
+    /// The directory's path, as given.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The server that the folder belongs to.
-    pub fn identity(&self) -> &FolderOwner {
+    /// The server that the directory belongs to.
+    pub fn identity(&self) -> &DirectoryOwner {
         &self.identity
     }
 
-    /// A random id from the creation of the folder. Files with another id were not written here.
-    pub fn folder_id(&self) -> u128 {
-        self.folder_id
+    /// A random id from the creation of the directory. Files with another id were not written here.
+    pub fn directory_id(&self) -> u128 {
+        self.directory_id
     }
 
-    /// The folder of the write-ahead log.
+    /// The directory of the write-ahead log.
     pub fn log_dir(&self) -> PathBuf {
         self.path.join(LOG)
     }
 
-    /// The folder of the state's image, the snapshots and the history.
+    /// The directory of the state's image, the snapshots and the history.
     pub fn image_dir(&self) -> PathBuf {
         self.path.join(IMAGE)
     }
 }
 
-/// Makes a folder's listing durable.
-pub(crate) fn sync_folder(path: &Path) -> Result<(), DiskError> {
+/// Makes a directory's listing durable.
+pub(crate) fn sync_directory(path: &Path) -> Result<(), DiskError> {
     wait_for_free_file(|| File::open(path))
         .and_then(|dir| dir.sync_all())
-        .map_err(|e| DiskError::new("sync folder", path, e))
+        .map_err(|e| DiskError::new("sync directory", path, e))
 }
 
-pub(crate) fn create_folders(path: &Path) -> Result<(), OpenError> {
+pub(crate) fn create_directories(path: &Path) -> Result<(), OpenError> {
     let missing: Vec<&Path> = path
         .ancestors()
         .take_while(|p| !p.as_os_str().is_empty() && !p.exists())
         .collect();
-    for folder in missing.into_iter().rev() {
+    for directory in missing.into_iter().rev() {
         let mut new = fs::DirBuilder::new();
-        if folder == path {
-            new.mode(access::FOLDER);
+        if directory == path {
+            new.mode(access::DIRECTORY);
         }
-        new.create(folder)
-            .map_err(|e| DiskError::new("create folder", folder, e))?;
-        sync_folder(parent(folder))?;
+        new.create(directory)
+            .map_err(|e| DiskError::new("create directory", directory, e))?;
+        sync_directory(parent(directory))?;
     }
     Ok(())
 }
@@ -158,16 +161,16 @@ impl Drop for DirectoryLock {
     }
 }
 
-/// Locks the folder itself, because that writes nothing.
+/// Locks the directory itself, because that writes nothing.
 #[expect(clippy::disallowed_methods, reason = "`DirectoryLock` unlocks")]
-pub(crate) fn lock_folder(path: &Path) -> Result<DirectoryLock, OpenError> {
-    let dir = File::open(path).map_err(|e| DiskError::new("open folder", path, e))?;
+pub(crate) fn lock_directory(path: &Path) -> Result<DirectoryLock, OpenError> {
+    let dir = File::open(path).map_err(|e| DiskError::new("open directory", path, e))?;
     match dir.try_lock() {
         Ok(()) => Ok(DirectoryLock(dir)),
         Err(TryLockError::WouldBlock) => Err(OpenError::InUse {
             path: path.to_owned(),
         }),
-        Err(TryLockError::Error(e)) => Err(DiskError::new("lock folder", path, e).into()),
+        Err(TryLockError::Error(e)) => Err(DiskError::new("lock directory", path, e).into()),
     }
 }
 
@@ -180,21 +183,22 @@ fn check_present(path: &Path) -> Result<(), OpenError> {
     })
 }
 
-/// Creates the content of a folder. The identity gets its name last. So a folder without one was never used,
+/// Creates the content of a directory. The identity gets its name last. So a directory without one was never used,
 /// and holds only what an interrupted creation leaves.
-fn create(path: &Path, identity: &FolderOwner) -> Result<identity::Stored, OpenError> {
+fn create(path: &Path, identity: &DirectoryOwner) -> Result<identity::Stored, OpenError> {
     check_unused(path)?;
     let body = identity::Stored {
         cluster: identity.cluster.clone(),
         server: identity.server,
-        folder_id: random_id(path)?,
+        directory_id: random_id(path)?,
     };
-    for folder in [path.join(LOG), path.join(IMAGE)] {
-        if !folder.is_dir() {
-            fs::create_dir(&folder).map_err(|e| DiskError::new("create folder", &folder, e))?;
+    for directory in [path.join(LOG), path.join(IMAGE)] {
+        if !directory.is_dir() {
+            fs::create_dir(&directory)
+                .map_err(|e| DiskError::new("create directory", &directory, e))?;
         }
     }
-    segment::create(&RealDisk, &path.join(LOG), body.folder_id)?;
+    segment::create(&RealDisk, &path.join(LOG), body.directory_id)?;
     Ok(IDENTITY.write(path, |_| Ok(body))?)
 }
 
@@ -244,7 +248,7 @@ fn is_unused_log(path: &Path) -> Result<bool, OpenError> {
 }
 
 fn names_in(path: &Path) -> Result<Vec<String>, OpenError> {
-    let failed = |e| DiskError::new("list folder", path, e);
+    let failed = |e| DiskError::new("list directory", path, e);
     let mut names = Vec::new();
     for entry in fs::read_dir(path).map_err(failed)? {
         let entry = entry.map_err(failed)?;
@@ -258,8 +262,8 @@ fn names_in(path: &Path) -> Result<Vec<String>, OpenError> {
 mod tests {
     use super::*;
 
-    fn mine() -> FolderOwner {
-        FolderOwner {
+    fn mine() -> DirectoryOwner {
+        DirectoryOwner {
             cluster: "site-1".into(),
             server: 3,
         }
@@ -277,32 +281,32 @@ mod tests {
     }
 
     #[test]
-    fn a_new_folder_is_created_and_reopened_as_the_same_store() {
+    fn a_new_directory_is_created_and_reopened_as_the_same_store() {
         let temp = tempfile::tempdir().expect("temp");
         let path = temp.path().join("a/b");
-        let first = DataFolder::open(&path, mine()).expect("create");
-        let folder_id = first.folder_id();
+        let first = DataDirectory::open(&path, mine()).expect("create");
+        let directory_id = first.directory_id();
         drop(first);
-        let again = DataFolder::open(&path, mine()).expect("reopen");
-        assert_eq!(again.folder_id(), folder_id);
+        let again = DataDirectory::open(&path, mine()).expect("reopen");
+        assert_eq!(again.directory_id(), directory_id);
         assert!(again.log_dir().is_dir() && again.image_dir().is_dir());
     }
 
     #[test]
-    fn a_second_server_is_locked_out_until_the_first_closes_the_folder() {
+    fn a_second_server_is_locked_out_until_the_first_closes_the_directory() {
         let temp = tempfile::tempdir().expect("temp");
-        let first = DataFolder::open(temp.path(), mine()).expect("create");
+        let first = DataDirectory::open(temp.path(), mine()).expect("create");
         let clone = first.clone();
         drop(first);
-        let refused = DataFolder::open(temp.path(), mine()).expect_err("locked");
+        let refused = DataDirectory::open(temp.path(), mine()).expect_err("locked");
         assert!(matches!(refused, OpenError::InUse { .. }), "{refused}");
         drop(clone);
-        DataFolder::open(temp.path(), mine()).expect("free again");
+        DataDirectory::open(temp.path(), mine()).expect("free again");
     }
 
     /// A child process has a copy of every descriptor between its `fork` and its `exec`.
     #[test]
-    fn a_closed_folder_is_free_while_another_thread_starts_programs() {
+    fn a_closed_directory_is_free_while_another_thread_starts_programs() {
         let temp = tempfile::tempdir().expect("temp");
         let starting = std::thread::spawn(|| {
             for _ in 0..200 {
@@ -310,7 +314,7 @@ mod tests {
             }
         });
         while !starting.is_finished() {
-            drop(DataFolder::open(temp.path(), mine()).expect("free"));
+            drop(DataDirectory::open(temp.path(), mine()).expect("free"));
         }
         starting.join().expect("no panic");
     }
@@ -320,23 +324,23 @@ mod tests {
         let temp = tempfile::tempdir().expect("temp");
         fs::create_dir(temp.path().join(LOG)).expect("log");
         fs::write(temp.path().join(IDENTITY.new), b"TENU").expect("torn");
-        DataFolder::open(temp.path(), mine()).expect("created");
+        DataDirectory::open(temp.path(), mine()).expect("created");
     }
 
     #[test]
-    fn folders_of_others_are_refused_and_left_alone() {
+    fn directories_of_others_are_refused_and_left_alone() {
         let temp = tempfile::tempdir().expect("temp");
-        drop(DataFolder::open(temp.path(), mine()).expect("create"));
+        drop(DataDirectory::open(temp.path(), mine()).expect("create"));
         let good = fs::read(temp.path().join(IDENTITY.name)).expect("identity");
         let changed = |at: usize, byte: u8| {
             let mut bytes = good.clone();
             bytes[at] = byte;
             bytes
         };
-        let cases: Vec<(&str, FolderOwner, Vec<u8>, &str)> = vec![
+        let cases: Vec<(&str, DirectoryOwner, Vec<u8>, &str)> = vec![
             (
                 "cluster",
-                FolderOwner {
+                DirectoryOwner {
                     cluster: "x".into(),
                     server: 3,
                 },
@@ -345,7 +349,7 @@ mod tests {
             ),
             (
                 "server",
-                FolderOwner {
+                DirectoryOwner {
                     cluster: "site-1".into(),
                     server: 4,
                 },
@@ -378,27 +382,27 @@ mod tests {
         for (name, identity, bytes, says) in cases {
             fs::write(temp.path().join(IDENTITY.name), bytes).expect("write");
             let before = snapshot_of(temp.path());
-            let refused = DataFolder::open(temp.path(), identity).expect_err(name);
+            let refused = DataDirectory::open(temp.path(), identity).expect_err(name);
             assert!(refused.to_string().contains(says), "{name}: {refused}");
             assert_eq!(snapshot_of(temp.path()), before, "{name}");
         }
     }
 
     #[test]
-    fn a_folder_with_other_files_is_refused() {
+    fn a_directory_with_other_files_is_refused() {
         let temp = tempfile::tempdir().expect("temp");
         fs::write(temp.path().join("notes.txt"), b"mine").expect("write");
-        let refused = DataFolder::open(temp.path(), mine()).expect_err("not ours");
+        let refused = DataDirectory::open(temp.path(), mine()).expect_err("not ours");
         assert!(refused.to_string().contains("notes.txt"), "{refused}");
         assert_eq!(names_in(temp.path()).expect("list"), ["notes.txt"]);
     }
 
     #[test]
-    fn a_folder_without_its_log_is_refused() {
+    fn a_directory_without_its_log_is_refused() {
         let temp = tempfile::tempdir().expect("temp");
-        drop(DataFolder::open(temp.path(), mine()).expect("create"));
+        drop(DataDirectory::open(temp.path(), mine()).expect("create"));
         fs::remove_dir_all(temp.path().join(LOG)).expect("remove");
-        let refused = DataFolder::open(temp.path(), mine()).expect_err("no log");
+        let refused = DataDirectory::open(temp.path(), mine()).expect_err("no log");
         assert!(matches!(refused, OpenError::Missing { .. }), "{refused}");
     }
 }

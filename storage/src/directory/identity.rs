@@ -1,14 +1,14 @@
-//! The identity file: whose folder this is.
+//! The identity file: whose directory this is.
 
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::FolderOwner;
+use super::DirectoryOwner;
 use super::file::FileKind;
 use crate::error::OpenError;
 
-/// The identity file. Its version applies to the whole folder. Versions 1 and 2 had other commands and rows, and were
+/// The identity file. Its version applies to the whole directory. Versions 1 and 2 had other commands and rows, and were
 /// never published.
 pub(super) const FILE: FileKind = FileKind {
     name: "identity",
@@ -22,11 +22,15 @@ pub(super) const FILE: FileKind = FileKind {
 pub(super) struct Stored {
     pub(super) cluster: String,
     pub(super) server: u64,
-    pub(super) folder_id: u128,
+    pub(super) directory_id: u128,
 }
 
 /// Refuses the identity of another cluster or server.
-pub(super) fn check(path: &Path, found: &Stored, expected: &FolderOwner) -> Result<(), OpenError> {
+pub(super) fn check(
+    path: &Path,
+    found: &Stored,
+    expected: &DirectoryOwner,
+) -> Result<(), OpenError> {
     if found.cluster != expected.cluster {
         return Err(OpenError::WrongCluster {
             path: path.to_owned(),
@@ -53,7 +57,7 @@ mod tests {
         let body = Stored {
             cluster: "c".into(),
             server: 7,
-            folder_id: 1,
+            directory_id: 1,
         };
         let bytes = FILE.encode(&body).expect("encode");
         let expected = b"TENUREID\x03\x00\x04\x00\x00\x00\x87\x10+\xd1\x01c\x07\x01";

@@ -1,11 +1,11 @@
-//! The history of a data folder: each start of its server, and where the log ended then.
+//! The history of a data directory: each start of its server, and where the log ended then.
 //!
-//! A server on an older copy of its folder has forgotten votes and entries that others rely on. Together with
-//! one other server it could elect a leader that lacks acknowledged changes. Two checks find such a folder:
+//! A server on an older copy of its directory has forgotten votes and entries that others rely on. Together with
+//! one other server it could elect a leader that lacks acknowledged changes. Two checks find such a directory:
 //!
 //! - The file `past` records its own place on the disk: its inode, and when that was created. A copy has
 //!   another place. This check needs no other server.
-//! - Other servers remember the log position that they have seen of this server ([`Reached`]). A folder that
+//! - Other servers remember the log position that they have seen of this server ([`Reached`]). A directory that
 //!   does not contain that position is older. This check also finds a machine that was restored from a
 //!   snapshot.
 
@@ -19,7 +19,7 @@ use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DataFolder, file::FileKind, random_id};
+use super::{DataDirectory, file::FileKind, random_id};
 use crate::error::{DiskError, OpenError};
 use crate::lock;
 
@@ -45,8 +45,8 @@ pub struct Reached {
 /// The last log position that this server has seen of another server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// The id of the other server's data folder.
-    pub folder_id: u128,
+    /// The id of the other server's data directory.
+    pub directory_id: u128,
     /// The other server's log position.
     pub reached: Reached,
 }
@@ -97,31 +97,31 @@ struct Stored {
     starts: Vec<Start>,
     /// Whether there were earlier starts, which are not kept any more.
     had_more: bool,
-    /// Why the folder must not be used: another server has seen a later position of this one.
+    /// Why the directory must not be used: another server has seen a later position of this one.
     outdated: Option<String>,
     /// The log positions that were seen of other servers.
     others: BTreeMap<u64, Seen>,
 }
 
-/// The history of an open data folder.
+/// The history of an open data directory.
 #[derive(Debug)]
-pub struct FolderHistory {
-    folder: PathBuf,
+pub struct DirectoryHistory {
+    directory: PathBuf,
     starts: Vec<Start>,
     had_more: bool,
     /// The content of the file. Locked while it is written, so code that must be fast does not use it.
     file: Mutex<Stored>,
 }
 
-impl FolderHistory {
-    /// Reads the history of a folder.
+impl DirectoryHistory {
+    /// Reads the history of a directory.
     ///
     /// # Errors
-    /// [`OpenError::Copied`] and [`OpenError::Outdated`] for a folder that must not be used.
-    pub fn open(folder: &DataFolder) -> Result<FolderHistory, OpenError> {
-        let path = folder.path();
+    /// [`OpenError::Copied`] and [`OpenError::Outdated`] for a directory that must not be used.
+    pub fn open(directory: &DataDirectory) -> Result<DirectoryHistory, OpenError> {
+        let path = directory.path();
         let stored: Stored = FILE.read(path)?.unwrap_or_default();
-        let server = folder.identity().server;
+        let server = directory.identity().server;
         if let Some(why) = stored.outdated {
             let path = path.to_owned();
             return Err(OpenError::Outdated { path, server, why });
@@ -130,8 +130,8 @@ impl FolderHistory {
             let path = path.to_owned();
             return Err(OpenError::Copied { path, server });
         }
-        Ok(FolderHistory {
-            folder: path.to_owned(),
+        Ok(DirectoryHistory {
+            directory: path.to_owned(),
             starts: stored.starts.clone(),
             had_more: stored.had_more,
             file: Mutex::new(stored),
@@ -143,7 +143,7 @@ impl FolderHistory {
     /// # Errors
     /// An error of the disk; a retry is safe.
     pub fn begin(&mut self, batch: u64) -> Result<(), OpenError> {
-        let id = random_id(&self.folder)? as u64;
+        let id = random_id(&self.directory)? as u64;
         self.starts.push(Start { id, after: batch });
         if self.starts.len() > STARTS_MAX {
             self.starts.remove(0);
@@ -162,7 +162,7 @@ impl FolderHistory {
         Reached { start, batch }
     }
 
-    /// Whether this log, up to `batch`, contains the position `moment`. An older folder does not contain it.
+    /// Whether this log, up to `batch`, contains the position `moment`. An older directory does not contain it.
     pub fn contains(&self, moment: Reached, batch: u64) -> bool {
         let starts = &self.starts;
         match starts.iter().position(|start| start.id == moment.start) {
@@ -177,10 +177,10 @@ impl FolderHistory {
         }
     }
 
-    /// Marks the folder as older than what another server has seen. No server starts with it again.
+    /// Marks the directory as older than what another server has seen. No server starts with it again.
     ///
     /// # Errors
-    /// An error of the disk. The folder is not marked then.
+    /// An error of the disk. The directory is not marked then.
     pub fn outdate(&self, why: &str) -> Result<(), OpenError> {
         self.change(|stored| stored.outdated = Some(why.to_owned()))
     }
@@ -205,38 +205,38 @@ impl FolderHistory {
         let mut stored = lock(&self.file);
         let mut next = stored.clone();
         change(&mut next);
-        save(&self.folder, &mut next)?;
+        save(&self.directory, &mut next)?;
         *stored = next;
         Ok(())
     }
 }
 
 /// Every save creates a new file. So the check also finds an old `past` that was copied over the current one.
-fn save(folder: &Path, stored: &mut Stored) -> Result<(), OpenError> {
+fn save(directory: &Path, stored: &mut Stored) -> Result<(), OpenError> {
     let body = |file: &fs::File| {
         stored.place = Place::of(&file.metadata()?);
         Ok::<_, io::Error>(stored.clone())
     };
-    FILE.write(folder, body)?;
+    FILE.write(directory, body)?;
     Ok(())
 }
 
-fn place(folder: &Path) -> Result<Place, OpenError> {
-    let path = folder.join(FILE.name);
+fn place(directory: &Path) -> Result<Place, OpenError> {
+    let path = directory.join(FILE.name);
     let file = fs::metadata(&path).map_err(|e| DiskError::new("read", &path, e))?;
     Ok(Place::of(&file))
 }
 
-/// Accepts a folder that was moved after its last stop. The server must not run.
+/// Accepts a directory that was moved after its last stop. The server must not run.
 ///
 /// # Errors
 /// An error of the disk, or a damaged file; a retry is safe.
-pub fn accept_folder(folder: &Path) -> Result<(), OpenError> {
-    let Some(mut stored) = FILE.read::<Stored>(folder)? else {
+pub fn accept_directory(directory: &Path) -> Result<(), OpenError> {
+    let Some(mut stored) = FILE.read::<Stored>(directory)? else {
         return Ok(());
     };
     stored.outdated = None;
-    save(folder, &mut stored)
+    save(directory, &mut stored)
 }
 
 #[cfg(test)]

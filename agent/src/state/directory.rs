@@ -1,4 +1,4 @@
-//! The agent's folder. Only one agent can use it at a time, and each write replaces a whole file.
+//! The agent's directory. Only one agent can use it at a time, and each write replaces a whole file.
 
 use std::fs::{self, OpenOptions, Permissions, TryLockError};
 use std::io;
@@ -9,21 +9,21 @@ use tenure_proto::file_lock::FileLock;
 
 use super::StateError;
 
-/// The agent's folder. No other agent can use it while this exists.
+/// The agent's directory. No other agent can use it while this exists.
 #[derive(Debug)]
-pub(crate) struct Folder {
+pub(crate) struct Directory {
     path: PathBuf,
     _lock: FileLock,
 }
 
-impl Folder {
-    /// Opens the folder. Creates it if it is missing.
+impl Directory {
+    /// Opens the directory. Creates it if it is missing.
     ///
     /// # Errors
-    /// [`StateError`] if the folder cannot be created, or if another agent uses it.
+    /// [`StateError`] if the directory cannot be created, or if another agent uses it.
     pub(crate) fn open(path: &Path) -> Result<Self, StateError> {
-        crate::driver::store::create_private_folder(path)
-            .map_err(|why| StateError::disk("make the folder", path, why))?;
+        crate::driver::store::create_private_directory(path)
+            .map_err(|why| StateError::disk("make the directory", path, why))?;
         restrict(path)?;
         let lock = path.join("lock");
         let file = OpenOptions::new()
@@ -68,7 +68,7 @@ impl Folder {
     }
 }
 
-/// Removes the rights of all users but the owner from the folder and everything in it. The folder holds
+/// Removes the rights of all users but the owner from the directory and everything in it. The directory holds
 /// passwords, and data that were saved from a store.
 ///
 /// # Errors
@@ -103,41 +103,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_but_the_owner_reads_the_folder() {
+    fn nobody_but_the_owner_reads_the_directory() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("state");
         let mode = |name: &str| {
             let found = fs::metadata(path.join(name)).unwrap();
             found.permissions().mode() & 0o777
         };
-        let folder = Folder::open(&path).unwrap();
-        folder.replace("kept", b"x").unwrap();
+        let directory = Directory::open(&path).unwrap();
+        directory.replace("kept", b"x").unwrap();
         assert_eq!(
             [mode(""), mode("lock"), mode("kept")],
             [0o700, 0o600, 0o600]
         );
-        drop(folder);
+        drop(directory);
         fs::create_dir(path.join("services")).unwrap();
         fs::write(path.join("services/tail"), b"x").unwrap();
         for (name, open) in [("", 0o755), ("services", 0o755), ("services/tail", 0o644)] {
             fs::set_permissions(path.join(name), Permissions::from_mode(open)).unwrap();
         }
-        let _folder = Folder::open(&path).unwrap();
+        let _directory = Directory::open(&path).unwrap();
         let modes = [mode(""), mode("services"), mode("services/tail")];
         assert_eq!(modes, [0o700, 0o700, 0o600]);
     }
 
     #[test]
     fn one_agent_at_a_time() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a/b");
-        let wrote_in = Folder::open(&path).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a/b");
+        let wrote_in = Directory::open(&path).unwrap();
         assert_eq!(
-            Folder::open(&path).unwrap_err(),
+            Directory::open(&path).unwrap_err(),
             StateError::InUse { path: path.clone() }
         );
         drop(wrote_in);
-        let again = Folder::open(&path).unwrap();
+        let again = Directory::open(&path).unwrap();
         again.replace("x", b"one").unwrap();
         again.replace("x", b"two").unwrap();
         assert_eq!(again.read("x").unwrap().unwrap(), b"two");
@@ -145,11 +145,13 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_cannot_be_created_is_reported() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("file");
+    fn a_directory_that_cannot_be_created_is_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("file");
         fs::write(&file, "x").unwrap();
-        let error = Folder::open(&file.join("state")).unwrap_err().to_string();
-        assert!(error.starts_with("cannot make the folder "), "{error}");
+        let error = Directory::open(&file.join("state"))
+            .unwrap_err()
+            .to_string();
+        assert!(error.starts_with("cannot make the directory "), "{error}");
     }
 }

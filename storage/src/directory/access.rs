@@ -1,4 +1,4 @@
-//! Only the owner may read a data folder: log and image hold everything that clients stored.
+//! Only the owner may read a data directory: log and image hold everything that clients stored.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -8,24 +8,24 @@ use std::path::Path;
 use super::{IDENTITY, IMAGE, LOG};
 use crate::error::{DiskError, OpenError};
 
-/// The mode of folders.
-pub(super) const FOLDER: u32 = 0o700;
+/// The mode of directories.
+pub(super) const DIRECTORY: u32 = 0o700;
 /// The rights of the group and of all others.
 const OTHERS: u32 = 0o077;
 
-/// Removes the rights of all other users from a data folder and from the server's files in it.
+/// Removes the rights of all other users from a data directory and from the server's files in it.
 ///
 /// # Errors
 /// [`OpenError::Exposed`] when another user owns one of the files.
-pub(super) fn restrict(folder: &Path) -> Result<(), OpenError> {
-    match restrict_one(folder) {
+pub(super) fn restrict(directory: &Path) -> Result<(), OpenError> {
+    match restrict_one(directory) {
         // A mounted volume may belong to another user, so ignore that error. The files in it are the server's own.
         Err(OpenError::Exposed { .. }) => {}
         other => other?,
     }
-    restrict_one(&folder.join(IDENTITY.name))?;
+    restrict_one(&directory.join(IDENTITY.name))?;
     for part in [LOG, IMAGE] {
-        restrict_all(&folder.join(part))?;
+        restrict_all(&directory.join(part))?;
     }
     Ok(())
 }
@@ -35,7 +35,7 @@ fn restrict_all(path: &Path) -> Result<(), OpenError> {
     if !path.is_dir() {
         return Ok(());
     }
-    let failed = |e| DiskError::new("list folder", path, e);
+    let failed = |e| DiskError::new("list directory", path, e);
     for entry in fs::read_dir(path).map_err(failed)? {
         restrict_all(&entry.map_err(failed)?.path())?;
     }
@@ -62,7 +62,7 @@ fn restrict_one(path: &Path) -> Result<(), OpenError> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{DataFolder, FolderOwner};
+    use super::super::{DataDirectory, DirectoryOwner};
     use super::*;
 
     fn exposed(path: &Path, found: &mut Vec<String>) {
@@ -78,17 +78,17 @@ mod tests {
     }
 
     #[test]
-    fn nobody_but_the_owner_reads_a_data_folder() {
+    fn nobody_but_the_owner_reads_a_data_directory() {
         let temp = tempfile::tempdir().expect("temp");
         let path = temp.path().join("data");
-        let identity = FolderOwner {
+        let identity = DirectoryOwner {
             cluster: "site-1".into(),
             server: 3,
         };
-        drop(DataFolder::open(&path, identity.clone()).expect("create"));
+        drop(DataDirectory::open(&path, identity.clone()).expect("create"));
         let mut found = Vec::new();
         exposed(&path, &mut found);
-        assert_eq!(found, Vec::<String>::new(), "a new folder");
+        assert_eq!(found, Vec::<String>::new(), "a new directory");
         fs::write(path.join(IMAGE).join("db"), b"x").expect("write");
         for (name, mode) in [
             ("", 0o755),
@@ -99,8 +99,8 @@ mod tests {
             let permissions = Permissions::from_mode(mode);
             fs::set_permissions(path.join(name), permissions).expect("opened");
         }
-        drop(DataFolder::open(&path, identity).expect("open"));
+        drop(DataDirectory::open(&path, identity).expect("open"));
         exposed(&path, &mut found);
-        assert_eq!(found, Vec::<String>::new(), "a folder that was there");
+        assert_eq!(found, Vec::<String>::new(), "a directory that was there");
     }
 }
