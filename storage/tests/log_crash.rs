@@ -231,11 +231,11 @@ fn the_repair_of_a_torn_end_survives_another_power_cut() {
     for seed in 0..30 {
         let torn = image(&none, &changes[..cut], Unsynced::InPart(seed));
         let disk = MemoryDisk::with_files(torn.clone());
-        drop(LogStore::open_on(Arc::new(disk.clone()), &dir(), STORE, small()).expect("mend"));
-        let mending = disk.recorded();
-        for second in 0..=mending.len() {
+        drop(LogStore::open_on(Arc::new(disk.clone()), &dir(), STORE, small()).expect("repair"));
+        let repairing = disk.recorded();
+        for second in 0..=repairing.len() {
             for how in [Unsynced::Dropped, Unsynced::Kept, Unsynced::InPart(seed)] {
-                let files = image(&torn, &mending[..second], how);
+                let files = image(&torn, &repairing[..second], how);
                 check_image(files, &history.steps, cut, how);
             }
         }

@@ -151,7 +151,7 @@ fn a_log_truncated_in_its_last_batch_is_repaired() {
         let mut torn = files.clone();
         torn.get_mut(FIRST).expect("there").truncate(cut);
         let (opened, disk) = try_open(torn);
-        let mut log = opened.expect("mended");
+        let mut log = opened.expect("repaired");
         let state = runtime().block_on(log.get_log_state()).expect("state");
         assert_eq!(state.last_log_id, Some(log_id(1, 3)), "cut at {cut}");
         runtime().block_on(append(&mut log, vec![entry(1, 4, 10)]));
@@ -174,7 +174,7 @@ fn nothing_of_a_torn_batch_stays_in_the_file() {
     bytes.truncate(end);
     bytes[last..last + 300].fill(0);
     let (opened, disk) = try_open(torn);
-    let log = opened.expect("mended");
+    let log = opened.expect("repaired");
     assert_eq!(disk.files()[FIRST].len(), last);
     drop(log);
 }

@@ -171,7 +171,7 @@ async fn replaced(trial: &Trial, way: Way, old: usize) {
     );
 }
 
-/// Causes a fault, waits until the clients of a healthy node are answered, and mends it.
+/// Causes a fault, waits until the clients of a healthy node are answered, and repairs it.
 async fn inflict(trial: &mut Trial, way: Way, fault: Fault, primary: usize, clients: &Clients) {
     let [replica, healthy] = [1, 2].map(|it| (primary + it) % NODES);
     let hits_replica = matches!(fault, Fault::KillReplicaNode | Fault::FreezeReplicaAgent);

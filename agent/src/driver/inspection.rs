@@ -22,7 +22,7 @@ pub struct InspectionFinding {
     pub severity: Severity,
     /// What is wrong, and what to do.
     pub what: String,
-    /// The statements for the store's own client that mend it. [`InspectionFinding::PASSWORD`] stands for the agent's password.
+    /// The statements for the store's own client that repair it. [`InspectionFinding::PASSWORD`] stands for the agent's password.
     pub statements: Vec<String>,
 }
 
@@ -47,9 +47,9 @@ impl InspectionFinding {
         }
     }
 
-    /// The same, with the statements that mend it.
+    /// The same, with the statements that repair it.
     #[must_use]
-    pub fn mended_by(self, statements: Vec<String>) -> Self {
+    pub fn repaired_by(self, statements: Vec<String>) -> Self {
         Self { statements, ..self }
     }
 }

@@ -39,7 +39,7 @@ const REDIS_FILES: [&str; 3] = [
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Run it as root on each node, after `tenure join`. It changes nothing at a store. It saves the password, and adds
-each store that lacks nothing to agent.toml. Exit code 1 while something is lacking: mend that, and run it again.
+each store that lacks nothing to agent.toml. Exit code 1 while something is lacking: repair that, and run it again.
 Redis's password is found in its usual file. For MariaDB and MySQL choose one, the same on each node.
 
 Example:
@@ -126,7 +126,7 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Comm
                     home.start("agent")
                 )
             }
-            false => "mend what is CRITICAL, and run `tenure adopt` again".to_owned(),
+            false => "repair what is CRITICAL, and run `tenure adopt` again".to_owned(),
         },
     );
     let shape = serde_json::json!({ "adopted": is_done, "checks": found, "next": next });

@@ -34,7 +34,7 @@ pub(super) struct Checked {
     pub severity: Severity,
     pub subject: String,
     pub what: String,
-    /// The statements for the store's own client that mend it.
+    /// The statements for the store's own client that repair it.
     pub statements: Vec<String>,
 }
 

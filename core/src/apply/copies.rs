@@ -27,8 +27,8 @@ pub(super) fn run(
         let reject = Reject::new(RejectCode::NotACopiesService, name);
         return Err(reject.detail(Detail::Kind(kind)));
     }
-    let mends = matches!(what, CopiesCommand::Accept(_));
-    if what.changes_items() && !mends && change.state.is_ledger_in_doubt(name) {
+    let repairs = matches!(what, CopiesCommand::Accept(_));
+    if what.changes_items() && !repairs && change.state.is_ledger_in_doubt(name) {
         return Err(Reject::new(RejectCode::Recovering, name));
     }
     at_most(Subject::Batch, what.items(), ITEMS_PER_REQUEST_MAX)?;
@@ -48,7 +48,7 @@ pub(super) fn run(
         | CopiesCommand::Remove(_)) => {
             take(change, name, batch);
             // Items have no revision. Without one, the history would lack an operator's word.
-            if mends && change.answers.iter().flatten().any(Result::is_ok) {
+            if repairs && change.answers.iter().flatten().any(Result::is_ok) {
                 let mut service = crate::Service::clone(&*known_service(change.state, name)?);
                 service.modified = change.revision;
                 change.put(Record::Service(Arc::new(service)));

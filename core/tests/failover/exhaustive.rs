@@ -60,7 +60,7 @@ const LETTERS: &[Letter] = &[
         let (one, other) = (primary(world), other(world));
         world.net.cut_both(Place::Node(one), Place::Node(other));
     }),
-    ("the network heals", World::mend),
+    ("the network heals", World::heal),
     ("the primary's node stalls", |world| {
         world.stall_node(primary(world), Millis(1_700));
     }),
@@ -167,7 +167,7 @@ fn told(path: &[(usize, u64)], what: &str) -> Broken {
 
 /// Undoes all cuts, kills and freezes.
 fn heal(world: &mut World) {
-    world.mend();
+    world.heal();
     for server in 1..=3 {
         if !world.server(server).up {
             world.start_server(server);

@@ -15,8 +15,8 @@ mod git;
 mod holder;
 mod item;
 mod link;
-mod mend;
 mod port;
+mod repair;
 mod shelf;
 mod stream;
 
@@ -24,7 +24,7 @@ pub use error::{Error, ErrorKind};
 pub use front::{Adopted, Condition, Front, Written};
 pub use git::serve_ssh;
 pub use item::ItemKind;
-pub use mend::Rebuilt;
+pub use repair::Rebuilt;
 
 use tenure_agent::driver;
 

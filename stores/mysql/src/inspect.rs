@@ -147,7 +147,7 @@ async fn no_account(connector: &Connector, user: &str, why: &str) -> InspectionF
     InspectionFinding::critical(format!(
         "it refuses the agent's login ({why}). If the account exists, check the password. If not, run this as an administrator"
     ))
-    .mended_by(statements)
+    .repaired_by(statements)
 }
 
 /// Warns of tables that a copy of all data would leave empty.
@@ -205,7 +205,7 @@ async fn read(
             InspectionFinding::critical(
                 "the agent's account lacks rights; run this as an administrator",
             )
-            .mended_by(statements),
+            .repaired_by(statements),
         );
         return Ok(found);
     }
@@ -329,7 +329,7 @@ fn of_status(own: &Status) -> Vec<InspectionFinding> {
         ];
         lacks.push(
             InspectionFinding::critical("it does not replicate by GTID; run this")
-                .mended_by(statements.map(|it| format!("{it};")).into()),
+                .repaired_by(statements.map(|it| format!("{it};")).into()),
         );
     }
     if !replica.is_linked() {

@@ -50,7 +50,7 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
         let allowing = vec!["CONFIG SET replica-priority 100".to_owned()];
         lacks.push(
             InspectionFinding::warning("its replica-priority is 0, so it is never promoted")
-                .mended_by(allowing),
+                .repaired_by(allowing),
         );
     }
     if is_own && !info.is_empty() {
@@ -120,7 +120,7 @@ fn without_rights(why: &str, user: &str, release: (u32, u32)) -> InspectionFindi
         .filter(|_| why.contains("NOPERM"))
         .map(|it| format!("ACL SETUSER {user} {it}"));
     InspectionFinding::critical(format!("the agent could not change its role: {why}"))
-        .mended_by(granting.collect())
+        .repaired_by(granting.collect())
 }
 
 fn of_info(info: &str, process: &Process, release: (u32, u32)) -> Vec<InspectionFinding> {

@@ -291,7 +291,7 @@ fn add_bars(facts: &Facts, reported: &mut InstanceFacts, remarks: &mut Vec<Strin
     let has_rejected = facts.notes.rejected > 0;
     if has_rejected {
         let said = format!(
-            "it has rejected {} commands of its primary, so it lacks writes and is never promoted: mend the cause \
+            "it has rejected {} commands of its primary, so it lacks writes and is never promoted: repair the cause \
                  that its log names, and start it without data",
             facts.notes.rejected
         );

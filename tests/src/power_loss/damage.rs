@@ -31,7 +31,7 @@ pub struct Counts {
     /// Opened with all data: the damage hit unused bytes.
     pub harmless: usize,
     /// Opened with all data, after the damaged part was rebuilt from the rest.
-    pub mended: usize,
+    pub repaired: usize,
     /// Opened without the last write, whose damage looks like a torn write.
     pub taken_for_a_cut: usize,
 }
@@ -42,12 +42,12 @@ impl fmt::Display for Counts {
             images,
             refused,
             harmless,
-            mended,
+            repaired,
             taken_for_a_cut,
         } = self;
         write!(
             f,
-            "{images} damaged directories: {refused} refused unchanged, {harmless} harmless, {mended} rebuilt, "
+            "{images} damaged directories: {refused} refused unchanged, {harmless} harmless, {repaired} rebuilt, "
         )?;
         write!(
             f,
@@ -85,7 +85,7 @@ where
         total.0.images += counts.images;
         total.0.refused += counts.refused;
         total.0.harmless += counts.harmless;
-        total.0.mended += counts.mended;
+        total.0.repaired += counts.repaired;
         total.0.taken_for_a_cut += counts.taken_for_a_cut;
         total.1.extend(wrong);
         total.1.truncate(5);
@@ -120,7 +120,7 @@ where
             (_, Err(text)) => wrong.push(format!("{what}: {text}")),
             (Opened::Refused(_), Ok(())) => counts.refused += 1,
             (Opened::As(state), Ok(())) if state == *intact => counts.harmless += 1,
-            (Opened::As(state), Ok(())) if subject.mended(intact, &state) => counts.mended += 1,
+            (Opened::As(state), Ok(())) if subject.repaired(intact, &state) => counts.repaired += 1,
             (Opened::As(_), Ok(())) if *at_tail => counts.taken_for_a_cut += 1,
             (Opened::As(_), Ok(())) => wrong.push(format!(
                 "{what}: opened, but something is missing or different"

@@ -58,7 +58,7 @@ pub trait Subject: Sync {
     }
 
     /// Whether the damaged directory's state `found` is as good as the undamaged state `intact`.
-    fn mended(&self, _intact: &Self::State, _found: &Self::State) -> bool {
+    fn repaired(&self, _intact: &Self::State, _found: &Self::State) -> bool {
         false
     }
 }

@@ -150,7 +150,7 @@ fn disk(directory: &Path) -> Vec<Checked> {
             return vec![Checked::new(
                 Critical,
                 subject,
-                format!("cannot be written to: {why}; make room, or mend its rights"),
+                format!("cannot be written to: {why}; make room, or repair its rights"),
             )];
         }
     };

@@ -44,7 +44,7 @@ pub const FAULTS: &[FaultKind] = &[
             world.net.cut_both(Place::Node(node), Place::Node(other));
         }
     }),
-    (9, "network mended", |world, _, _| world.mend()),
+    (9, "network repaired", |world, _, _| world.heal()),
     (4, "agent killed", |world, node, _| world.kill_agent(node)),
     (8, "agents back", |world, _, _| agents_back(world)),
     (4, "server killed", |world, _, server| {
@@ -329,7 +329,7 @@ fn servers_back(world: &mut World) {
 /// Ends all faults, and undoes the actions of operators.
 pub fn heal(world: &mut World) {
     world.ghost = None;
-    world.mend();
+    world.heal();
     world.net.weather = Weather::default();
     servers_back(world);
     // Wait for a leader. A stalled server may need up to 6 s to resume.

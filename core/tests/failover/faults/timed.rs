@@ -25,7 +25,7 @@ pub fn named_as_it_begins(world: &mut World) {
         world.count("named before agents had spoken");
     }
     world.run(world.longest_lease);
-    world.mend();
+    world.heal();
 }
 
 /// Kills a replica's agent, but not its store. Once that replica no longer counts, the primary is

@@ -48,7 +48,7 @@ fn a_node_that_is_cut_off_is_replaced_and_stops_by_itself() {
     world.isolate(1);
     world.run_until(Millis(2_000), |world| world.moved_to(2));
     assert!(!world.store(1).takes_writes(world.now));
-    world.mend();
+    world.heal();
     world.run_until(Millis(3_000), World::is_whole);
     done(world);
 }
@@ -75,7 +75,7 @@ fn a_primary_that_is_cut_off_with_one_replica_stops_in_time() {
     world.run(Millis(3_000));
     assert_eq!(world.epoch(), 1, "one of two was heard: nothing is proven");
     super::assert_missing(&world, "n2", super::Unusable::NoAnswer);
-    world.mend();
+    world.heal();
     world.run_until(Millis(5_000), World::is_whole);
     done(world);
 }
@@ -213,7 +213,7 @@ fn a_node_that_hears_nothing_is_replaced_though_it_is_heard() {
     }
     world.run_until(Millis(5_000), |world| world.moved_to(2));
     assert_eq!(world.cause(), Cause::OneWayPartition);
-    world.mend();
+    world.heal();
     world.run_until(Millis(5_000), World::is_whole);
     done(world);
 }

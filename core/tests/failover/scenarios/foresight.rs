@@ -216,7 +216,7 @@ fn a_deposed_leader_answers_that_it_no_longer_leads() {
     world.run(Millis(20));
     world.cut_server(leader);
     world.run(Millis(900));
-    world.mend();
+    world.heal();
     let answer = world.answer(ask, Millis(3_000));
     assert_eq!(answer.unwrap_err().kind(), HoldCode::NotLeading);
     done(world);

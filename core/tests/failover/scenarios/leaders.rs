@@ -60,7 +60,7 @@ fn a_deposed_leader_that_is_heard_by_everybody_moves_nothing() {
     assert_eq!(world.server(1).leads, Some(1));
     assert_eq!(world.epoch(), 1);
     seamless(&world);
-    world.mend();
+    world.heal();
     world.run(Millis(500));
     assert_eq!(world.server(1).leads, None);
     done(world);
@@ -82,7 +82,7 @@ fn a_primary_that_only_a_deposed_leader_hears_is_replaced() {
         }
         world.run_until(Millis(4_000), |world| world.moved_to(2));
         assert_eq!(world.server(1).leads, Some(1));
-        world.mend();
+        world.heal();
         world.run_until(Millis(3_000), World::is_whole);
         done(world);
     }
@@ -98,7 +98,7 @@ fn a_deposed_leader_commits_nothing() {
     world.run(Millis(6_000));
     assert_eq!(world.epoch(), 1, "{}", world.describe());
     seamless(&world);
-    world.mend();
+    world.heal();
     world.run(Millis(2_000));
     assert_eq!(world.epoch(), 1);
     done(world);

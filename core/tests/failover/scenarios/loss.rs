@@ -18,7 +18,7 @@ fn behind(loss: LossPolicy, seed: u64) -> World {
     world.run(Millis(1_000));
     world.power_off(1);
     world.power_off(2);
-    world.mend();
+    world.heal();
     world
 }
 
@@ -112,7 +112,7 @@ fn data_come_before_preference() {
     let mut world = begun(&setup);
     world.net.cut_both(Place::Node(1), Place::Node(3));
     world.run(Millis(500));
-    world.mend();
+    world.heal();
     world.kill_store(1);
     world.run_until(Millis(500), |world| world.moved_to(2));
     assert_eq!(world.primary(), 2);
@@ -280,7 +280,7 @@ fn a_stuck_primary_gets_some_time_before_a_stale_replica_replaces_it() {
     stays_stuck.run_until(Millis(4_000), |world| world.moved_to(2));
 
     world.store_mut(1).jammed = false;
-    world.mend();
+    world.heal();
     world.run_until(Millis(10_000), World::is_whole);
     assert_eq!((world.epoch(), lost(&world)), (1, 0));
 }
@@ -301,7 +301,7 @@ fn a_primary_that_restarts_with_all_its_data_is_preferred_to_a_replica_that_lags
         // The leader hears the primary's last position.
         world.run(Millis(300));
         world.power_off(2);
-        world.mend();
+        world.heal();
         world.store_mut(1).restart(0);
         world.store_mut(1).forget_history(1_000);
         world.run_until(Millis(15_000), |world| world.moved_to(2));
@@ -320,7 +320,7 @@ fn the_position_of_a_frozen_primary_bounds_no_loss_for_a_new_leader() {
     world.run(Millis(5_000));
     world.kill_server(1);
     world.run(Millis(2_000));
-    world.mend();
+    world.heal();
     world.kill_store(1);
     world.run_until(Millis(5_000), |world| world.moved_to(2));
     let evidence = world.receipt().account.evidence;

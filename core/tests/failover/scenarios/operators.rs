@@ -244,7 +244,7 @@ fn an_operator_who_vouches_wrongly_makes_no_second_primary() {
     assert_eq!(world.believes(1, 0), Some(Epoch(1)));
     let took = world.run_until(Millis(2_000), |world| world.moved_to(2));
     assert!(took > Millis(700), "{took}");
-    world.mend();
+    world.heal();
     done(world);
 }
 

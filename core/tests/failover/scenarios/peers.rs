@@ -60,7 +60,7 @@ fn a_mass_loss_of_peers_is_one_entry() {
     world.run_until(Millis(15_000), |world| healthy(world) == 5);
     assert_eq!(health(&world, 1), Health::Unknown);
     assert_eq!(world.committed(), committed + 1);
-    world.mend();
+    world.heal();
     world.run_until(Millis(3_000), |world| healthy(world) == 20);
 }
 

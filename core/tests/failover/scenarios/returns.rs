@@ -40,7 +40,7 @@ fn an_agent_that_starts_on_an_isolated_node_does_not_serve() {
     world.run_until(Millis(5), |world| world.store(1).fenced);
     world.run(Millis(5_000));
     assert!(!world.store(1).takes_writes(world.now));
-    world.mend();
+    world.heal();
     world.run_until(Millis(3_000), World::is_whole);
     done(world);
 }
@@ -146,7 +146,7 @@ fn a_replica_that_cannot_reach_the_primary_blocks_no_failover() {
     world.kill_store(1);
     world.run_until(Millis(1_000), |world| world.moved_to(2));
     assert_eq!(world.primary(), 2);
-    world.mend();
+    world.heal();
     world.restart_store(1);
     world.run_until(Millis(60_000), World::is_whole);
     done(world);
@@ -162,7 +162,7 @@ fn a_return_is_noted_in_the_receipt() {
     world.run(Millis(200));
     world.isolate(1);
     world.run_until(Millis(3_000), |world| world.moved_to(2));
-    world.mend();
+    world.heal();
     world.run_until(Millis(3_000), World::is_whole);
     assert_eq!(
         world.receipt_of(2).returned.map(|it| it.rejoin),
@@ -184,7 +184,7 @@ fn the_history_of_a_primary_is_what_it_wrote_as_primary() {
         world.isolate(1);
         world.run_until(Millis(3_000), |world| world.moved_to(2));
         let (second, third) = (world.primary(), 5 - world.primary());
-        world.mend();
+        world.heal();
         world.net.cut_both(Place::Node(1), Place::Node(second));
         world.run_until(Millis(2_000), |world| {
             world.store(third).linked && world.store(1).follows.is_some()
@@ -263,7 +263,7 @@ fn a_replica_that_has_not_caught_up_again_does_not_count() {
         world.net.weather.lag = 100;
         world.run_until(Millis(2_000), |world| world.store(2).linked);
         world.run(Millis(60));
-        world.mend();
+        world.heal();
         world.kill_store(1);
         world.run(Millis(3_000));
         assert_eq!(world.checks.broken, Vec::<String>::new());
@@ -322,7 +322,7 @@ fn pledges_are_asked_for_once_a_heartbeat() {
     world.run(Millis(12_000));
     let asked = world.node(1).asked;
     assert!(asked > 0 && asked < 2 * 200, "{asked}");
-    world.mend();
+    world.heal();
     world.run_until(Millis(5_000), World::is_whole);
     done(world);
 }

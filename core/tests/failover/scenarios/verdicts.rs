@@ -233,7 +233,7 @@ fn writes_that_come_back_amend_a_receipt_that_was_acknowledged() {
         "{others}"
     );
     world.must(acknowledge.clone());
-    world.mend();
+    world.heal();
     comes_to_say(&mut world, "WARNING writes_lost");
     assert!(
         world

@@ -78,7 +78,7 @@ pub const ALL: &[Case] = &[
             world.isolate(1);
             moves(world, 2_000, 2);
             befalls(world, "the network heals");
-            world.mend();
+            world.heal();
             heals(world);
         },
     },
@@ -257,7 +257,7 @@ pub const ALL: &[Case] = &[
             world.run(Millis(4_000));
             held(world);
             befalls(world, "the network heals");
-            world.mend();
+            world.heal();
             heals(world);
         },
     },
@@ -342,7 +342,7 @@ pub const ALL: &[Case] = &[
             moves(world, 2_000, 2);
             world.run(Millis(500));
             befalls(world, "the network heals");
-            world.mend();
+            world.heal();
             heals(world);
             let returned = world.receipt().returned;
             assert!(returned.is_some(), "{}", service());

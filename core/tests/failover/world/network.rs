@@ -146,7 +146,7 @@ impl World {
     }
 
     /// Removes all cuts.
-    pub fn mend(&mut self) {
+    pub fn heal(&mut self) {
         self.net.cuts.clear();
     }
 

@@ -224,7 +224,7 @@ impl Subject for Store {
         }
     }
 
-    fn mended(&self, intact: &Found, found: &Found) -> bool {
+    fn repaired(&self, intact: &Found, found: &Found) -> bool {
         found.log == intact.log && self.is_right(found).is_ok()
     }
 }
