@@ -9,22 +9,22 @@ use tenure_core::access::AccessRole;
 use tenure_core::{Cause, NodeName, Note};
 use tenure_proto::v1::admin_client::AdminClient;
 use testkit::cluster::Access;
+use testkit::deployment::config::{self, AgentFile, CLUSTER};
 use testkit::failover::{trace::Outcome, writer::Protocol as _};
-use testkit::site::config::{self, AgentFile, CLUSTER};
 use testkit::wait::{Wait, eventually};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
 
+use crate::stores::deployment::{Kind as _, Plan, node};
 use crate::stores::memory::{Append, Memory};
-use crate::stores::site::{Kind as _, Plan, node};
 
-type Site = crate::stores::site::Site<Memory>;
+type Deployment = crate::stores::deployment::Deployment<Memory>;
 
 const BOUND: std::time::Duration = Wait::DEFAULT.bound;
 
-impl Site {
-    /// Starts an agent that the site does not know, for the store of node 3.
+impl Deployment {
+    /// Starts an agent that the deployment does not know, for the store of node 3.
     async fn other_agent(&self, config: AgentFile, endpoint: SocketAddr) -> Handle {
         let config = config.parse(&config::service("store", "embedded", endpoint));
         let started = self.stores[&3].launch(config).start().await;
@@ -50,67 +50,72 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_restarted_agent_leaves_its_primary_alone() {
-    let mut site = Site::with_production_timing().await;
-    let (primary, epoch) = site.primary().await;
-    let member = site.agent(primary).member().await;
-    let told = site.stores[&primary].told();
-    site.stop_agent(primary).await;
-    site.start_agent(primary).await;
-    let again = timeout(BOUND, site.agent(primary).member()).await;
+    let mut deployment = Deployment::with_production_timing().await;
+    let (primary, epoch) = deployment.primary().await;
+    let member = deployment.agent(primary).member().await;
+    let told = deployment.stores[&primary].told();
+    deployment.stop_agent(primary).await;
+    deployment.start_agent(primary).await;
+    let again = timeout(BOUND, deployment.agent(primary).member()).await;
     assert_eq!(again.expect("it has joined"), member);
     eventually("the check says yes", async || {
-        let answer = site.ask(primary, "/primary/store").await;
+        let answer = deployment.ask(primary, "/primary/store").await;
         answer.starts_with("HTTP/1.1 200").then_some(())
     })
     .await;
-    assert_eq!(site.write(primary).await, Outcome::Acknowledged);
-    assert_eq!(site.primary().await, (primary, epoch));
-    assert_eq!(site.stores[&primary].told(), told);
-    site.stop().await;
+    assert_eq!(deployment.write(primary).await, Outcome::Acknowledged);
+    assert_eq!(deployment.primary().await, (primary, epoch));
+    assert_eq!(deployment.stores[&primary].told(), told);
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_loss_of_the_leader_moves_no_primary() {
-    let mut site = Site::of(Plan {
+    let mut deployment = Deployment::of(Plan {
         more_servers: 2,
         ..Plan::default().production_timing()
     })
     .await;
-    let (load, before) = (site.busy().await, site.primary().await);
+    let (load, before) = (deployment.busy().await, deployment.primary().await);
     let begun = testkit::failover::moment::Moment::now();
-    let leader = eventually("a leader", async || site.servers.leader()).await;
-    site.servers.stop(leader).await;
-    site.outlast_leases(&load, 3).await;
+    let leader = eventually("a leader", async || deployment.servers.leader()).await;
+    deployment.servers.stop(leader).await;
+    deployment.outlast_leases(&load, 3).await;
     assert_eq!(load.refused_since(begun), 0);
-    assert_eq!(site.primary().await, before);
-    site.finish(load).await;
+    assert_eq!(deployment.primary().await, before);
+    deployment.finish(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
-    let mut site = Site::unattended(Plan {
+    let mut deployment = Deployment::unattended(Plan {
         more_servers: 2,
         ..Plan::default()
     })
     .await;
-    site.start_agent(1).await;
-    let ada = site
+    deployment.start_agent(1).await;
+    let ada = deployment
         .servers
         .admin
         .enrol(AccessRole::Operator, "ada", &[])
         .await;
     let options = Options::default().with_login(Some(ada.expect("a login")));
-    let apis = site.servers.apis.iter().map(ToString::to_string);
+    let apis = deployment.servers.apis.iter().map(ToString::to_string);
     let admin = tenure_client::Client::new(apis, options)
         .expect("a client")
         .admin();
     let first = FailoverOptions::default()
         .with_to(Some(node(1)))
         .with_reason(Note::new("the first").expect("short"));
-    let choose = async || admin.failover(&site.service, first.clone()).await.ok();
-    let epoch = site.until("the first primary", choose).await.epoch;
-    assert_eq!(site.receipt(epoch).await.account.cause, Cause::First);
+    let choose = async || {
+        admin
+            .failover(&deployment.service, first.clone())
+            .await
+            .ok()
+    };
+    let epoch = deployment.until("the first primary", choose).await.epoch;
+    assert_eq!(deployment.receipt(epoch).await.account.cause, Cause::First);
     let history = admin.history(0, Consistency::Linearizable).await;
     let history = history.expect("the history");
     let mut by_leader = history
@@ -120,7 +125,7 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
     assert!(is_named, "{history:?}");
 
     // The primary has no replica yet.
-    let refused = site.switchover(None).await.expect_err("held");
+    let refused = deployment.switchover(None).await.expect_err("held");
     assert!(
         refused.held().is_some_and(|it| it.code.is_some()),
         "{refused}"
@@ -131,98 +136,109 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
         "{forecasts:?}"
     );
 
-    site.start_agent(2).await;
-    site.in_sync(&[1, 2]).await;
-    let second = site.until("a switchover", async || site.switchover(None).await.ok());
-    site.receipt(second.await).await;
-    for api in &site.servers.apis {
+    deployment.start_agent(2).await;
+    deployment.in_sync(&[1, 2]).await;
+    let second = deployment.until("a switchover", async || {
+        deployment.switchover(None).await.ok()
+    });
+    deployment.receipt(second.await).await;
+    for api in &deployment.servers.apis {
         let endpoint = Endpoint::from_shared(format!("http://{api}")).expect("an address");
-        let mut one = AdminClient::new(site.servers.admin.security().connect_lazy(&endpoint));
+        let mut one = AdminClient::new(deployment.servers.admin.security().connect_lazy(&endpoint));
         let shown = one
             .receipts(tenure_proto::v1::ReceiptsRequest::default())
             .await;
         let shown = shown.expect("receipts").into_inner().receipts;
         assert_eq!(Vec::from_iter(shown.iter().map(|it| it.epoch)), [2, 1]);
     }
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_primary_without_servers_and_pledges_stops_in_time() {
-    let mut site = Site::with_production_timing().await;
-    site.stop_agent(2).await;
-    site.servers.stop_all().await;
-    let is_fenced = async || matches!(site.write(1).await, Outcome::Refused(_)).then_some(());
+    let mut deployment = Deployment::with_production_timing().await;
+    deployment.stop_agent(2).await;
+    deployment.servers.stop_all().await;
+    let is_fenced = async || matches!(deployment.write(1).await, Outcome::Refused(_)).then_some(());
     eventually("the primary is fenced", is_fenced).await;
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_leaves_hands_over_first() {
-    let mut site = Site::start().await;
-    let (primary, epoch) = site.primary().await;
-    assert!(site.agent(primary).leave(BOUND).await, "it hands over");
-    let (next, _) = site.serves_after(epoch).await;
+    let mut deployment = Deployment::start().await;
+    let (primary, epoch) = deployment.primary().await;
+    assert!(
+        deployment.agent(primary).leave(BOUND).await,
+        "it hands over"
+    );
+    let (next, _) = deployment.serves_after(epoch).await;
     assert_ne!(next, primary);
-    site.stop_agent(primary).await;
-    let takes_it = async || (site.write(next).await == Outcome::Acknowledged).then_some(());
+    deployment.stop_agent(primary).await;
+    let takes_it = async || (deployment.write(next).await == Outcome::Acknowledged).then_some(());
     eventually("a replica follows the successor", takes_it).await;
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
     // The cluster is open. In a secure one, neither agent would have a login that fits.
-    let mut site = Site::of(Plan {
+    let mut deployment = Deployment::of(Plan {
         access: Access::Open,
         ..Plan::default()
     })
     .await;
     let config = |cluster: &str| AgentFile {
         cluster: cluster.to_owned(),
-        state_dir: site.directory.path().join(cluster),
-        ..site.agent_config(3)
+        state_dir: deployment.directory.path().join(cluster),
+        ..deployment.agent_config(3)
     };
-    let stranger = site.other_agent(config("elsewhere"), site.address(3)).await;
+    let stranger = deployment
+        .other_agent(config("elsewhere"), deployment.address(3))
+        .await;
     let ended = timeout(BOUND, stranger.ended()).await.expect("it ends");
     let error = ended.expect_err("it is refused").to_string();
     let expected = "the servers belong to cluster \"test\", the configuration says \"elsewhere\"";
     assert!(error.starts_with(expected), "{error}");
     // A second agent with the same name is refused, and the leader names it. The first one keeps the node.
-    let double = site.other_agent(config(CLUSTER), site.address(3)).await;
-    let admin = site.client.admin();
+    let double = deployment
+        .other_agent(config(CLUSTER), deployment.address(3))
+        .await;
+    let admin = deployment.client.admin();
     eventually("the leader names the second agent", async || {
         let (_, heard) = admin.hearing().await.ok()?;
         let own = heard.into_iter().find(|it| it.node.0 == 3)?;
         own.doubled.map(drop)
     })
     .await;
-    let status = site.ask(3, "/status").await;
+    let status = deployment.ask(3, "/status").await;
     assert!(!status.contains("another agent has joined"), "{status}");
     double.stop().await.expect("the agent stops");
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_agent_sets_the_endpoint_of_its_instance() {
-    let mut site = Site::start().await;
-    site.stop_agent(3).await;
+    let mut deployment = Deployment::start().await;
+    deployment.stop_agent(3).await;
     let elsewhere = SocketAddr::from(([127, 0, 0, 1], 9));
-    let agent = site.other_agent(site.agent_config(3), elsewhere).await;
+    let agent = deployment
+        .other_agent(deployment.agent_config(3), elsewhere)
+        .await;
     eventually("the cluster has the new endpoint", async || {
-        let mut instances = site.resolved().await?.instances.into_iter();
+        let mut instances = deployment.resolved().await?.instances.into_iter();
         let own = instances.find(|instance| instance.node.0 == 3)?;
         (own.endpoint.as_str() == "127.0.0.1:9").then_some(())
     })
     .await;
     agent.stop().await.expect("the agent stops");
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_a_changed_weight_joins_once() {
-    let site = Site::unattended(Plan::default()).await;
+    let deployment = Deployment::unattended(Plan::default()).await;
     let mut spec = NodeSpec {
         cluster: CLUSTER.to_owned(),
         name: NodeName::new("extra").expect("a name"),
@@ -231,10 +247,13 @@ async fn a_node_with_a_changed_weight_joins_once() {
         labels: None,
         weight: None,
     };
-    let first = join(&site.client, &spec).await.expect("it joins").member;
+    let first = join(&deployment.client, &spec)
+        .await
+        .expect("it joins")
+        .member;
     (spec.id, spec.weight) = (Some(first.node), Some(7));
-    let second = timeout(BOUND, join(&site.client, &spec)).await;
+    let second = timeout(BOUND, join(&deployment.client, &spec)).await;
     let second = second.expect("the update is accepted").expect("it joins");
     assert_eq!(second.member.incarnation, first.incarnation.next());
-    site.stop().await;
+    deployment.stop().await;
 }

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use tenure_core::Epoch;
 use testkit::cluster::{Cluster, Options};
+use testkit::deployment::{NODES, processes::Deployment};
 use testkit::failover::network::Host;
 use testkit::failover::relay::Links;
 use testkit::failover::{follower::Follower, writers::Writers};
@@ -24,7 +25,6 @@ use testkit::power_loss::chance::Chance;
 use testkit::redis::Redis;
 use testkit::seeded::Seeded;
 use testkit::shapes;
-use testkit::site::{NODES, processes::Site};
 use testkit::wait::Wait;
 
 use oracle::Oracle;
@@ -35,9 +35,9 @@ const WAIT: Wait = Wait::seconds(180).every_ms(50);
 /// The pause of each writer after an acknowledged write.
 const PACE: Duration = Duration::from_millis(25);
 
-/// A site under load, and what has happened to it.
+/// A deployment under load, and what has happened to it.
 struct Run<S> {
-    site: Site<Relayed<S>>,
+    deployment: Deployment<Relayed<S>>,
     links: Links,
     /// One writer at each node's proxy.
     writers: Vec<Writers>,
@@ -57,22 +57,25 @@ impl<S: Target> Run<S> {
         let cluster = Cluster::start(options).await.expect("a cluster");
         let links = Links::default();
         let stores = Relayed::<S>::start_all(dialect, cluster.dir(), &links).await;
-        let site = Site::start(cluster, &[Host::LOOPBACK; NODES], vec![stores], WAIT)
+        let deployment = Deployment::start(cluster, &[Host::LOOPBACK; NODES], vec![stores], WAIT)
             .await
-            .expect("a site");
-        let service = site.service();
+            .expect("a deployment");
+        let service = deployment.service();
         let in_sync = WAIT.until("all instances in sync", async || {
-            site.in_sync(&service).await
+            deployment.in_sync(&service).await
         });
         let (primary, epoch) = in_sync.await.expect("the first primary");
-        site.nodes[primary].stores[0].store.admit_writers().await;
+        deployment.nodes[primary].stores[0]
+            .store
+            .admit_writers()
+            .await;
         let writer = |node: usize| {
-            let proxy = Follower::fixed(site.nodes[node].stores[0].proxy);
+            let proxy = Follower::fixed(deployment.nodes[node].stores[0].proxy);
             Writers::start(S::THROUGH_PROXY, proxy, [format!("w{node}")], PACE).resting()
         };
         Self {
             writers: (0..NODES).map(writer).collect(),
-            site,
+            deployment,
             links,
             chance: Chance::new(seed),
             oracle: Oracle::after(epoch),
@@ -114,7 +117,12 @@ async fn no_acknowledged_write_is_lost<S: Target>(dialect: Dialect, rounds_by_de
         println!("{times:7} {what}");
     }
     assert_eq!(aimed, seeded.steps, "too few second faults met their event");
-    let logs: String = run.site.nodes.iter().map(|it| it.agent.log()).collect();
+    let logs: String = run
+        .deployment
+        .nodes
+        .iter()
+        .map(|it| it.agent.log())
+        .collect();
     shapes::check_log(&logs).unwrap_or_else(|error| panic!("{error}"));
 }
 

@@ -12,7 +12,7 @@ mod traffic;
 mod verdict;
 
 use testkit::cluster::Options;
-use testkit::site::holders::{FILES, Site, Wanted};
+use testkit::deployment::holders::{Deployment, FILES, Wanted};
 use traffic::Traffic;
 
 const ITEMS: &str = "TENURE_COPIES_ITEMS";
@@ -31,79 +31,79 @@ fn items() -> usize {
 }
 
 /// One server is enough for a test that is about the holders. Three would double its processor time.
-async fn start(wanted: Wanted) -> Site {
-    Site::start(Options::servers(1), wanted).await
+async fn start(wanted: Wanted) -> Deployment {
+    Deployment::start(Options::servers(1), wanted).await
 }
 
 /// For tests that lose a node or the leader, which only a timeout reveals.
-async fn start_with_production_timing(wanted: Wanted) -> Site {
-    Site::start(Options::default().production_timing(), wanted).await
+async fn start_with_production_timing(wanted: Wanted) -> Deployment {
+    Deployment::start(Options::default().production_timing(), wanted).await
 }
 
-async fn set_up(wanted: Wanted) -> (Site, Traffic) {
-    let site = start_with_production_timing(wanted).await;
-    let traffic = Traffic::start(&site, items()).await;
+async fn set_up(wanted: Wanted) -> (Deployment, Traffic) {
+    let deployment = start_with_production_timing(wanted).await;
+    let traffic = Traffic::start(&deployment, items()).await;
     traffic.goes_on(MORE).await;
-    (site, traffic)
+    (deployment, traffic)
 }
 
 /// Stops the traffic, waits for all repairs, and checks every copy.
-async fn judge(site: Site, traffic: Traffic) {
+async fn judge(deployment: Deployment, traffic: Traffic) {
     let acknowledged = traffic.stop().await;
-    site.whole(FILES).await;
-    verdict::all_is_there(&site, &acknowledged).await;
-    site.stop().await;
+    deployment.whole(FILES).await;
+    verdict::all_is_there(&deployment, &acknowledged).await;
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_node_that_is_lost_for_good_is_replaced() {
-    let (mut site, traffic) = set_up(Wanted::FIVE).await;
-    site.stores[4].process.kill().expect("it ran");
-    traffic.speak_with(site.ports(FILES));
-    site.lose_leader().await;
-    site.whole(FILES).await;
+    let (mut deployment, traffic) = set_up(Wanted::FIVE).await;
+    deployment.stores[4].process.kill().expect("it ran");
+    traffic.speak_with(deployment.ports(FILES));
+    deployment.lose_leader().await;
+    deployment.whole(FILES).await;
     traffic.goes_on(MORE).await;
-    judge(site, traffic).await;
+    judge(deployment, traffic).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_node_that_returns_with_old_data_catches_up() {
-    let (mut site, traffic) = set_up(Wanted::FIVE).await;
-    site.stores[0].process.kill().expect("it ran");
-    traffic.speak_with(site.ports(FILES));
+    let (mut deployment, traffic) = set_up(Wanted::FIVE).await;
+    deployment.stores[0].process.kill().expect("it ran");
+    traffic.speak_with(deployment.ports(FILES));
     traffic.goes_on(MORE).await;
-    site.stores[0].process.start().expect("it starts");
-    site.lose_leader().await;
-    site.joined(5).await;
-    traffic.speak_with(site.ports(FILES));
+    deployment.stores[0].process.start().expect("it starts");
+    deployment.lose_leader().await;
+    deployment.joined(5).await;
+    traffic.speak_with(deployment.ports(FILES));
     traffic.goes_on(MORE).await;
-    judge(site, traffic).await;
+    judge(deployment, traffic).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_zone_that_is_lost_fails_no_read() {
-    let (mut site, traffic) = set_up(Wanted::FIVE).await;
-    site.stores[2].process.kill().expect("it ran");
-    site.stores[3].process.kill().expect("it ran");
-    traffic.speak_with(site.ports(FILES));
-    site.lose_leader().await;
+    let (mut deployment, traffic) = set_up(Wanted::FIVE).await;
+    deployment.stores[2].process.kill().expect("it ran");
+    deployment.stores[3].process.kill().expect("it ran");
+    traffic.speak_with(deployment.ports(FILES));
+    deployment.lose_leader().await;
     traffic.goes_on(MORE).await;
-    judge(site, traffic).await;
+    judge(deployment, traffic).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_node_that_returns_without_its_data_is_given_all_of_it_again() {
-    let (mut site, traffic) = set_up(Wanted::FIVE).await;
-    site.stores[1].process.kill().expect("it ran");
-    site.stores[1].new_disk();
-    traffic.speak_with(site.ports(FILES));
-    site.stores[1].process.start().expect("it starts");
-    site.joined(5).await;
-    traffic.speak_with(site.ports(FILES));
+    let (mut deployment, traffic) = set_up(Wanted::FIVE).await;
+    deployment.stores[1].process.kill().expect("it ran");
+    deployment.stores[1].new_disk();
+    traffic.speak_with(deployment.ports(FILES));
+    deployment.stores[1].process.start().expect("it starts");
+    deployment.joined(5).await;
+    traffic.speak_with(deployment.ports(FILES));
     traffic.goes_on(MORE).await;
-    judge(site, traffic).await;
+    judge(deployment, traffic).await;
 }

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 use testkit::cluster::{Cluster, Options};
+use testkit::deployment::{operator, processes::Deployment};
 use testkit::failover::network::Host;
 use testkit::process::Process;
-use testkit::site::{operator, processes::Site};
 use testkit::store::Store;
 use testkit::wait::Wait;
 
@@ -26,13 +26,13 @@ async fn line_with(processes: &[&Process], texts: &[&str]) -> String {
 #[ignore = "needs redis-server"]
 async fn one_search_finds_a_failover_in_the_logs_of_leader_and_agents() {
     let cluster = Cluster::start(Options::servers(1)).await.unwrap();
-    let mut site = Site::with_redis(cluster, WAIT).await.unwrap();
-    let primary = site.replicating().await.unwrap();
-    site.store(primary).kill().unwrap();
+    let mut deployment = Deployment::with_redis(cluster, WAIT).await.unwrap();
+    let primary = deployment.replicating().await.unwrap();
+    deployment.store(primary).kill().unwrap();
 
     let [old, new] = [1, 2].map(|epoch| format!("service{{service=redis-server epoch={epoch}}}"));
-    let server = site.cluster.servers()[0].process();
-    let agents: Vec<_> = site.nodes.iter().map(|it| &it.agent).collect();
+    let server = deployment.cluster.servers()[0].process();
+    let agents: Vec<_> = deployment.nodes.iter().map(|it| &it.agent).collect();
     line_with(&agents, &[&old, "process is gone"]).await;
     line_with(&[server], &[&old, "exited"]).await;
     line_with(&[server], &[&new, "proposing"]).await;

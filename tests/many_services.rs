@@ -8,7 +8,7 @@ use tenure_agent::{Handle, Launch};
 
 use tenure_core::{PeersPolicy, Policy, ServiceName, State};
 use testkit::cluster::{Options, in_process::Servers};
-use testkit::site::config::{self, AgentFile};
+use testkit::deployment::config::{self, AgentFile};
 
 const SERVICES: usize = 300;
 const NODES: usize = 3;

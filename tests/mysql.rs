@@ -9,6 +9,7 @@
 
 mod adopt;
 mod alone;
+mod deployment;
 mod differences;
 mod elsewhere;
 mod full_copies;
@@ -24,7 +25,6 @@ mod returns;
 mod secured;
 mod sessions;
 mod setup;
-mod site;
 mod stuck;
 mod switching;
 mod table;

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use std::process::Output;
 use testkit::cluster::Options;
-use testkit::site::example::{Example, Stores};
+use testkit::deployment::example::{Example, Stores};
 
 async fn example() -> Example {
     let started = Example::start(Options::default(), Stores::Records);
@@ -195,7 +195,8 @@ async fn a_topology_file_is_compared_and_applied() {
     let dev = example().await;
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("topology.toml");
-    let example = std::fs::read_to_string(dev.site.cluster.dir().join("topology.toml")).unwrap();
+    let example =
+        std::fs::read_to_string(dev.deployment.cluster.dir().join("topology.toml")).unwrap();
     std::fs::write(&file, &example).unwrap();
     let path = file.to_str().unwrap();
     assert!(text(&dev, 0, &["cluster", "plan", path]).starts_with("nothing to do"));

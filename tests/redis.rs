@@ -1,13 +1,13 @@
 //! Real `redis-server` processes under in-process agents and servers, over loopback. The tests make
 //! a primary fail, and check what its clients see.
 
+mod deployment;
 mod fenced;
 mod operators;
 mod power;
 mod proxied;
 mod restarted;
 mod returns;
-mod site;
 mod stuck;
 mod switching;
 mod twice;

@@ -4,11 +4,11 @@
 //! the tests that fit only one store.
 
 pub mod conformance;
+pub mod deployment;
 pub mod load;
 pub mod memory;
 pub mod operators;
 pub mod scenarios;
-pub mod site;
 
 /// Makes a test of each function, and passes it `$argument`. `$tier` is `#[ignore]` with its reason, or `#[cfg(test)]`.
 macro_rules! rows {
@@ -27,11 +27,11 @@ macro_rules! scenarios {
     ($module:ident, $store:ty, $plan:expr, #[$tier:meta], #[$timed:meta]) => {
         mod $module {
             use super::*;
-            rows! { #[$tier] Site::<$store>::of($plan).await =>
+            rows! { #[$tier] Deployment::<$store>::of($plan).await =>
                 scenarios::a_killed_primary_is_replaced,
                 scenarios::a_switchover_under_load_fails_no_write,
             }
-            rows! { #[$timed] Site::<$store>::of($plan.production_timing()).await =>
+            rows! { #[$timed] Deployment::<$store>::of($plan.production_timing()).await =>
                 scenarios::a_frozen_primary_is_replaced_and_acknowledges_nothing_when_it_wakes,
                 scenarios::an_agent_that_is_back_within_its_grace_moves_nothing,
                 scenarios::a_primary_whose_agent_stays_away_is_replaced,
@@ -42,7 +42,7 @@ macro_rules! scenarios {
     };
 }
 
-use site::{Plan, Site};
+use deployment::{Deployment, Plan};
 use testkit::mariadb::{dialect::Dialect, server::Mariadb};
 use testkit::redis::Redis;
 
@@ -53,15 +53,15 @@ scenarios!(on_mysql, Mariadb, Plan::on(Dialect::MySql), #[ignore = "needs mysqld
 
 mod released_redis {
     use super::*;
-    rows! { #[ignore = "needs redis-server"] Site::<Redis>::start().await => scenarios::a_released_service_goes_on_without_tenure, }
+    rows! { #[ignore = "needs redis-server"] Deployment::<Redis>::start().await => scenarios::a_released_service_goes_on_without_tenure, }
 }
 mod released_mariadb {
     use super::*;
-    rows! { #[ignore = "needs mariadbd"] Site::<Mariadb>::start().await => scenarios::a_released_service_goes_on_without_tenure, }
+    rows! { #[ignore = "needs mariadbd"] Deployment::<Mariadb>::start().await => scenarios::a_released_service_goes_on_without_tenure, }
 }
 mod released_mysql {
     use super::*;
-    rows! { #[ignore = "needs mysqld"] Site::of_store(Dialect::MySql).await => scenarios::a_released_service_goes_on_without_tenure, }
+    rows! { #[ignore = "needs mysqld"] Deployment::of_store(Dialect::MySql).await => scenarios::a_released_service_goes_on_without_tenure, }
 }
 
 /// Makes a module that runs the conformance suite of drivers.

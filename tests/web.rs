@@ -2,14 +2,20 @@
 
 use serde_json::json;
 use testkit::cluster::{Options, binary};
-use testkit::site::example::{Example, Stores};
+use testkit::deployment::example::{Example, Stores};
 use testkit::{process::Process, tools, wait::Wait};
 
-/// Runs a script against the example. `kit.js` reads `site.json`. A server or store that the script kills starts again.
+/// Runs a script against the example. `kit.js` reads `deployment.json`. A server or store that the script kills starts again.
 async fn passes(script: &str, options: Options) {
     let example = Example::start(options, Stores::Redis).await;
-    let Example { mut site, login } = example.expect("the example starts");
-    let (dir, apis) = (&site.cluster.dir().to_owned(), site.cluster.apis());
+    let Example {
+        mut deployment,
+        login,
+    } = example.expect("the example starts");
+    let (dir, apis) = (
+        &deployment.cluster.dir().to_owned(),
+        deployment.cluster.apis(),
+    );
     let login = login.as_ref().map(tenure_client::Login::path);
     let mut keep_running = || {
         let pid = |process: &mut Process| {
@@ -18,12 +24,15 @@ async fn passes(script: &str, options: Options) {
             }
             process.pid()
         };
-        let servers: Vec<_> = site.cluster.processes().map(pid).collect();
-        let stores = site.nodes.iter_mut().map(|it| &mut it.stores[0].process);
+        let servers: Vec<_> = deployment.cluster.processes().map(pid).collect();
+        let stores = deployment
+            .nodes
+            .iter_mut()
+            .map(|it| &mut it.stores[0].process);
         let pids = json!({"server": servers, "store": stores.map(pid).collect::<Vec<_>>()});
         let now = json!({"servers": apis, "login": login, "pids": pids});
-        std::fs::write(dir.join("site.new"), now.to_string()).expect("a file");
-        std::fs::rename(dir.join("site.new"), dir.join("site.json")).expect("a file");
+        std::fs::write(dir.join("deployment.new"), now.to_string()).expect("a file");
+        std::fs::rename(dir.join("deployment.new"), dir.join("deployment.json")).expect("a file");
     };
     keep_running();
     let log = std::fs::File::create(dir.join("node.log")).expect("a file");
@@ -46,7 +55,7 @@ async fn passes(script: &str, options: Options) {
 
 #[tokio::test]
 #[ignore = "needs node, redis-server"]
-async fn the_api_answers_as_the_command_line_and_keeps_other_sites_out() {
+async fn the_api_answers_as_the_command_line_and_keeps_other_deployments_out() {
     // The cluster is open, because the script calls the API over plain HTTP.
     passes("api.test.js", Options::default().open().production_timing()).await;
 }

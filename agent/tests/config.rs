@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use tenure_agent::{AgentConfig, OnStop};
 
 const GOOD: &str = r#"
-cluster = "site-1"
+cluster = "prod-1"
 servers = ["10.0.0.1:7400", "10.0.0.2:7400"]
 node = "db-1"
 zone = "a"
@@ -41,7 +41,7 @@ fn parse(text: &str) -> Result<AgentConfig, String> {
 #[test]
 fn the_example_is_accepted() {
     let config = parse(GOOD).expect("valid");
-    assert_eq!(config.cluster(), "site-1");
+    assert_eq!(config.cluster(), "prod-1");
     assert_eq!(config.node().as_str(), "db-1");
     assert_eq!(config.state_dir(), Path::new("state"));
     let services: Vec<(&str, OnStop)> = config
@@ -64,11 +64,11 @@ fn the_file_among_the_examples_is_accepted() {
 /// Each mistake: the text in the example, its replacement, and the expected error.
 const MISTAKES: &[(&str, &str, &str)] = &[
     (
-        "cluster = \"site-1\"",
-        "cluster = \"Site 1\"",
-        "cluster = \"Site 1\": 'S' at byte 0",
+        "cluster = \"prod-1\"",
+        "cluster = \"Deployment 1\"",
+        "cluster = \"Deployment 1\": 'S' at byte 0",
     ),
-    ("cluster = \"site-1\"", "", "missing field `cluster`"),
+    ("cluster = \"prod-1\"", "", "missing field `cluster`"),
     (
         "servers = [\"10.0.0.1:7400\", \"10.0.0.2:7400\"]",
         "servers = []",

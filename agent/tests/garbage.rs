@@ -7,7 +7,7 @@ use tenure_agent::AgentConfig;
 use tenure_garble::garbled_text;
 
 const RIGHT: &str = r#"
-cluster = "site-1"
+cluster = "prod-1"
 servers = ["10.0.0.1:7400", "10.0.0.2:7400"]
 node = "db-1"
 zone = "rack-a"

@@ -9,8 +9,8 @@ use clap::Parser;
 use tenure_benches::{run::bounded, summary};
 use testkit::Error;
 use testkit::cluster;
+use testkit::deployment::holders::{Deployment, FILES, GIT, Wanted};
 use testkit::launcher::Launcher;
-use testkit::site::holders::{FILES, GIT, Site, Wanted};
 use testkit::tools::in_repository;
 
 /// Measure the drivers `files` and `git`. It needs root, for sshd.
@@ -51,7 +51,7 @@ async fn bench(options: &Options) -> Result<(), Error> {
         .map_err(Error::file("find", &options.tenure))?;
     // Open, as plain git and plain copies are.
     let parent = Launcher::new(&std::env::temp_dir(), None);
-    let mut site = Site::start(
+    let mut deployment = Deployment::start(
         cluster::Options::default()
             .open()
             .measuring(tenure, &parent),
@@ -61,15 +61,16 @@ async fn bench(options: &Options) -> Result<(), Error> {
         },
     )
     .await;
-    let mut rows = repositories(&site, options.rounds).await;
-    site.shell("head -c 256M /dev/urandom > file; sync", 0)
+    let mut rows = repositories(&deployment, options.rounds).await;
+    deployment
+        .shell("head -c 256M /dev/urandom > file; sync", 0)
         .await;
     let plain =
         "for n in 1 2 3; do dd if=file of=copy-$n bs=512K conv=fsync status=none & done; wait";
     let put = "tenure copies put file file --service files";
     rows.push(
         compare(
-            &site,
+            &deployment,
             "256 MiB, three copies",
             options.rounds,
             "sync",
@@ -82,15 +83,15 @@ async fn bench(options: &Options) -> Result<(), Error> {
         "medians of {}\n{}\n{}\n{}",
         options.rounds,
         summary::table(&head, &rows),
-        large(&site, options.large_mb).await,
-        repair(&mut site, options.items).await
+        large(&deployment, options.large_mb).await,
+        repair(&mut deployment, options.items).await
     );
     writeln!(std::io::stdout(), "{text}").map_err(Error::failed("printing"))
 }
 
 /// Runs Tenure's script and the plain one in turn. `before` is not measured.
 async fn compare(
-    site: &Site,
+    deployment: &Deployment,
     job: &str,
     rounds: usize,
     before: &str,
@@ -98,10 +99,10 @@ async fn compare(
 ) -> Vec<String> {
     let mut times = [Vec::new(), Vec::new()];
     for _ in 0..rounds {
-        site.shell(before, 0).await;
+        deployment.shell(before, 0).await;
         for (times, script) in times.iter_mut().zip(scripts) {
             let began = Instant::now();
-            site.shell(script, 0).await;
+            deployment.shell(script, 0).await;
             times.push(began.elapsed().as_secs_f64() * 1e3);
         }
     }
@@ -115,24 +116,25 @@ async fn compare(
 }
 
 /// Pushes to and clones this project's repository. Over HTTP, plain git is on the same disk, without any server.
-async fn repositories(site: &Site, rounds: usize) -> Vec<Vec<String>> {
+async fn repositories(deployment: &Deployment, rounds: usize) -> Vec<Vec<String>> {
     let ((_forced, ours), (_free, plain)) = (
-        site.sshd("forced", true).await,
-        site.sshd("free", false).await,
+        deployment.sshd("forced", true).await,
+        deployment.sshd("free", false).await,
     );
     let (http, bare) = (
-        format!("http://{}/tenure", site.stores[0].port(GIT)),
-        site.dir().join("plain.git"),
+        format!("http://{}/tenure", deployment.stores[0].port(GIT)),
+        deployment.dir().join("plain.git"),
     );
     let (source, bare) = (in_repository(""), bare.display());
     let first = format!(
         "git clone -q --no-local {source:?} work; git init -q --bare {bare}; git -C {bare} config core.fsync all; cd work; git checkout -qB bench"
     );
-    site.shell(
-        &format!("{first}; git push -q {http} bench; git push -q {bare} bench"),
-        0,
-    )
-    .await;
+    deployment
+        .shell(
+            &format!("{first}; git push -q {http} bench; git push -q {bare} bench"),
+            0,
+        )
+        .await;
     let ssh = |command: &str| format!("-c core.sshCommand='{command}'");
     let mut rows = Vec::new();
     for (way, remotes) in [
@@ -157,7 +159,7 @@ async fn repositories(site: &Site, rounds: usize) -> Vec<Vec<String>> {
         let commit = "cd work; date +%N >> README.md; git commit -qam small";
         rows.push(
             compare(
-                site,
+                deployment,
                 &format!("small push, {way}"),
                 rounds,
                 commit,
@@ -170,7 +172,7 @@ async fn repositories(site: &Site, rounds: usize) -> Vec<Vec<String>> {
             .map(|(how, from)| format!("git {how} clone -q --bare {from} clones/$$"));
         rows.push(
             compare(
-                site,
+                deployment,
                 &format!("clone, {way}"),
                 rounds,
                 "rm -rf clones",
@@ -183,12 +185,12 @@ async fn repositories(site: &Site, rounds: usize) -> Vec<Vec<String>> {
 }
 
 /// The highest memory of an agent, after a large file has passed through one of them in both directions.
-async fn large(site: &Site, megabytes: usize) -> String {
+async fn large(deployment: &Deployment, megabytes: usize) -> String {
     let (to, began) = (
-        format!("http://{}/large", site.stores[0].port(FILES)),
+        format!("http://{}/large", deployment.stores[0].port(FILES)),
         Instant::now(),
     );
-    site.shell(&format!("head -c {megabytes}MB /dev/zero | curl -sf -T - {to}; test $(curl -sf {to} | wc -c) = {megabytes}000000; curl -sf -X DELETE {to}"), 0).await;
+    deployment.shell(&format!("head -c {megabytes}MB /dev/zero | curl -sf -T - {to}; test $(curl -sf {to} | wc -c) = {megabytes}000000; curl -sf -X DELETE {to}"), 0).await;
     let peak = |pid: u32| {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         status.lines().find_map(|it| {
@@ -199,7 +201,7 @@ async fn large(site: &Site, megabytes: usize) -> String {
                 .ok()
         })
     };
-    let most = site
+    let most = deployment
         .stores
         .iter()
         .filter_map(|it| peak(it.process.pid()?))
@@ -212,40 +214,43 @@ async fn large(site: &Site, megabytes: usize) -> String {
     )
 }
 
-async fn repair(site: &mut Site, items: usize) -> String {
-    site.shell(
-        &format!(
-            "mkdir many; head -c {} /dev/urandom | split -a 5 -b 4096 - many/",
-            items * 4_096
-        ),
-        0,
-    )
-    .await;
+async fn repair(deployment: &mut Deployment, items: usize) -> String {
+    deployment
+        .shell(
+            &format!(
+                "mkdir many; head -c {} /dev/urandom | split -a 5 -b 4096 - many/",
+                items * 4_096
+            ),
+            0,
+        )
+        .await;
     let began = Instant::now();
-    site.says(&["copies", "adopt", "many", "--service", FILES], 0)
+    deployment
+        .says(&["copies", "adopt", "many", "--service", FILES], 0)
         .await;
     let adopted = began.elapsed().as_secs_f64();
-    let old = site.whole(FILES).await.holders;
-    let store = &mut site.stores[0];
+    let old = deployment.whole(FILES).await.holders;
+    let store = &mut deployment.stores[0];
     store.process.kill().expect("it ran");
     store.new_disk();
     store.process.start().expect("it starts");
-    let (began, copies) = (Instant::now(), site.copies(FILES));
-    site.wait("the ledger sees the new disk", async || {
-        let status = copies
-            .status(tenure_client::Consistency::Linearizable)
-            .await
-            .map_err(|why| why.to_string())?;
-        status
-            .holders
-            .iter()
-            .zip(&old)
-            .any(|(now, was)| now.directory != was.directory)
-            .then_some(())
-            .ok_or_else(String::new)
-    })
-    .await;
-    site.whole(FILES).await;
+    let (began, copies) = (Instant::now(), deployment.copies(FILES));
+    deployment
+        .wait("the ledger sees the new disk", async || {
+            let status = copies
+                .status(tenure_client::Consistency::Linearizable)
+                .await
+                .map_err(|why| why.to_string())?;
+            status
+                .holders
+                .iter()
+                .zip(&old)
+                .any(|(now, was)| now.directory != was.directory)
+                .then_some(())
+                .ok_or_else(String::new)
+        })
+        .await;
+    deployment.whole(FILES).await;
     format!(
         "{items} files of 4 KiB: adopted in {adopted:.1} s; a new disk has them all after {:.1} s",
         began.elapsed().as_secs_f64()

@@ -27,11 +27,11 @@ use crate::tenure::{self, Tenure};
 const FOLLOW_WITHIN: Duration = Duration::from_secs(20);
 
 const METHOD: &str = "Each client sends SET and WAIT 1 100, then pauses for 10 ms. All four write through the same faults.\n\
-    The systems run one after the other. Each fault has its own sites. Only Sentinel's sites run at the same time.\n\
+    The systems run one after the other. Each fault has its own deployments. Only Sentinel's deployments run at the same time.\n\
     Gap: the longest time between two acknowledged writes in one round, in ms. Lost: acknowledged, and missing afterwards.\n\
     A stopped primary wakes when all clients have left it, or after 20 s.\n";
 
-/// What each library saw in each round of one site, and the error that ended the rounds early.
+/// What each library saw in each round of one data centre, and the error that ended the rounds early.
 type Rounds = (Vec<Vec<Seen>>, Option<Error>);
 
 /// Runs all rounds and returns the report.
@@ -39,25 +39,24 @@ pub async fn run(context: &Context<'_>) -> Result<String, Error> {
     let options = context.options;
     let (mut text, mut rows) = (METHOD.to_owned(), Vec::new());
     for setup in options.setups() {
-        let (settings, sites) = match setup {
+        let (settings, deployments) = match setup {
             Setup::Sentinel { down_after } => (
                 sentinel::describe(options, down_after),
-                options.sentinel_sites.min(options.rounds),
+                options.sentinel_deployments.min(options.rounds),
             ),
             Setup::Valkey { .. } => continue,
             Setup::Tenure | Setup::Secure { .. } => (tenure::describe(options)?, 1),
         };
         text += &format!(
-            "{}: {settings}; {sites} site(s) for each fault\n",
+            "{}: {settings}; {deployments} deployment(s) for each fault\n",
             setup.name()
         );
         let of_fault = |fault| {
-            try_join_all(
-                (0..sites)
-                    .map(move |at| site(context, setup, fault, (options.rounds + at) / sites)),
-            )
+            try_join_all((0..deployments).map(move |at| {
+                deployment(context, setup, fault, (options.rounds + at) / deployments)
+            }))
         };
-        // Sentinel's sites mostly wait, so they run in parallel. Tenure's sites would compete for the CPU.
+        // Sentinel's deployments mostly wait, so they run in parallel. Tenure's deployments would compete for the CPU.
         let at_once = if setup == Setup::Tenure {
             1
         } else {
@@ -67,12 +66,15 @@ pub async fn run(context: &Context<'_>) -> Result<String, Error> {
             .map(of_fault)
             .buffered(at_once);
         let all: Vec<_> = all.try_collect().await?;
-        for (fault, sites) in options.faults().into_iter().zip(all) {
-            for error in sites.iter().filter_map(|it| it.1.as_ref()) {
-                text += &format!("{}: {fault}: a site ended early: {error}\n", setup.name());
+        for (fault, deployments) in options.faults().into_iter().zip(all) {
+            for error in deployments.iter().filter_map(|it| it.1.as_ref()) {
+                text += &format!(
+                    "{}: {fault}: a deployment ended early: {error}\n",
+                    setup.name()
+                );
             }
             for (at, (library, ..)) in USUAL.iter().enumerate() {
-                let seen: Vec<&Seen> = sites
+                let seen: Vec<&Seen> = deployments
                     .iter()
                     .flat_map(|it| &it.0)
                     .map(|round| &round[at])
@@ -118,7 +120,7 @@ fn row(title: String, seen: &[&Seen]) -> (Vec<String>, String) {
     (row, errors)
 }
 
-async fn site(
+async fn deployment(
     context: &Context<'_>,
     setup: Setup,
     fault: Fault,

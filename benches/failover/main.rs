@@ -29,10 +29,10 @@ use tempfile::TempDir;
 use tenure_benches::group::Group;
 use tenure_benches::run::bounded;
 use testkit::Error;
+use testkit::deployment::NODES;
 use testkit::failover::network::{self, Network};
 use testkit::mariadb::server::Mariadb;
 use testkit::redis::Redis;
-use testkit::site::NODES;
 
 use crate::context::Context;
 use crate::options::{Fault, Namespaces, Options, StoreKind};

@@ -17,9 +17,9 @@ pub struct Options {
     /// Measure redis-py, ioredis, node-redis and redis-rs in their Sentinel mode.
     #[arg(long, conflicts_with_all = ["store", "json", "svg", "tls", "strangers"])]
     pub clients: bool,
-    /// With --clients: share the rounds of each fault among this many sites, because Sentinel's rounds are slow.
+    /// With --clients: share the rounds of each fault among this many deployments, because Sentinel's rounds are slow.
     #[arg(long, value_name = "N", default_value_t = 2)]
-    pub sentinel_sites: u32,
+    pub sentinel_deployments: u32,
     /// The redis-server program: a name looked up in PATH, or a path.
     #[arg(long, value_name = "PATH", default_value = "redis-server")]
     pub redis_server: PathBuf,

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use redis::RedisError;
 use testkit::Error;
+use testkit::deployment::NODES;
 use testkit::failover::follower::Follower;
 use testkit::launcher::Launcher;
 use testkit::process::{self, Process, ProcessError};
 use testkit::redis::apps::NAME;
 use testkit::redis::{Redis, link};
-use testkit::site::NODES;
 use testkit::store::Store as _;
 use tokio::time::Instant;
 

@@ -8,12 +8,12 @@ use tenure_core::decision::{Fact, LeaseLimit};
 use tenure_core::{Command, Millis, Note, Policy, Receipt};
 use testkit::Error;
 use testkit::cluster::{self, Access, Cluster};
+use testkit::deployment::processes::Deployment;
+use testkit::deployment::{NODES, SERVERS, operator};
 use testkit::failover::follower::Follower;
 use testkit::launcher::Launcher;
 use testkit::process::Process;
 use testkit::redis::apps::sentinel_tables;
-use testkit::site::processes::Site;
-use testkit::site::{NODES, SERVERS, operator};
 
 use crate::context::Context;
 use crate::options::Options;
@@ -36,11 +36,11 @@ pub fn describe(options: &Options) -> Result<String, Error> {
 pub struct Tenure<S> {
     /// The addresses that answer the Sentinel protocol. Empty without `--clients`.
     sentinels: Vec<SocketAddr>,
-    site: Site<S>,
+    deployment: Deployment<S>,
 }
 
 impl<S: Measured> Tenure<S> {
-    /// Starts all processes with empty data, and waits until the site has settled.
+    /// Starts all processes with empty data, and waits until the deployment has settled.
     pub async fn start(
         context: &Context<'_>,
         launcher: &Launcher,
@@ -60,14 +60,17 @@ impl<S: Measured> Tenure<S> {
             tables,
             ..cluster::Options::on(&hubs).measuring(tenure, launcher)
         };
-        let site = Site::start(
+        let deployment = Deployment::start(
             Cluster::start(options).await?,
             &network.hosts,
             stores,
             SETTLE,
         )
         .await?;
-        let mut stack = Self { sentinels, site };
+        let mut stack = Self {
+            sentinels,
+            deployment,
+        };
         let primary = stack.settled().await?;
         S::prepare(stack.store(primary).address()).await?;
         if let Some(outage_ms) = context.options.outage_ms {
@@ -82,11 +85,11 @@ impl<S: Measured> Tenure<S> {
 
     /// Every address at which a server or an agent listens.
     pub fn ports(&self) -> Result<Vec<SocketAddr>, Error> {
-        self.site.cluster.ports()
+        self.deployment.cluster.ports()
     }
 
     async fn aim_at(&self, outage: Millis) -> Result<(), String> {
-        let (client, name) = (&self.site.client, self.site.service());
+        let (client, name) = (&self.deployment.client, self.deployment.service());
         let service = operator::resolve(client, &name).await?.service;
         let (expected, mut policy) = (service.modified, service.policy);
         if let Policy::Primary(policy) = &mut policy {
@@ -107,7 +110,12 @@ impl<S: Measured> Tenure<S> {
 
     /// What the leader says about the objective. Fails while the leader measures a node, or a longer lease still runs.
     async fn objective(&self) -> Result<Option<String>, String> {
-        let explained = self.site.client.admin().explain(&self.site.service()).await;
+        let explained = self
+            .deployment
+            .client
+            .admin()
+            .explain(&self.deployment.service())
+            .await;
         let facts = explained.map_err(|error| error.to_string())?.1.facts;
         let (mut verdict, mut leases) = (None, Vec::new());
         if Fact::lease_is_shrinking(&facts) {
@@ -129,8 +137,8 @@ impl<S: Measured> Tenure<S> {
 
     /// The epoch of the service, and the term of the servers.
     pub async fn epoch_and_term(&self) -> Result<(u64, u64), Error> {
-        let client = &self.site.client;
-        let resolved = operator::resolve(client, &self.site.service())
+        let client = &self.deployment.client;
+        let resolved = operator::resolve(client, &self.deployment.service())
             .await
             .map_err(Error::Refused)?;
         let status = client.admin().status(Consistency::Linearizable).await;
@@ -143,7 +151,7 @@ impl<S: Measured> Stack for Tenure<S> {
     type Store = S;
 
     fn store(&mut self, node: usize) -> &mut S {
-        self.site.store(node)
+        self.deployment.store(node)
     }
 
     fn sentinels(&self) -> &[SocketAddr] {
@@ -151,17 +159,17 @@ impl<S: Measured> Stack for Tenure<S> {
     }
 
     fn agent(&self, node: usize) -> Option<&Process> {
-        Some(&self.site.nodes[node].agent)
+        Some(&self.deployment.nodes[node].agent)
     }
 
     async fn server(&mut self) -> Result<&mut Process, Error> {
-        let leader = self.site.leader().await?;
-        Ok(self.site.cluster.process(leader))
+        let leader = self.deployment.leader().await?;
+        Ok(self.deployment.cluster.process(leader))
     }
 
     async fn term(&self) -> Option<u64> {
         let status = self
-            .site
+            .deployment
             .client
             .admin()
             .status(tenure_client::Consistency::Linearizable)
@@ -170,12 +178,12 @@ impl<S: Measured> Stack for Tenure<S> {
     }
 
     async fn follow(&self) -> Result<Follower, Error> {
-        self.site.follow().await
+        self.deployment.follow().await
     }
 
     async fn settled(&mut self) -> Result<usize, Error> {
-        let primary = self.site.replicating().await;
-        self.site.cluster.check()?;
+        let primary = self.deployment.replicating().await;
+        self.deployment.cluster.check()?;
         primary
     }
 
@@ -185,15 +193,18 @@ impl<S: Measured> Stack for Tenure<S> {
 
     async fn switchover(&self) -> Result<(), Error> {
         let reason = Note::new("bench").unwrap_or_default();
-        let admin = self.site.client.admin();
-        match admin.switchover(&self.site.service(), None, reason).await {
+        let admin = self.deployment.client.admin();
+        match admin
+            .switchover(&self.deployment.service(), None, reason)
+            .await
+        {
             Err(error) if error.held().is_some() => Err(Error::Refused(error.to_string())),
             moved => moved.map(drop).map_err(Error::failed("the switchover")),
         }
     }
 
     async fn receipt(&self) -> Result<Option<Receipt>, Error> {
-        self.site.latest_receipt().await.map(Some)
+        self.deployment.latest_receipt().await.map(Some)
     }
 
     async fn remark(&self) -> Option<String> {
@@ -204,6 +215,6 @@ impl<S: Measured> Stack for Tenure<S> {
     }
 
     async fn stop(self) -> Result<(), Error> {
-        self.site.stop().await
+        self.deployment.stop().await
     }
 }

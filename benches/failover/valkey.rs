@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tenure_benches::run::version_of;
 use testkit::Error;
+use testkit::deployment::NODES;
 use testkit::failover::follower::{Follower, Named, tell};
 use testkit::launcher::Launcher;
 use testkit::process::Process;
 use testkit::redis::{Redis, link};
-use testkit::site::NODES;
 use testkit::store::Store as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -13,11 +13,11 @@ use tenure_benches::group::Group;
 use tenure_benches::run::bounded;
 
 use testkit::cluster::{self, Cluster};
+use testkit::deployment::processes::Deployment;
+use testkit::deployment::{NODES, SERVERS, config};
 use testkit::failover::network::Host;
 use testkit::launcher::Launcher;
 use testkit::redis::{PROGRAM, Redis, link};
-use testkit::site::processes::Site;
-use testkit::site::{NODES, SERVERS, config};
 use testkit::store::Store as _;
 use testkit::wait::Wait;
 use testkit::{Error, tools};
@@ -64,17 +64,17 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let stores = Redis::start_on(&launcher, redis, &hosts, Redis::SERVICE, roomy).await?;
     let cluster =
         Cluster::start(cluster::Options::servers(SERVERS).measuring(tenure, &launcher)).await?;
-    let mut site = Site::start(cluster, &hosts, vec![stores], WAIT).await?;
-    let primary = site.replicating().await?;
-    let direct = site.store(primary).address();
+    let mut deployment = Deployment::start(cluster, &hosts, vec![stores], WAIT).await?;
+    let primary = deployment.replicating().await?;
+    let direct = deployment.store(primary).address();
 
     let (local, other) = (host.free_address()?, host.free_address()?);
     let durable = host.free_address()?;
     let [first, second] = [durable, local].map(|it| config::proxy(it, Redis::SERVICE, "primary"));
     let table =
         format!("{first}connections_max = 11000\n{second}durable = false\nconnections_max = 400\n");
-    let app = site.cluster.agent_config(host, NODES + 1)?;
-    let agent = site.cluster.start_agent(host, &app, &table).await?;
+    let app = deployment.cluster.agent_config(host, NODES + 1)?;
+    let agent = deployment.cluster.start_agent(host, &app, &table).await?;
     let single = host.free_address()?;
     let program = tools::find("haproxy").unwrap_or_else(|| "haproxy".into());
     let haproxy = |name, global, address| {
@@ -105,5 +105,5 @@ async fn bench(options: &Options) -> Result<(), Error> {
     let memory = memory::measure(durable, agent.pid().unwrap_or(0), options.connections)?;
     let title = format!("redis-benchmark, medians of {} turns", options.turns);
     let _closed = writeln!(std::io::stdout(), "{title}\n{speed}\n{memory}");
-    site.stop().await
+    deployment.stop().await
 }

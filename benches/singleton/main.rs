@@ -12,10 +12,10 @@ use tenure_benches::{group::Group, run::bounded, run::version_of, summary};
 use tenure_core::{Millis, Policy, PrimaryPolicy};
 use testkit::Error;
 use testkit::cluster::{self, Cluster};
+use testkit::deployment::operator;
 use testkit::failover::network::{Network, enter_new};
 use testkit::launcher::Launcher;
 use testkit::process::Process;
-use testkit::site::operator;
 use testkit::wait::Wait;
 
 const WAIT: Wait = Wait::seconds(60).every_ms(1);

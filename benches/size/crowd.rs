@@ -15,8 +15,8 @@ use testkit::failover::network::Host;
 use testkit::launcher::Launcher;
 use testkit::process::Process;
 
+use crate::deployment::{Deployment, WAIT, add_instance, client, name};
 use crate::member::LightMember;
-use crate::site::{Site, WAIT, add_instance, client, name};
 use crate::{Options, say};
 
 /// The number of agents in one child process. The same limit applies to watchers.
@@ -40,13 +40,13 @@ fn service_of(agent: usize) -> ServiceName {
 impl Crowd {
     /// Returns once each agent has a grant and each watcher has its snapshot. `own` is this program.
     pub async fn start(
-        site: &mut Site,
+        deployment: &mut Deployment,
         launcher: &Launcher,
         own: &Path,
         options: &Options,
     ) -> Result<Self, Error> {
         let mut commands = Vec::new();
-        for (agent, node) in site
+        for (agent, node) in deployment
             .add_nodes(options.agents)
             .await?
             .into_iter()
@@ -64,12 +64,12 @@ impl Crowd {
             }
             commands.push(add_instance(&service_of(agent), node));
         }
-        site.execute(commands).await?;
+        deployment.execute(commands).await?;
         let mut processes = Vec::new();
         for part in 0..options.agents.max(options.watchers).div_ceil(PER_PROCESS) {
             let mut args: Vec<_> = std::env::args().skip(1).collect();
             args.push(format!("--part={part}"));
-            args.extend(site.apis.iter().map(|api| format!("--server={api}")));
+            args.extend(deployment.apis.iter().map(|api| format!("--server={api}")));
             let mut process =
                 launcher.process(&Host::LOOPBACK, &format!("crowd-{part}"), own, args);
             process.start()?;

@@ -1,12 +1,12 @@
-//! Measures a large site: many agents, watchers, services and items at once, and a failover under that load.
+//! Measures a large deployment: many agents, watchers, services and items at once, and a failover under that load.
 //!
 //! The servers, the client library and the core's agent are the real ones. The stores are models that obey at
 //! once. The bench always stops its processes and removes its data.
 
 mod crowd;
+mod deployment;
 mod member;
 mod primaries;
-mod site;
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -24,14 +24,14 @@ use testkit::Error;
 use testkit::launcher::Launcher;
 
 use crate::crowd::Crowd;
+use crate::deployment::Deployment;
 use crate::primaries::Trio;
-use crate::site::Site;
 
 /// The allocator of the real agent.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Measure memory, CPU and failovers of a large site on this machine.
+/// Measure memory, CPU and failovers of a large deployment on this machine.
 ///
 /// Example: cargo xtask bench size --agents 5000 --slow-heartbeat-ms 3000
 #[derive(Debug, Parser)]
@@ -58,10 +58,10 @@ struct Options {
     /// The watchers' `watch_silence`. Each watcher gets three signs of progress in this time.
     #[arg(long, value_name = "SECONDS", default_value_t = 3)]
     watch_silence_s: u64,
-    /// Failovers of one service each: first alone, then in the full site.
+    /// Failovers of one service each: first alone, then in the full deployment.
     #[arg(long, default_value_t = 10)]
     rounds: usize,
-    /// Measure the idle site for this long.
+    /// Measure the idle deployment for this long.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
     /// The tenure program; by default the one beside this bench.
@@ -129,41 +129,41 @@ async fn bench(options: &Options) -> Result<(), Error> {
         .clone()
         .unwrap_or_else(|| own.with_file_name("tenure"));
     let launcher = Launcher::new(dir, Some(group.id()));
-    let mut site = Site::start(&launcher, &tenure, options.slow_heartbeat_ms).await?;
+    let mut deployment = Deployment::start(&launcher, &tenure, options.slow_heartbeat_ms).await?;
 
     let beyond = options.services + usize::from(options.per_node);
-    let alone = Trio::start(&mut site, beyond..beyond + options.rounds).await?;
+    let alone = Trio::start(&mut deployment, beyond..beyond + options.rounds).await?;
     say_times(
         "one primary exits, alone",
-        &alone.singly(&site, options.rounds).await?,
+        &alone.singly(&deployment, options.rounds).await?,
     );
 
-    let crowd = Crowd::start(&mut site, &launcher, &own, options).await?;
+    let crowd = Crowd::start(&mut deployment, &launcher, &own, options).await?;
     say(&format!(
         "idle with {} agents and {} watchers:",
         options.agents, options.watchers
     ));
-    site.idle(options.seconds, &crowd.processes).await?;
+    deployment.idle(options.seconds, &crowd.processes).await?;
 
-    site.add_items(options.items).await?;
+    deployment.add_items(options.items).await?;
     let (mut trios, per_node) = (Vec::new(), usize::from(options.per_node));
     for first in (0..options.services).step_by(per_node) {
-        trios.push(Trio::start(&mut site, first..first + per_node).await?);
+        trios.push(Trio::start(&mut deployment, first..first + per_node).await?);
     }
     let services = trios.len() * per_node;
     say(&format!(
         "idle with {services} services and {} items too:",
         options.items
     ));
-    site.idle(options.seconds, &crowd.processes).await?;
+    deployment.idle(options.seconds, &crowd.processes).await?;
 
     let mut caused = options.rounds;
     if let Some(first) = trios.first() {
-        let times = first.singly(&site, options.rounds).await?;
-        say_times("one primary exits, in the full site", &times);
+        let times = first.singly(&deployment, options.rounds).await?;
+        say_times("one primary exits, in the full deployment", &times);
         caused += times.len();
     }
-    let (changes, peers) = site.census().await?;
+    let (changes, peers) = deployment.census().await?;
     say(&format!(
         "at the end: {changes} failovers after {caused} faults, {peers} of {} peers healthy, {} watches interrupted",
         options.agents,

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use tenure_core::agent::Observed;
 use tenure_core::{Command, Epoch, Filter, NodeId, NodeRef, Note, Record, RecordKind, ServiceName};
 use testkit::Error;
-use testkit::site::operator::lossless_policy;
+use testkit::deployment::operator::lossless_policy;
 use tokio::sync::mpsc;
 
+use crate::deployment::{Deployment, WAIT, add_instance, name};
 use crate::member::LightMember;
-use crate::site::{Site, WAIT, add_instance, name};
 
 const FAILOVER_BOUND: Duration = Duration::from_secs(30);
 /// The pause before a fault. Otherwise the aftermath of the previous fault would count too.
@@ -25,9 +25,9 @@ pub struct Trio {
 
 impl Trio {
     /// Adds the nodes and the services with these numbers, and waits until all instances are in sync.
-    pub async fn start(site: &mut Site, numbers: Range<usize>) -> Result<Self, Error> {
+    pub async fn start(deployment: &mut Deployment, numbers: Range<usize>) -> Result<Self, Error> {
         let services: Vec<_> = numbers.map(|number| name("db", number)).collect();
-        let nodes = site.add_nodes(3).await?;
+        let nodes = deployment.add_nodes(3).await?;
         let (mut added, mut chosen) = (Vec::new(), Vec::new());
         for service in &services {
             added.push(Command::AddService {
@@ -43,22 +43,26 @@ impl Trio {
                 reason: Note::truncated("bench"),
             });
         }
-        site.execute(added).await?;
+        deployment.execute(added).await?;
         let mut faults = Vec::new();
         for node in &nodes {
             let (fault, suffered) = mpsc::unbounded_channel();
-            let member =
-                LightMember::start(&site.client, *node, services.clone(), Observed::Fenced);
+            let member = LightMember::start(
+                &deployment.client,
+                *node,
+                services.clone(),
+                Observed::Fenced,
+            );
             tokio::spawn(member.run(suffered));
             faults.push(fault);
         }
-        site.execute(chosen).await?;
+        deployment.execute(chosen).await?;
         let assignments = Filter {
             kinds: [RecordKind::Assignment].into(),
             services: services.iter().cloned().collect(),
         };
         let in_sync = async || {
-            let all = site
+            let all = deployment
                 .list(&assignments)
                 .await
                 .map_err(|error| error.to_string())?;
@@ -76,17 +80,21 @@ impl Trio {
     }
 
     /// Lets some primaries exit, one after the other. Returns the milliseconds of each failover.
-    pub async fn singly(&self, site: &Site, rounds: usize) -> Result<Vec<f64>, Error> {
+    pub async fn singly(&self, deployment: &Deployment, rounds: usize) -> Result<Vec<f64>, Error> {
         let mut times = Vec::new();
         for service in self.services.iter().take(rounds) {
-            times.push(self.fail_over(site, service).await?);
+            times.push(self.fail_over(deployment, service).await?);
         }
         Ok(times)
     }
 
     /// Lets one primary exit. Returns the milliseconds until a client knows that the new one serves.
-    async fn fail_over(&self, site: &Site, service: &ServiceName) -> Result<f64, Error> {
-        let follow = site.client.follow(service.clone()).await;
+    async fn fail_over(
+        &self,
+        deployment: &Deployment,
+        service: &ServiceName,
+    ) -> Result<f64, Error> {
+        let follow = deployment.client.follow(service.clone()).await;
         let mut follow = follow.map_err(Error::failed("following"))?;
         tokio::time::sleep(REST).await;
         if follow
@@ -94,7 +102,7 @@ impl Trio {
             .is_none_or(|it| it.member.node != self.first)
         {
             return Err(Error::Refused(
-                "a primary has stopped without a fault: the site is overloaded".to_owned(),
+                "a primary has stopped without a fault: the deployment is overloaded".to_owned(),
             ));
         }
         let began = Instant::now();

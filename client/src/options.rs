@@ -4,7 +4,7 @@ use crate::Error;
 use std::time::Duration;
 use tenure_core::Note;
 
-/// The options of a client. The defaults suit servers on the same site.
+/// The options of a client. The defaults suit servers in the same data centre.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Options {

@@ -31,7 +31,7 @@ impl fmt::Display for ControlLoss {
 
 /// The automation settings of the cluster.
 ///
-/// The defaults suit nodes of one site: round trips well below a millisecond, stalls well below half a
+/// The defaults suit nodes of one data centre: round trips well below a millisecond, stalls well below half a
 /// second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[rustfmt::skip]

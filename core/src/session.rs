@@ -1,6 +1,6 @@
 //! The messages between members and servers: members send heartbeats, and the leader answers with grants.
 //!
-//! A member sends the same heartbeat to every server. Only the peers of a large site skip the followers. Each
+//! A member sends the same heartbeat to every server. Only the peers of a large deployment skip the followers. Each
 //! message has the complete state. So a lost one costs a little time but no information. No message is written to
 //! the log.
 

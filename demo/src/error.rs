@@ -13,7 +13,7 @@ pub enum Error {
         /// The system's error.
         why: io::Error,
     },
-    /// A process ended before the site was ready.
+    /// A process ended before the deployment was ready.
     #[error("{name} did not start; the end of its log:\n{log}")]
     NotStarted {
         /// The process.
@@ -21,7 +21,7 @@ pub enum Error {
         /// The last lines of its log.
         log: String,
     },
-    /// The site did not reach a state in time.
+    /// The deployment did not reach a state in time.
     #[error("waited {} s for {what}; last seen: {last}. Is this machine very busy?", within.as_secs())]
     Late {
         /// The state.

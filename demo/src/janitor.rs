@@ -1,6 +1,6 @@
 //! The janitor cleans up after the demo. It is a process of its own, because a demo that gets SIGKILL can do nothing.
 //!
-//! All processes of the site are in the janitor's process group. The janitor's stdin is a pipe from the demo, and the
+//! All processes of the deployment are in the janitor's process group. The janitor's stdin is a pipe from the demo, and the
 //! system closes that pipe when the demo ends for any reason.
 
 use crate::{Error, handle, say};
@@ -23,9 +23,9 @@ const ENDED_WITHIN: Duration = Duration::from_secs(10);
 /// The demo's handle of its janitor.
 pub struct Janitor {
     child: Child,
-    /// The process group that every process of the site must join.
+    /// The process group that every process of the deployment must join.
     pub group: i32,
-    /// The directory for all files of the site.
+    /// The directory for all files of the deployment.
     pub directory: PathBuf,
 }
 

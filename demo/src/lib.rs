@@ -1,15 +1,15 @@
-//! `tenure dev`: a small site on this machine. The demo kills the site's primary under load, and shows what happened.
-//! Then the site stays up to be played with.
+//! `tenure dev`: a small deployment on this machine. The demo kills the deployment's primary under load, and shows what happened.
+//! Then the deployment stays up to be played with.
 //!
 //! The demo uses what users have: the client library, and the program `tenure`. Every server,
 //! agent and store is a process of its own, so that a person can kill it.
 
+mod deployment;
 mod error;
 mod janitor;
 mod line;
 mod processes;
 mod show;
-mod site;
 mod stand_in;
 mod writer;
 
@@ -22,7 +22,7 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 This starts three servers, three nodes with a store, and a writer. It kills the primary, and shows the receipt
-and the writer's gap. Then the site stays up to be played with. Ctrl-C stops everything and removes the data.
+and the writer's gap. Then the deployment stays up to be played with. Ctrl-C stops everything and removes the data.
 
 The store is redis-server if that is on PATH. Otherwise a small built-in store stands in for it.
 
@@ -79,19 +79,19 @@ impl DemoProcess {
 /// Runs the demo until SIGINT, SIGTERM or SIGHUP. The running program must be `tenure`, which the demo starts again.
 ///
 /// # Errors
-/// The site does not come up, or its first failover fails. No process and no file is left then either.
+/// The deployment does not come up, or its first failover fails. No process and no file is left then either.
 pub async fn run(options: DemoOptions) -> Result<(), Error> {
     let mut interrupt = handle(SignalKind::interrupt())?;
     let mut terminate = handle(SignalKind::terminate())?;
     let mut hangup = handle(SignalKind::hangup())?;
-    let mut site = site::Site::prepare(&options).await?;
+    let mut deployment = deployment::Deployment::prepare(&options).await?;
     let shown = tokio::select! {
-        failed = show::run(&mut site) => failed.map(drop),
+        failed = show::run(&mut deployment) => failed.map(drop),
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),
         _ = hangup.recv() => Ok(()),
     };
-    let stopped = site.processes.stop().await;
+    let stopped = deployment.processes.stop().await;
     shown.and(stopped)?;
     say("\nStopped. The data is removed.");
     Ok(())
@@ -105,6 +105,6 @@ fn handle(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Error> {
 /// Prints a text and the end of its line.
 fn say(text: &str) {
     use std::io::Write as _;
-    // The site is of use without its output, and must still be cleaned up when the terminal is gone.
+    // The deployment is of use without its output, and must still be cleaned up when the terminal is gone.
     let _unread = writeln!(std::io::stdout().lock(), "{text}");
 }

@@ -1,4 +1,4 @@
-//! Starts the processes of the site. It starts each one again after it has ended, as a service manager would.
+//! Starts the processes of the deployment. It starts each one again after it has ended, as a service manager would.
 
 use crate::{Error, janitor::Janitor, say};
 use std::{
@@ -23,7 +23,7 @@ const LINES_TOLD: usize = 8;
 /// The id of each process by its name. None while the process is away.
 type Pids = BTreeMap<String, Option<u32>>;
 
-/// All processes of the site.
+/// All processes of the deployment.
 pub struct Processes {
     janitor: Janitor,
     pids: watch::Sender<Pids>,
@@ -43,12 +43,12 @@ impl Processes {
         })
     }
 
-    /// The directory for all files of the site.
+    /// The directory for all files of the deployment.
     pub fn directory(&self) -> &Path {
         &self.janitor.directory
     }
 
-    /// Starts a process in the site's directory. It logs to `NAME.log` there.
+    /// Starts a process in the deployment's directory. It logs to `NAME.log` there.
     pub fn start(&mut self, name: &str, program: &Path, words: &[&str]) -> Result<(), Error> {
         let mut command = Command::new(program);
         command

@@ -1,8 +1,9 @@
-//! What the demo does and says: it starts the site, kills the primary, and then reports what a person does to the site.
+//! What the demo does and says: it starts the deployment, kills the primary, and then reports what a person does to the deployment.
 
 use crate::{
-    Error, say,
-    site::{Site, THREE, on_path},
+    Error,
+    deployment::{Deployment, THREE, on_path},
+    say,
     writer::{KEY, WriteGap, Writer},
 };
 use rustix::process::{Pid, Signal, kill_process};
@@ -25,27 +26,27 @@ const STEP_WITHIN: Duration = Duration::from_secs(60);
 const WRITES_BEFORE: u64 = 300;
 
 /// Runs until an error, or until the future is dropped.
-pub async fn run(site: &mut Site) -> Result<Infallible, Error> {
+pub async fn run(deployment: &mut Deployment) -> Result<Infallible, Error> {
     say(
         "Starting three servers, the nodes db-1 to db-3 and storage-1 to storage-3, and the node app-1 with a proxy.",
     );
-    say(&match &site.redis {
+    say(&match &deployment.redis {
         Some(redis) => format!("Each db node runs a real Redis, {}.", redis.display()),
         None => "Each db node runs a stand-in for Redis: a toy store that is built into this demo.\n\
                  The failovers are real. With redis-server on PATH, and without --no-redis, the store is real too."
             .to_owned(),
     });
-    site.start()?;
+    deployment.start()?;
     let options = Options::default()
         .with_actor("tenure dev".to_owned())
         .with_deadline(STEP_WITHIN);
-    let client = Client::new(site.servers(), options)?;
-    let show = Show { site, client };
+    let client = Client::new(deployment.servers(), options)?;
+    let show = Show { deployment, client };
     let mut writer = tokio::select! {
         writer = show.set_up() => writer?,
-        failed = site.processes.first_end() => return Err(failed),
+        failed = deployment.processes.first_end() => return Err(failed),
     };
-    let mut follow = show.client.follow(site.service.clone()).await?;
+    let mut follow = show.client.follow(deployment.service.clone()).await?;
     let primary = show.fail_over(&mut follow, &mut writer).await?;
     show.store().await?;
     show.invite(&primary).await?;
@@ -53,14 +54,14 @@ pub async fn run(site: &mut Site) -> Result<Infallible, Error> {
 }
 
 struct Show<'a> {
-    site: &'a Site,
+    deployment: &'a Deployment,
     client: Client,
 }
 
 impl Show<'_> {
     /// Adds the service, makes db-1 its first primary, and starts the writer. The agents add their nodes and instances.
     async fn set_up(&self) -> Result<Writer, Error> {
-        let (admin, service) = (self.client.admin(), &self.site.service);
+        let (admin, service) = (self.client.admin(), &self.deployment.service);
         let policy = Policy::Primary(PrimaryPolicy {
             replicas: 2,
             // With the usual minute, the leader would hold the failover after a person's first kill.
@@ -76,7 +77,12 @@ impl Show<'_> {
             Ok(())
         })
         .await?;
-        for name in self.site.holders.iter().flat_map(|it| ServiceName::new(it)) {
+        for name in self
+            .deployment
+            .holders
+            .iter()
+            .flat_map(|it| ServiceName::new(it))
+        {
             let policy = Policy::Copies(CopiesPolicy::default());
             until("the servers", async || {
                 if self
@@ -106,8 +112,8 @@ impl Show<'_> {
         })
         .await?;
         self.settled().await?;
-        let waits = self.site.redis.is_none();
-        let mut writer = Writer::start(self.site.ports.proxy(), waits);
+        let waits = self.deployment.redis.is_none();
+        let mut writer = Writer::start(self.deployment.ports.proxy(), waits);
         say(match waits {
             true => {
                 "A writer writes through the proxy. It counts a write once a replica has it (WAIT 1)."
@@ -123,7 +129,7 @@ impl Show<'_> {
 
     async fn resolve(&self) -> Result<Resolved, String> {
         let read = self.client.discovery();
-        let resolved = read.resolve(&self.site.service, Consistency::Linearizable);
+        let resolved = read.resolve(&self.deployment.service, Consistency::Linearizable);
         resolved.await.map_err(|why| why.to_string())
     }
 
@@ -147,7 +153,7 @@ impl Show<'_> {
                 primary.report.role == Some((InstanceRole::Primary, it.epoch))
                     && it.in_sync.len() == THREE.len()
             });
-            let explained = self.client.admin().explain(&self.site.service).await;
+            let explained = self.client.admin().explain(&self.deployment.service).await;
             let decision = explained.map_err(|why| why.to_string())?.1.decision;
             match decision {
                 Err(hold) if serves && hold.kind() == HoldCode::Nothing => Ok(()),
@@ -176,7 +182,8 @@ impl Show<'_> {
         let new = within("a new primary", next).await?;
         // `status` warns until a person has seen a failover.
         let ops = self.client.ops();
-        ops.acknowledge(&self.site.service, Some(new.epoch)).await?;
+        ops.acknowledge(&self.deployment.service, Some(new.epoch))
+            .await?;
         self.show_receipt(new.epoch).await;
         say(&format!(
             "The receipt's times are the leader's. They count from the last heartbeat of {node}, before the kill.\n"
@@ -194,9 +201,9 @@ impl Show<'_> {
 
     /// Stores a file, and pushes a repository, as a person would.
     async fn store(&self) -> Result<(), Error> {
-        let site = self.site;
-        site.write("hello.txt", "Three nodes have a copy of this.\n")?;
-        for driver in &site.holders {
+        let deployment = self.deployment;
+        deployment.write("hello.txt", "Three nodes have a copy of this.\n")?;
+        for driver in &deployment.holders {
             let name = ServiceName::new(driver).expect("a valid name");
             until("three holders", async || {
                 let now = self
@@ -223,12 +230,12 @@ impl Show<'_> {
             };
             let ran = Command::new("/bin/sh")
                 .args(["-c", script])
-                .arg(&site.tenure)
+                .arg(&deployment.tenure)
                 .args([
-                    site.servers().join(","),
-                    site.ports.holder(1, driver).to_string(),
+                    deployment.servers().join(","),
+                    deployment.ports.holder(1, driver).to_string(),
                 ])
-                .current_dir(site.processes.directory())
+                .current_dir(deployment.processes.directory())
                 .env_clear()
                 .envs(std::env::var_os("PATH").map(|it| ("PATH", it)))
                 .envs(["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|it| (it, "demo")))
@@ -240,7 +247,7 @@ impl Show<'_> {
             });
             ran.map_err(Error::system(format!("store an item of {name}")))?;
         }
-        say(match site.holders.len() {
+        say(match deployment.holders.len() {
             1 => "The storage nodes have three copies of the file hello.txt.",
             _ => {
                 "The storage nodes have three copies of the file hello.txt, and of the repository hello.git."
@@ -251,12 +258,13 @@ impl Show<'_> {
 
     /// The node of a primary, and the process of its store.
     fn process(&self, primary: &Primary) -> (String, Option<u32>) {
-        let site = self.site;
-        let is_it = |node: &u16| site.ports.store(*node).to_string() == primary.endpoint.as_str();
+        let deployment = self.deployment;
+        let is_it =
+            |node: &u16| deployment.ports.store(*node).to_string() == primary.endpoint.as_str();
         match THREE.into_iter().find(is_it) {
             Some(node) => (
                 format!("db-{node}"),
-                site.processes.pid(&site.store_name(node)),
+                deployment.processes.pid(&deployment.store_name(node)),
             ),
             None => (primary.endpoint.to_string(), None),
         }
@@ -266,7 +274,7 @@ impl Show<'_> {
     async fn show_receipt(&self, epoch: Epoch) {
         let complete = until("the receipt", async || {
             let read = self.client.admin();
-            let read = read.receipts(Some(&self.site.service), 1).await;
+            let read = read.receipts(Some(&self.deployment.service), 1).await;
             let (_, latest) = read.map_err(|why| why.to_string())?;
             // A primary that a person named by hand has no receipt to wait for.
             let mut own = latest.iter().filter(|it| it.epoch == epoch);
@@ -286,10 +294,10 @@ impl Show<'_> {
 
     /// Runs a command of `tenure` on the service, and returns all that it prints.
     async fn tenure(&self, words: &[&str]) -> String {
-        let ran = Command::new(&self.site.tenure)
+        let ran = Command::new(&self.deployment.tenure)
             .args(words)
-            .arg(self.site.service.as_str())
-            .args(["--server", &self.site.servers().join(",")])
+            .arg(self.deployment.service.as_str())
+            .args(["--server", &self.deployment.servers().join(",")])
             .env_remove("TENURE_LOGIN")
             .kill_on_drop(true)
             .output();
@@ -297,30 +305,30 @@ impl Show<'_> {
             Ok(it) => String::from_utf8_lossy(&[it.stdout, it.stderr].concat())
                 .trim_end()
                 .to_owned(),
-            Err(why) => format!("cannot run {}: {why}", self.site.tenure.display()),
+            Err(why) => format!("cannot run {}: {why}", self.deployment.tenure.display()),
         }
     }
 
     /// Prints the addresses, and the commands to try.
     async fn invite(&self, primary: &Primary) -> Result<(), Error> {
-        let Site { service, ports, .. } = self.site;
+        let Deployment { service, ports, .. } = self.deployment;
         let (api, proxy, sentinel) = (ports.api(1), ports.proxy(), ports.sentinel(1));
-        let speaks = match self.site.redis {
+        let speaks = match self.deployment.redis {
             Some(_) => "",
             None => "; the stand-in knows only PING, GET, SET and WAIT",
         };
         say(&format!(
-            "\nThe site stays up until Ctrl-C.\n  \
+            "\nThe deployment stays up until Ctrl-C.\n  \
              page      http://{api}\n  \
              proxy     {proxy} leads to the primary{speaks}\n  \
              Sentinel  {sentinel} names the primary of \"{service}\"\n  \
              logs      {}\n\nTry these in a second terminal:",
-            self.site.processes.directory().display()
+            self.deployment.processes.directory().display()
         ));
         // Without `--server`, a command would go to the real cluster if this machine has a login of one.
         let tenure = format!(
             "{} --server {api}",
-            quoted(&self.site.tenure.to_string_lossy())
+            quoted(&self.deployment.tenure.to_string_lossy())
         );
         let (node, pid) = self.process(primary);
         let mut lines = vec![
@@ -331,10 +339,10 @@ impl Show<'_> {
         ];
         lines.push(format!("{tenure} copies status"));
         lines.push(format!("{tenure} copies get hello.txt - --service files"));
-        if self.site.holders.contains(&"git") {
+        if self.deployment.holders.contains(&"git") {
             let into = quoted(
                 &self
-                    .site
+                    .deployment
                     .processes
                     .directory()
                     .join("clone")
@@ -359,7 +367,10 @@ impl Show<'_> {
             .status(Consistency::Linearizable)
             .await?;
         lines.extend(status.leader.and_then(|leader| {
-            let pid = self.site.processes.pid(&format!("server-{}", leader.0))?;
+            let pid = self
+                .deployment
+                .processes
+                .pid(&format!("server-{}", leader.0))?;
             Some(format!("kill -9 {pid}   # server {}, now leader", leader.0))
         }));
         say(&format!("  {}\n", lines.join("\n  ")));
@@ -383,7 +394,7 @@ impl Show<'_> {
                         say(&format!("{node} is primary now. To kill its store: kill -9 {pid}"));
                     }
                 }
-                // A person may allow loss, or kill every store. The site stays up then.
+                // A person may allow loss, or kill every store. The deployment stays up then.
                 Some(gap) = writer.gaps.recv() => {
                     say(&checked(gap).unwrap_or_else(|lost| format!("LOST: {lost}")));
                 }

@@ -78,7 +78,7 @@ pub(crate) struct Retention {
 /// The valid configuration of one server.
 ///
 /// ```toml
-/// cluster = "site-1"
+/// cluster = "prod-1"
 /// server = 1
 /// data_dir = "/var/lib/tenure"
 ///

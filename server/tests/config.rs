@@ -6,7 +6,7 @@ use std::path::Path;
 use tenure_server::ServerConfig;
 
 const GOOD: &str = r#"
-cluster = "site-1"
+cluster = "prod-1"
 server = 1
 data_dir = "data"
 join = false
@@ -38,15 +38,15 @@ fn parse(text: &str) -> Result<ServerConfig, String> {
 #[test]
 fn the_example_is_accepted() {
     let config = parse(GOOD).expect("valid");
-    assert_eq!(config.cluster(), "site-1");
+    assert_eq!(config.cluster(), "prod-1");
 }
 
 /// Each mistake: the text in the example, its replacement, and the expected error.
 const MISTAKES: &[(&str, &str, &str)] = &[
     (
-        "cluster = \"site-1\"",
-        "cluster = \"Site 1\"",
-        "cluster = \"Site 1\"",
+        "cluster = \"prod-1\"",
+        "cluster = \"Deployment 1\"",
+        "cluster = \"Deployment 1\"",
     ),
     (
         "server = 1",
@@ -125,7 +125,7 @@ fn each_mistake_is_named_with_its_key_and_value() {
 #[test]
 fn a_wildcard_address_needs_an_advertised_address() {
     let text = r#"
-cluster = "site-1"
+cluster = "prod-1"
 server = 4
 data_dir = "data"
 join = true

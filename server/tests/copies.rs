@@ -4,7 +4,9 @@
 use crate::support;
 
 use support::Cluster;
-use support::site::{SERVICE, copies, copies_at, locate, place, policy, reports, site, sum, wrote};
+use support::deployment::{
+    SERVICE, copies, copies_at, deployment, locate, place, policy, reports, sum, wrote,
+};
 use tenure_proto::refusal::refusal;
 use tenure_proto::v1::{self, refusal::Reason};
 use tonic::Status;
@@ -16,7 +18,7 @@ fn reason(status: &Status) -> Reason {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_server_locates_placed_and_written_items() {
     let cluster = Cluster::formed(3).await;
-    let _members = site(&cluster, 5, policy(3, 0)).await;
+    let _members = deployment(&cluster, 5, policy(3, 0)).await;
     let mut leader = copies(&cluster).await;
     let placed = leader.place(place(&["a", "b", "c"])).await.expect("placed");
     let placed = placed.into_inner();
@@ -71,7 +73,7 @@ async fn every_server_locates_placed_and_written_items() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_items_are_refused_one_by_one_and_requests_are_bounded() {
     let cluster = Cluster::formed(3).await;
-    let _members = site(&cluster, 4, policy(3, 0)).await;
+    let _members = deployment(&cluster, 4, policy(3, 0)).await;
     let mut leader = copies(&cluster).await;
     let placed = leader.place(place(&["a", "", "b"])).await.expect("placed");
     let placed = placed.into_inner().items;

@@ -7,7 +7,7 @@ use tenure_garble::garbled_text;
 use tenure_server::ServerConfig;
 
 const RIGHT: &str = r#"
-cluster = "site-1"
+cluster = "prod-1"
 server = 1
 data_dir = "/nonexistent/tenure"
 
@@ -46,7 +46,7 @@ fn the_configuration_is_valid_before_garbling() {
     let taken = ServerConfig::parse(Path::new("server.toml"), RIGHT);
     assert_eq!(
         taken.map(|it| it.cluster().to_owned()).ok().as_deref(),
-        Some("site-1")
+        Some("prod-1")
     );
 }
 

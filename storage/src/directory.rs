@@ -264,7 +264,7 @@ mod tests {
 
     fn mine() -> DirectoryOwner {
         DirectoryOwner {
-            cluster: "site-1".into(),
+            cluster: "prod-1".into(),
             server: 3,
         }
     }
@@ -350,7 +350,7 @@ mod tests {
             (
                 "server",
                 DirectoryOwner {
-                    cluster: "site-1".into(),
+                    cluster: "prod-1".into(),
                     server: 4,
                 },
                 good.clone(),

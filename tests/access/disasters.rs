@@ -1,13 +1,13 @@
-//! Runs the commands of `docs/trouble.md` on the first site, each after its disaster. A client writes all the time.
+//! Runs the commands of `docs/trouble.md` on the first deployment, each after its disaster. A client writes all the time.
 
 use std::time::Instant;
 
 use testkit::failover::network::Host;
 
 use super::identities::says;
-use super::pages::{Site, own_loopback};
+use super::pages::{Deployment, own_loopback};
 
-const FIRST_SITE: &str = include_str!("../../docs/site.md");
+const FIRST_DEPLOYMENT: &str = include_str!("../../docs/site.md");
 const KILL_SERVER: &str = "kill -9 %'tenure server'; wait %'tenure server' || true";
 const START_SERVER: &str = "tenure server >> server.log 2>&1 &";
 
@@ -16,48 +16,57 @@ fn section(heading: &str) -> &'static str {
     all.find(|it| it.starts_with(heading)).expect("the heading")
 }
 
-/// The first site with its backup. Afterwards the primary has moved, so the backup names the wrong one.
-async fn site() -> Site {
-    let mut site = Site::on(&[Host::LOOPBACK; 3], &own_loopback());
-    site.follow(
-        FIRST_SITE
-            .split("\n# On machine 1\nkill -9")
-            .next()
-            .expect("a part"),
-    )
-    .await;
-    site.paste([1], "tenure status --wait").await;
-    site.follow(section("Before anything happens")).await;
-    site.paste([1], "tenure cluster plan topology.toml").await;
-    site
+/// The first deployment with its backup. Afterwards the primary has moved, so the backup names the wrong one.
+async fn deployment() -> Deployment {
+    let mut deployment = Deployment::on(&[Host::LOOPBACK; 3], &own_loopback());
+    deployment
+        .follow(
+            FIRST_DEPLOYMENT
+                .split("\n# On machine 1\nkill -9")
+                .next()
+                .expect("a part"),
+        )
+        .await;
+    deployment.paste([1], "tenure status --wait").await;
+    deployment.follow(section("Before anything happens")).await;
+    deployment
+        .paste([1], "tenure cluster plan topology.toml")
+        .await;
+    deployment
 }
 
 /// Moves the primary to db-2, and starts a client that ends at its first error.
-async fn move_and_write(site: &mut Site) {
-    site.paste(
-        [1],
-        "tenure switchover redis-server --to db-2; tenure status --wait",
-    )
-    .await;
-    site.paste(
-        [3],
-        "redis-cli -e -h 10.0.0.3 -p 6380 -r -1 -i 0.01 INCR writes > written 2>&1 &",
-    )
-    .await;
-    site.paste([3], "until [ -s written ]; do sleep 0.1; done")
+async fn move_and_write(deployment: &mut Deployment) {
+    deployment
+        .paste(
+            [1],
+            "tenure switchover redis-server --to db-2; tenure status --wait",
+        )
+        .await;
+    deployment
+        .paste(
+            [3],
+            "redis-cli -e -h 10.0.0.3 -p 6380 -r -1 -i 0.01 INCR writes > written 2>&1 &",
+        )
+        .await;
+    deployment
+        .paste([3], "until [ -s written ]; do sleep 0.1; done")
         .await;
 }
 
 /// Checks that db-2 has kept its role, and that its client has noticed nothing.
-async fn is_undisturbed(site: &mut Site) {
-    site.paste(
-        [1],
-        "until tenure primary redis-server | grep 'epoch 2 node db-2'; do sleep 0.1; done",
-    )
-    .await;
-    site.paste([3], "n=$(wc -l < written); until [ $(wc -l < written) -gt $((n + 20)) ]; do kill -0 %?INCR; sleep 0.1; done").await;
-    site.paste([3], "kill %?INCR; wait %?INCR || true").await;
-    let written = site.read(3, "tenure/written");
+async fn is_undisturbed(deployment: &mut Deployment) {
+    deployment
+        .paste(
+            [1],
+            "until tenure primary redis-server | grep 'epoch 2 node db-2'; do sleep 0.1; done",
+        )
+        .await;
+    deployment.paste([3], "n=$(wc -l < written); until [ $(wc -l < written) -gt $((n + 20)) ]; do kill -0 %?INCR; sleep 0.1; done").await;
+    deployment
+        .paste([3], "kill %?INCR; wait %?INCR || true")
+        .await;
+    let written = deployment.read(3, "tenure/written");
     assert!(
         written
             .lines()
@@ -68,45 +77,46 @@ async fn is_undisturbed(site: &mut Site) {
 }
 
 /// Kills the primary, and checks that its successor has a new era's epoch and every write. Returns the screen.
-async fn fails_over(site: &mut Site) -> String {
-    site.paste(
+async fn fails_over(deployment: &mut Deployment) -> String {
+    deployment.paste(
         [1],
         "until tenure what-if node lost db-2 --json | grep '\"takes_over\": \"db'; do sleep 0.1; done",
     )
     .await;
-    site.paste([2], "kill -9 $(cat redis.pid)").await;
-    site.paste(
-        [1],
-        "until tenure primary redis-server | grep -E 'epoch [0-9]+000000 '; do sleep 0.1; done",
-    )
-    .await;
-    site.paste([3], "until [ \"$(redis-cli -h 10.0.0.3 -p 6380 GET writes)\" -ge $(grep -c '^[0-9]' written) ]; do sleep 0.1; done").await;
-    site.paste(
+    deployment.paste([2], "kill -9 $(cat redis.pid)").await;
+    deployment
+        .paste(
+            [1],
+            "until tenure primary redis-server | grep -E 'epoch [0-9]+000000 '; do sleep 0.1; done",
+        )
+        .await;
+    deployment.paste([3], "until [ \"$(redis-cli -h 10.0.0.3 -p 6380 GET writes)\" -ge $(grep -c '^[0-9]' written) ]; do sleep 0.1; done").await;
+    deployment.paste(
         [1],
         "tenure cluster may-stop --node db-1 && exit; tenure cluster may-stop --node db-3 && exit",
     )
     .await;
-    site.read(1, "screen")
+    deployment.read(1, "screen")
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_survivor_goes_on_alone() {
-    let mut site = site().await;
-    move_and_write(&mut site).await;
-    site.paste([3], KILL_SERVER).await;
-    site.paste(
+    let mut deployment = deployment().await;
+    move_and_write(&mut deployment).await;
+    deployment.paste([3], KILL_SERVER).await;
+    deployment.paste(
         [1],
-        "tenure cluster may-stop --id 1 && exit; tenure restore site.backup --yes && exit",
+        "tenure cluster may-stop --id 1 && exit; tenure restore deployment.backup --yes && exit",
     )
     .await;
-    site.paste([2], KILL_SERVER).await;
+    deployment.paste([2], KILL_SERVER).await;
     let began = Instant::now();
-    site.follow(section("Most servers are lost")).await;
-    is_undisturbed(&mut site).await;
+    deployment.follow(section("Most servers are lost")).await;
+    is_undisturbed(&mut deployment).await;
     println!("in control after {:.1?}", began.elapsed());
-    site.follow(section("Add two servers")).await;
-    let screen = fails_over(&mut site).await;
+    deployment.follow(section("Add two servers")).await;
+    let screen = fails_over(&mut deployment).await;
     for words in [
         "no: a quorum needs 2 servers",
         "still has a quorum",
@@ -119,40 +129,43 @@ async fn a_survivor_goes_on_alone() {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_backup_from_before_a_move_disturbs_no_client_and_old_servers_stop() {
-    let mut site = site().await;
-    site.paste([1], "tenure access renew").await;
-    move_and_write(&mut site).await;
-    site.paste(1..=3, KILL_SERVER).await;
-    site.paste(
-        [1],
-        "rm -r server server.toml; head -c -1 site.backup > cut; echo wrong > wrong",
-    )
-    .await;
+    let mut deployment = deployment().await;
+    deployment.paste([1], "tenure access renew").await;
+    move_and_write(&mut deployment).await;
+    deployment.paste(1..=3, KILL_SERVER).await;
+    deployment
+        .paste(
+            [1],
+            "rm -r server server.toml; head -c -1 deployment.backup > cut; echo wrong > wrong",
+        )
+        .await;
     for source in [
         "cut",
         "redis.conf",
-        "site.backup",
-        "site.backup --passphrase-file wrong",
+        "deployment.backup",
+        "deployment.backup --passphrase-file wrong",
     ] {
-        site.paste([1], &format!("tenure restore {source} --address 10.0.0.1 --yes && exit; test ! -e server -a ! -e server.toml")).await;
+        deployment.paste([1], &format!("tenure restore {source} --address 10.0.0.1 --yes && exit; test ! -e server -a ! -e server.toml")).await;
     }
     let began = Instant::now();
-    site.follow(section("All servers are lost")).await;
-    site.paste(
-        [1],
-        "until tenure primary redis-server; do sleep 0.1; done; tenure history",
-    )
-    .await;
+    deployment.follow(section("All servers are lost")).await;
+    deployment
+        .paste(
+            [1],
+            "until tenure primary redis-server; do sleep 0.1; done; tenure history",
+        )
+        .await;
     println!("in control after {:.1?}", began.elapsed());
-    site.paste(2..=3, START_SERVER).await;
-    site.paste(
-        2..=3,
-        "wait $! || grep 'has replaced this server' server.log",
-    )
-    .await;
-    is_undisturbed(&mut site).await;
-    site.follow(section("Add two servers")).await;
-    let screen = fails_over(&mut site).await;
+    deployment.paste(2..=3, START_SERVER).await;
+    deployment
+        .paste(
+            2..=3,
+            "wait $! || grep 'has replaced this server' server.log",
+        )
+        .await;
+    is_undisturbed(&mut deployment).await;
+    deployment.follow(section("Add two servers")).await;
+    let screen = fails_over(&mut deployment).await;
     for words in [
         "cut short",
         "no backup of Tenure",
@@ -167,18 +180,20 @@ async fn a_backup_from_before_a_move_disturbs_no_client_and_old_servers_stop() {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn an_operator_ends_a_roll_call_whose_primary_is_gone() {
-    let mut site = site().await;
-    site.paste([1], "redis-cli -h 10.0.0.1 -p 6380 SET last word; tenure switchover redis-server --to db-2; tenure status --wait").await;
-    site.paste(1..=3, KILL_SERVER).await;
-    site.paste([2], "kill -9 %'tenure agent' $(cat redis.pid)")
+    let mut deployment = deployment().await;
+    deployment.paste([1], "redis-cli -h 10.0.0.1 -p 6380 SET last word; tenure switchover redis-server --to db-2; tenure status --wait").await;
+    deployment.paste(1..=3, KILL_SERVER).await;
+    deployment
+        .paste([2], "kill -9 %'tenure agent' $(cat redis.pid)")
         .await;
-    site.follow(section("All servers are lost")).await;
-    site.paste(
-        [1],
-        "until tenure explain redis-server | grep 'waits for db-2;'; do sleep 0.1; done",
-    )
-    .await;
-    site.paste(
+    deployment.follow(section("All servers are lost")).await;
+    deployment
+        .paste(
+            [1],
+            "until tenure explain redis-server | grep 'waits for db-2;'; do sleep 0.1; done",
+        )
+        .await;
+    deployment.paste(
         [1],
         "tenure failover redis-server --fenced; redis-cli -h 10.0.0.1 -p 6380 GET last | grep word",
     )
@@ -188,139 +203,155 @@ async fn an_operator_ends_a_roll_call_whose_primary_is_gone() {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_node_that_joined_after_the_backup_comes_back_without_an_alarm() {
-    let mut site = site().await;
+    let mut deployment = deployment().await;
     let config = "export TENURE_DIR=~/late; tenure join LINE --address 10.0.0.2 --port 7521";
-    site.paste([1], "tenure invite node late").await;
-    site.paste([2], &format!("{config}; tenure agent > late.log 2>&1 &\nuntil grep joined late.log; do sleep 0.1; done")).await;
-    site.paste([2], "export TENURE_DIR=~/tenure").await;
-    site.paste(1..=3, KILL_SERVER).await;
-    site.follow(section("All servers are lost")).await;
-    site.paste([1], "tenure invite node late").await;
-    site.paste([2], "TENURE_DIR=~/late tenure join LINE --again")
+    deployment.paste([1], "tenure invite node late").await;
+    deployment.paste([2], &format!("{config}; tenure agent > late.log 2>&1 &\nuntil grep joined late.log; do sleep 0.1; done")).await;
+    deployment.paste([2], "export TENURE_DIR=~/tenure").await;
+    deployment.paste(1..=3, KILL_SERVER).await;
+    deployment.follow(section("All servers are lost")).await;
+    deployment.paste([1], "tenure invite node late").await;
+    deployment
+        .paste([2], "TENURE_DIR=~/late tenure join LINE --again")
         .await;
-    site.follow(section("Add two servers")).await;
-    site.paste([1], "tenure node show id:4 | grep late").await;
+    deployment.follow(section("Add two servers")).await;
+    deployment
+        .paste([1], "tenure node show id:4 | grep late")
+        .await;
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_service_that_the_backup_lacks_serves_on_and_is_shown() {
-    let mut site = Site::on(&[Host::LOOPBACK; 3], &own_loopback());
-    let (before, after) = FIRST_SITE
+    let mut deployment = Deployment::on(&[Host::LOOPBACK; 3], &own_loopback());
+    let (before, after) = FIRST_DEPLOYMENT
         .split_once("tenure service start")
         .expect("the step");
     let add = before
         .lines()
         .find(|it| it.starts_with("tenure service add"))
         .expect("the step");
-    site.follow(&before.replace(add, "")).await;
-    site.paste(
+    deployment.follow(&before.replace(add, "")).await;
+    deployment
+        .paste(
+            [1],
+            "until [ $(tenure node list | grep -c 'db-.*active') = 3 ]; do sleep 0.1; done",
+        )
+        .await;
+    deployment.paste(
         [1],
-        "until [ $(tenure node list | grep -c 'db-.*active') = 3 ]; do sleep 0.1; done",
+        "echo secret > passphrase; tenure backup deployment.backup --passphrase-file passphrase",
     )
     .await;
-    site.paste(
-        [1],
-        "echo secret > passphrase; tenure backup site.backup --passphrase-file passphrase",
-    )
-    .await;
-    site.paste(
-        [1],
-        &format!(
-            "{add}; tenure service start{}",
-            after.lines().next().expect("a line")
-        ),
-    )
-    .await;
-    move_and_write(&mut site).await;
-    site.paste(1..=3, KILL_SERVER).await;
-    site.follow(section("All servers are lost")).await;
-    site.paste(
+    deployment
+        .paste(
+            [1],
+            &format!(
+                "{add}; tenure service start{}",
+                after.lines().next().expect("a line")
+            ),
+        )
+        .await;
+    move_and_write(&mut deployment).await;
+    deployment.paste(1..=3, KILL_SERVER).await;
+    deployment.follow(section("All servers are lost")).await;
+    deployment.paste(
         [1],
         "until tenure status | grep 'UNKNOWN .*db-2 .*is primary of a service'; do sleep 0.1; done",
     )
     .await;
-    site.paste([3], "n=$(wc -l < written); until [ $(wc -l < written) -gt $((n + 300)) ]; do kill -0 %?INCR; sleep 0.1; done").await;
-    site.paste([1], add).await;
-    is_undisturbed(&mut site).await;
-    fails_over(&mut site).await;
+    deployment.paste([3], "n=$(wc -l < written); until [ $(wc -l < written) -gt $((n + 300)) ]; do kill -0 %?INCR; sleep 0.1; done").await;
+    deployment.paste([1], add).await;
+    is_undisturbed(&mut deployment).await;
+    fails_over(&mut deployment).await;
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_topology_file_is_enough() {
-    let mut site = site().await;
-    move_and_write(&mut site).await;
-    site.paste(1..=3, &format!("{KILL_SERVER}; rm -r server server.toml"))
+    let mut deployment = deployment().await;
+    move_and_write(&mut deployment).await;
+    deployment
+        .paste(1..=3, &format!("{KILL_SERVER}; rm -r server server.toml"))
         .await;
     let began = Instant::now();
     // The operator takes longer than a lease between the first node and the others.
     let slowly = "# On machine 1\ntenure join LINE --again; sleep 3\n# On machines 2 and 3";
-    site.follow(&section("There is no backup").replace("# On each machine", slowly))
+    deployment
+        .follow(&section("There is no backup").replace("# On each machine", slowly))
         .await;
-    site.paste([1], "until tenure primary redis-server; do sleep 0.1; done")
+    deployment
+        .paste([1], "until tenure primary redis-server; do sleep 0.1; done")
         .await;
     println!("in control after {:.1?}", began.elapsed());
-    is_undisturbed(&mut site).await;
-    site.follow(section("Add two servers")).await;
-    fails_over(&mut site).await;
+    is_undisturbed(&mut deployment).await;
+    deployment.follow(section("Add two servers")).await;
+    fails_over(&mut deployment).await;
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn servers_that_all_went_back_recover_by_themselves() {
-    let mut site = site().await;
-    site.paste(1..=3, &format!("{KILL_SERVER}; cp -a server snapshot"))
+    let mut deployment = deployment().await;
+    deployment
+        .paste(1..=3, &format!("{KILL_SERVER}; cp -a server snapshot"))
         .await;
-    site.paste(1..=3, START_SERVER).await;
-    site.paste([1], "tenure status --wait").await;
-    move_and_write(&mut site).await;
-    site.paste(
+    deployment.paste(1..=3, START_SERVER).await;
+    deployment.paste([1], "tenure status --wait").await;
+    move_and_write(&mut deployment).await;
+    deployment.paste(
         1..=3,
         &format!(
             "{KILL_SERVER}; rm -r server; mv snapshot server; tenure server --accept-directory moved"
         ),
     )
     .await;
-    site.paste(1..=3, START_SERVER).await;
-    is_undisturbed(&mut site).await;
-    site.paste([1], "tenure status --wait; tenure history | grep 'era 1'")
+    deployment.paste(1..=3, START_SERVER).await;
+    is_undisturbed(&mut deployment).await;
+    deployment
+        .paste([1], "tenure status --wait; tenure history | grep 'era 1'")
         .await;
-    fails_over(&mut site).await;
+    fails_over(&mut deployment).await;
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn scheduled_backups_are_kept_and_a_missing_one_is_a_warning() {
-    let mut site = site().await;
+    let mut deployment = deployment().await;
     let schedule =
         "printf 'backup = { dir = \"backups\", every = \"1s\", keep = 2 }\\n' >> server.toml";
-    site.paste([1], &format!("{KILL_SERVER}; {schedule}; {START_SERVER}"))
+    deployment
+        .paste([1], &format!("{KILL_SERVER}; {schedule}; {START_SERVER}"))
         .await;
-    site.paste([1], "until first=$(ls backups/*.backup); do sleep 0.1; done; first=${first%%[[:space:]]*}; while [ -e $first ]; do sleep 0.1; done").await;
-    site.paste(
-        [1],
-        "tenure backup --check $(ls backups/*.backup | tail -1); tenure status --wait",
-    )
-    .await;
+    deployment.paste([1], "until first=$(ls backups/*.backup); do sleep 0.1; done; first=${first%%[[:space:]]*}; while [ -e $first ]; do sleep 0.1; done").await;
+    deployment
+        .paste(
+            [1],
+            "tenure backup --check $(ls backups/*.backup | tail -1); tenure status --wait",
+        )
+        .await;
     // A server with another data directory leaves these backups alone.
-    site.paste(1..=3, KILL_SERVER).await;
-    site.paste(
-        [1],
-        &format!("old=$(ls backups/*.backup); tenure restore --yes; {START_SERVER}"),
-    )
-    .await;
-    site.paste([1], "until new=$(ls backups/*.backup | grep -vF \"$old\" | head -1); [ -n \"$new\" ]; do sleep 0.1; done").await;
-    site.paste([1], "while [ -e $new ]; do sleep 0.1; done; ls $old")
+    deployment.paste(1..=3, KILL_SERVER).await;
+    deployment
+        .paste(
+            [1],
+            &format!("old=$(ls backups/*.backup); tenure restore --yes; {START_SERVER}"),
+        )
         .await;
-    site.paste(
-        [1],
-        "until mv -T backups kept$RANDOM && touch backups && [ -f backups ]; do :; done",
-    )
-    .await;
-    site.paste(
-        [1],
-        "until tenure status | grep 'has written no backup'; do sleep 0.1; done",
-    )
-    .await;
+    deployment.paste([1], "until new=$(ls backups/*.backup | grep -vF \"$old\" | head -1); [ -n \"$new\" ]; do sleep 0.1; done").await;
+    deployment
+        .paste([1], "while [ -e $new ]; do sleep 0.1; done; ls $old")
+        .await;
+    deployment
+        .paste(
+            [1],
+            "until mv -T backups kept$RANDOM && touch backups && [ -f backups ]; do :; done",
+        )
+        .await;
+    deployment
+        .paste(
+            [1],
+            "until tenure status | grep 'has written no backup'; do sleep 0.1; done",
+        )
+        .await;
 }

@@ -9,7 +9,7 @@ use tenure_core::access::{AccessRole, Principal};
 use tenure_core::{NodeId, Policy, Revision, ServiceKind, ServiceName};
 use tenure_proto::identity::{LoginFile, PrivateKey, Signer};
 use testkit::cluster::{Cluster, Options, Timing, binary};
-use testkit::site::{config::CLUSTER, operator};
+use testkit::deployment::{config::CLUSTER, operator};
 use testkit::wait::Wait;
 
 pub const WAIT: Wait = Wait::seconds(60).every_ms(50);

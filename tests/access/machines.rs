@@ -130,7 +130,7 @@ impl Machine {
 
     /// Makes this machine a cluster of one.
     pub async fn found(mut self) -> Self {
-        self.set_up("init site-1");
+        self.set_up("init prod-1");
         self.start("server");
         self.until("access who", " valid ").await;
         self

@@ -6,7 +6,7 @@ use std::time::Duration;
 use testkit::failover::network::Host;
 
 use super::identities::says;
-use super::pages::{Site, own_loopback};
+use super::pages::{Deployment, own_loopback};
 
 /// Two Redis on each machine, replicating by hand from machine 1. Then three servers, and nodes without an agent.
 const BEFORE: &str = r#"
@@ -23,7 +23,7 @@ for port in 6379 6381; do
   [ $N = 1 ] && until_said PONG redis-cli -h 10.0.0.1 -p $port PING || until_said link_status:up redis-cli -h 10.0.0.$N -p $port INFO
 done
 # On machine 1
-tenure init site-1 --address 10.0.0.1
+tenure init prod-1 --address 10.0.0.1
 tenure server > server.log 2>&1 & SERVER=$!
 tenure invite server --uses 2
 # On machines 2 and 3
@@ -48,19 +48,20 @@ tenure service remove sessions
 tenure status --wait
 "#;
 
-async fn site(parts: &[&str]) -> Site {
-    let mut site = Site::on(&[Host::LOOPBACK; 3], &own_loopback());
+async fn deployment(parts: &[&str]) -> Deployment {
+    let mut deployment = Deployment::on(&[Host::LOOPBACK; 3], &own_loopback());
     for part in parts {
-        site.follow(part).await;
+        deployment.follow(part).await;
     }
-    site
+    deployment
 }
 
 /// Runs a command that must end with this exit code, and returns what it has printed.
-async fn exits(site: &mut Site, machine: usize, code: u8, command: &str) -> String {
-    site.paste([machine], &format!("exits {code} {command}"))
+async fn exits(deployment: &mut Deployment, machine: usize, code: u8, command: &str) -> String {
+    deployment
+        .paste([machine], &format!("exits {code} {command}"))
         .await;
-    site.read(machine, "said")
+    deployment.read(machine, "said")
 }
 
 /// One connection that writes until `stop_writer`.
@@ -69,11 +70,12 @@ const WRITER: &str =
     until [ \"$(redis-cli -h 10.0.0.1 GET n)\" ]; do sleep 0.05; done";
 
 /// Every answer must be the next number.
-async fn stop_writer(site: &mut Site) {
+async fn stop_writer(deployment: &mut Deployment) {
     let more = "seen=$(wc -l < ~/answers); until [ $(wc -l < ~/answers) -gt $((seen + 20)) ]; do kill -0 $WRITER; sleep 0.05; done";
-    site.paste([1], &format!("{more}; kill $WRITER; wait $WRITER || true"))
+    deployment
+        .paste([1], &format!("{more}; kill $WRITER; wait $WRITER || true"))
         .await;
-    let answers = site.read(1, "answers");
+    let answers = deployment.read(1, "answers");
     for (answer, number) in answers.lines().zip(1..) {
         assert_eq!(answer, number.to_string());
     }
@@ -82,86 +84,99 @@ async fn stop_writer(site: &mut Site) {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_running_redis_is_checked_and_adopted_and_its_writer_notices_nothing() {
-    let mut site = site(&[BEFORE]).await;
-    site.paste([1], &format!("PORT=6379; {WRITER}")).await;
+    let mut deployment = deployment(&[BEFORE]).await;
+    deployment.paste([1], &format!("PORT=6379; {WRITER}")).await;
     says(
-        exits(&mut site, 1, 1, "tenure adopt --port 6379").await,
+        exits(&mut deployment, 1, 1, "tenure adopt --port 6379").await,
         "password",
     );
     says(
-        exits(&mut site, 1, 3, "tenure adopt --port 6390").await,
+        exits(&mut deployment, 1, 3, "tenure adopt --port 6390").await,
         "is seen to listen",
     );
     says(
-        exits(&mut site, 2, 0, "tenure check").await,
+        exits(&mut deployment, 2, 0, "tenure check").await,
         ":7421: is free",
     );
 
-    site.paste(
-        [2],
-        "redis-cli -h 10.0.0.2 CONFIG SET requirepass other; echo other > ~/other",
-    )
-    .await;
+    deployment
+        .paste(
+            [2],
+            "redis-cli -h 10.0.0.2 CONFIG SET requirepass other; echo other > ~/other",
+        )
+        .await;
     let said = exits(
-        &mut site,
+        &mut deployment,
         2,
         1,
         "tenure adopt --port 6379 --password-file ~/other",
     )
     .await;
     says(said, "the same login at its primary");
-    site.paste(
-        [2],
-        "redis-cli -h 10.0.0.2 -a other CONFIG SET requirepass $REDISCLI_AUTH",
-    )
-    .await;
+    deployment
+        .paste(
+            [2],
+            "redis-cli -h 10.0.0.2 -a other CONFIG SET requirepass $REDISCLI_AUTH",
+        )
+        .await;
 
     // Nobody may name the first primary before its replicas have their agents, nor name a replica.
     let (agents, start) = ADOPT.split_once("# On machine 1").expect("two parts");
     let agents = agents.replace("# On each machine", "");
-    site.paste(1..=2, &agents).await;
-    site.paste(
-        [1],
-        "until_said 'only 1 have' tenure service start cache --on db-1 --deadline 1s",
-    )
-    .await;
-    site.paste([3], &agents).await;
+    deployment.paste(1..=2, &agents).await;
+    deployment
+        .paste(
+            [1],
+            "until_said 'only 1 have' tenure service start cache --on db-1 --deadline 1s",
+        )
+        .await;
+    deployment.paste([3], &agents).await;
     says(
-        exits(&mut site, 1, 1, "tenure service start cache --on db-2").await,
+        exits(
+            &mut deployment,
+            1,
+            1,
+            "tenure service start cache --on db-2",
+        )
+        .await,
         "is a replica",
     );
-    site.paste([1], start).await;
+    deployment.paste([1], start).await;
     says(
-        site.read(1, "screen"),
+        deployment.read(1, "screen"),
         "tenure service start cache --on db-1",
     );
-    says(site.read(2, "screen"), "a replica of 127.");
-    stop_writer(&mut site).await;
-    site.paste(
-        [1],
-        "redis-cli -h 10.0.0.1 INFO stats | grep -x 'sync_full:2.'",
-    )
-    .await;
-    site.paste(
-        [2],
-        "tenure adopt --port 6379; [ $(grep -c '^name' agent.toml) = 1 ]",
-    )
-    .await;
+    says(deployment.read(2, "screen"), "a replica of 127.");
+    stop_writer(&mut deployment).await;
+    deployment
+        .paste(
+            [1],
+            "redis-cli -h 10.0.0.1 INFO stats | grep -x 'sync_full:2.'",
+        )
+        .await;
+    deployment
+        .paste(
+            [2],
+            "tenure adopt --port 6379; [ $(grep -c '^name' agent.toml) = 1 ]",
+        )
+        .await;
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_check_names_a_taken_port_and_a_missing_right_with_its_statement() {
-    let mut site = site(&[BEFORE, ADOPT]).await;
-    site.paste([2], "redis-cli -h 10.0.0.2 ACL SETUSER default -flushall")
+    let mut deployment = deployment(&[BEFORE, ADOPT]).await;
+    deployment
+        .paste([2], "redis-cli -h 10.0.0.2 ACL SETUSER default -flushall")
         .await;
     says(
-        exits(&mut site, 2, 1, "tenure check").await,
+        exits(&mut deployment, 2, 1, "tenure check").await,
         "the user default differs",
     );
-    site.paste([2], "redis-cli -h 10.0.0.2 ACL SETUSER default +@all")
+    deployment
+        .paste([2], "redis-cli -h 10.0.0.2 ACL SETUSER default +@all")
         .await;
-    let all = exits(&mut site, 2, 0, "tenure check").await;
+    let all = exits(&mut deployment, 2, 0, "tenure check").await;
     for part in [
         "pledges of db-3",
         "Raft of server 1",
@@ -171,24 +186,25 @@ async fn a_check_names_a_taken_port_and_a_missing_right_with_its_statement() {
     ] {
         says(&all, part);
     }
-    site.paste(
+    deployment.paste(
         [3],
         "kill -USR2 $AGENT; wait $AGENT; redis-cli -h 10.0.0.3 ACL SETUSER default '-client|kill'",
     )
     .await;
-    site.paste([3], "redis-server --bind 10.0.0.3 --port 7421 > squatter.log & until_said Ready cat squatter.log").await;
-    let all = exits(&mut site, 3, 2, "tenure check").await;
+    deployment.paste([3], "redis-server --bind 10.0.0.3 --port 7421 > squatter.log & until_said Ready cat squatter.log").await;
+    let all = exits(&mut deployment, 3, 2, "tenure check").await;
     says(&all, "redis-server listens there");
     let statement = all
         .lines()
         .find(|it| it.starts_with("    ACL SETUSER default"));
-    site.paste(
-        [3],
-        &format!("echo '{}' | redis-cli -h 10.0.0.3", statement.expect(&all)),
-    )
-    .await;
+    deployment
+        .paste(
+            [3],
+            &format!("echo '{}' | redis-cli -h 10.0.0.3", statement.expect(&all)),
+        )
+        .await;
     assert!(
-        !exits(&mut site, 3, 2, "tenure check")
+        !exits(&mut deployment, 3, 2, "tenure check")
             .await
             .contains("ACL SETUSER")
     );
@@ -197,8 +213,8 @@ async fn a_check_names_a_taken_port_and_a_missing_right_with_its_statement() {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_rehearsal_measures_a_move_and_waits_while_anything_is_in_doubt() {
-    let mut site = site(&[BEFORE, ADOPT]).await;
-    let said = exits(&mut site, 1, 0, "tenure rehearse cache").await;
+    let mut deployment = deployment(&[BEFORE, ADOPT]).await;
+    let said = exits(&mut deployment, 1, 0, "tenure rehearse cache").await;
     for part in [
         "switched over from db-1",
         "the prober's longest wait",
@@ -208,102 +224,114 @@ async fn a_rehearsal_measures_a_move_and_waits_while_anything_is_in_doubt() {
         says(&said, part);
     }
     says(
-        exits(&mut site, 1, 0, "tenure rehearse cache --failover").await,
+        exits(&mut deployment, 1, 0, "tenure rehearse cache --failover").await,
         "epoch 3",
     );
-    site.paste(
+    deployment.paste(
         [1],
         "tenure status --wait; tenure service set cache outage=60ms || true; tenure status --wait",
     )
     .await;
     says(
-        exits(&mut site, 1, 1, "tenure rehearse cache").await,
+        exits(&mut deployment, 1, 1, "tenure rehearse cache").await,
         "above the objective",
     );
 
-    site.paste([1], "tenure service set cache outage=0s; tenure switchover cache --to db-1 || tenure status --wait").await;
-    site.paste([1], "redis-cli -h 10.0.0.1 SETRANGE big 10000000 x")
+    deployment.paste([1], "tenure service set cache outage=0s; tenure switchover cache --to db-1 || tenure status --wait").await;
+    deployment
+        .paste([1], "redis-cli -h 10.0.0.1 SETRANGE big 10000000 x")
         .await;
     let shrinking = "until_said 10000001 redis-cli -h 10.0.0.2 STRLEN big
         used=$(redis-cli -h 10.0.0.2 INFO memory | sed -n 's/^used_memory:\\([0-9]*\\).*/\\1/p')
         redis-cli -h 10.0.0.2 CONFIG SET maxmemory-policy allkeys-lru maxmemory $((used * 9 / 10))";
-    site.paste([2], shrinking).await;
-    site.paste([1], "until_said 'would evict' tenure status")
+    deployment.paste([2], shrinking).await;
+    deployment
+        .paste([1], "until_said 'would evict' tenure status")
         .await;
     says(
-        exits(&mut site, 1, 1, "tenure rehearse cache").await,
+        exits(&mut deployment, 1, 1, "tenure rehearse cache").await,
         "db-2 has less memory",
     );
-    site.paste(
-        [2],
-        "redis-cli -h 10.0.0.2 CONFIG SET maxmemory 0; tenure status --wait",
-    )
-    .await;
+    deployment
+        .paste(
+            [2],
+            "redis-cli -h 10.0.0.2 CONFIG SET maxmemory 0; tenure status --wait",
+        )
+        .await;
 
-    site.paste([1], "tenure primary cache > ~/before").await;
-    site.paste([3], "kill $SERVER; wait $SERVER").await;
+    deployment
+        .paste([1], "tenure primary cache > ~/before")
+        .await;
+    deployment.paste([3], "kill $SERVER; wait $SERVER").await;
     says(
-        exits(&mut site, 1, 1, "tenure rehearse cache").await,
+        exits(&mut deployment, 1, 1, "tenure rehearse cache").await,
         "nothing has moved: server 3",
     );
-    site.paste([1], "tenure primary cache | diff - ~/before")
+    deployment
+        .paste([1], "tenure primary cache | diff - ~/before")
         .await;
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_reload_adds_a_service_under_load_and_a_balance_spreads_the_two() {
-    let mut site = site(&[BEFORE, ADOPT]).await;
-    site.paste(
-        [1],
-        &format!("PORT=6380; {WRITER}; tenure service add sessions kind=primary replicas=2"),
-    )
-    .await;
-    site.paste(
-        [1],
-        "cp agent.toml ~/good; echo 'no = [' >> agent.toml; kill -HUP $AGENT",
-    )
-    .await;
-    site.paste(
-        [1],
-        "until_said 'nothing has changed' cat agent.log; cat ~/good > agent.toml",
-    )
-    .await;
+    let mut deployment = deployment(&[BEFORE, ADOPT]).await;
+    deployment
+        .paste(
+            [1],
+            &format!("PORT=6380; {WRITER}; tenure service add sessions kind=primary replicas=2"),
+        )
+        .await;
+    deployment
+        .paste(
+            [1],
+            "cp agent.toml ~/good; echo 'no = [' >> agent.toml; kill -HUP $AGENT",
+        )
+        .await;
+    deployment
+        .paste(
+            [1],
+            "until_said 'nothing has changed' cat agent.log; cat ~/good > agent.toml",
+        )
+        .await;
     let adding = "tenure adopt --port 6381 --service sessions --password-file ~/given
         sed -i \"1i listen = '10.0.0.$N:7420'\" agent.toml; kill -HUP $AGENT
         until_said 'In effect now: services. Needs a restart: listen' cat agent.log";
-    site.paste(1..=3, adding).await;
-    site.paste(
-        [1],
-        "tenure service start sessions --on db-1; tenure status --wait",
-    )
-    .await;
+    deployment.paste(1..=3, adding).await;
+    deployment
+        .paste(
+            [1],
+            "tenure service start sessions --on db-1; tenure status --wait",
+        )
+        .await;
     let storm = "for n in $(seq 101 130); do sed -i \"/^preference/d; /^name = .cache/a preference = $n\" agent.toml; kill -HUP $AGENT; sleep 0.05; done
         until_said '\"preference\": 130' tenure service show cache --json; tenure service instance set cache db-3 preference=130";
-    site.paste([1], storm).await;
-    stop_writer(&mut site).await;
+    deployment.paste([1], storm).await;
+    stop_writer(&mut deployment).await;
     says(
-        exits(&mut site, 1, 0, "tenure primary cache --json").await,
+        exits(&mut deployment, 1, 0, "tenure primary cache --json").await,
         "\"epoch\": 1",
     );
 
-    site.paste([1], "tenure node pin db-1 up --reason test")
+    deployment
+        .paste([1], "tenure node pin db-1 up --reason test")
         .await;
     says(
-        exits(&mut site, 1, 1, "tenure cluster balance --yes").await,
+        exits(&mut deployment, 1, 1, "tenure cluster balance --yes").await,
         "cache sessions",
     );
-    site.paste(
-        [1],
-        "tenure node unpin db-1; tenure node pin db-2 down --reason test",
-    )
-    .await;
+    deployment
+        .paste(
+            [1],
+            "tenure node unpin db-1; tenure node pin db-2 down --reason test",
+        )
+        .await;
     says(
-        exits(&mut site, 1, 1, "tenure cluster balance").await,
+        exits(&mut deployment, 1, 1, "tenure cluster balance").await,
         "move cache from db-1 to db-3",
     );
     says(
-        exits(&mut site, 1, 0, "tenure cluster balance --yes").await,
+        exits(&mut deployment, 1, 0, "tenure cluster balance --yes").await,
         "cache: db-3 is primary, epoch 2",
     );
 
@@ -311,11 +339,11 @@ async fn a_reload_adds_a_service_under_load_and_a_balance_spreads_the_two() {
         printf "[backup]\ndir='$HOME/backups'\nevery='1s'\n[timing]\nheartbeat='20ms'\n" >> server.toml; kill -HUP $SERVER
         until_said 'In effect now: hooks or traces; backup. Needs a restart: timing' cat server.log
         until_said '.backup$' ls ~/backups"#;
-    site.paste(1..=3, hooking).await;
-    site.paste([1], "tenure node unpin db-2").await;
+    deployment.paste(1..=3, hooking).await;
+    deployment.paste([1], "tenure node unpin db-2").await;
     let has_event = async || {
         (1..=3)
-            .any(|it| site.read(it, "events").contains("db-2"))
+            .any(|it| deployment.read(it, "events").contains("db-2"))
             .then_some(())
     };
     super::identities::WAIT
@@ -326,59 +354,67 @@ async fn a_reload_adds_a_service_under_load_and_a_balance_spreads_the_two() {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_node_that_was_away_too_long_waits_for_an_operator() {
-    let mut site = site(&[BEFORE, ADOPT]).await;
-    site.paste([1], "tenure cluster set away_max=10s").await;
-    site.paste(
-        [3],
-        "kill $AGENT; wait $AGENT; redis-cli -h 10.0.0.3 SHUTDOWN",
-    )
-    .await;
-    site.paste(
-        [1],
-        "until_said 'no more roles' tenure status; until_said 'node unpin db-3' tenure status",
-    )
-    .await;
-    site.paste(
-        [3],
-        "redis-server $PWD/6379.conf > 6379.log & tenure agent > agent.log 2>&1 &",
-    )
-    .await;
-    site.paste(
-        [1],
-        "until_said '\"replicas_in_sync\": 2' tenure status --json",
-    )
-    .await;
+    let mut deployment = deployment(&[BEFORE, ADOPT]).await;
+    deployment
+        .paste([1], "tenure cluster set away_max=10s")
+        .await;
+    deployment
+        .paste(
+            [3],
+            "kill $AGENT; wait $AGENT; redis-cli -h 10.0.0.3 SHUTDOWN",
+        )
+        .await;
+    deployment
+        .paste(
+            [1],
+            "until_said 'no more roles' tenure status; until_said 'node unpin db-3' tenure status",
+        )
+        .await;
+    deployment
+        .paste(
+            [3],
+            "redis-server $PWD/6379.conf > 6379.log & tenure agent > agent.log 2>&1 &",
+        )
+        .await;
+    deployment
+        .paste(
+            [1],
+            "until_said '\"replicas_in_sync\": 2' tenure status --json",
+        )
+        .await;
     says(
-        exits(&mut site, 1, 1, "tenure switchover cache --to db-3").await,
+        exits(&mut deployment, 1, 1, "tenure switchover cache --to db-3").await,
         "away_max",
     );
-    site.paste(
-        [1],
-        "tenure node unpin db-3; tenure status --wait; tenure switchover cache --to db-3",
-    )
-    .await;
+    deployment
+        .paste(
+            [1],
+            "tenure node unpin db-3; tenure status --wait; tenure switchover cache --to db-3",
+        )
+        .await;
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_support_archive_has_no_secret_and_needs_no_quorum() {
-    let mut site = site(&[BEFORE, ADOPT]).await;
+    let mut deployment = deployment(&[BEFORE, ADOPT]).await;
     let planting = r#"
         printf '# planted-comment\n[[hooks]]\nname="chat"\nevents=["paused"]\nurl="http://127.0.0.1:1/planted-in-a-url"\n' >> server.toml
         printf '[[proxies]]\nservice="cache"\nlisten="10.0.0.1:6390"\nsettings.password="planted\\"quoted"\n' >> agent.toml
         tenure pause cache --reason "by $REDISCLI_AUTH, planted\"quoted and planted-in-a-url"
         tenure node pin db-2 down --reason "$(tenure invite node | cut -c1-80)""#;
-    site.paste([1], planting).await;
+    deployment.paste([1], planting).await;
     for (stopped, has) in [
         (None, "explain/cache.json"),
         (Some(2..=3), "no_quorum"),
         (Some(1..=1), "no server"),
     ] {
-        site.paste(stopped.into_iter().flatten(), "kill -9 $SERVER")
+        deployment
+            .paste(stopped.into_iter().flatten(), "kill -9 $SERVER")
             .await;
         let packing = "rm -f ~/a.tgz; tenure support ~/a.tgz --deadline 2s; (tar tzf ~/a.tgz; tar xzOf ~/a.tgz) > ~/all";
-        site.paste([1], packing).await;
-        let all = site.read(1, "all");
+        deployment.paste([1], packing).await;
+        let all = deployment.read(1, "all");
         for part in [has, "agent.toml", "(withheld)", "name = \"chat\""] {
             says(&all, part);
         }
@@ -390,11 +426,11 @@ async fn a_support_archive_has_no_secret_and_needs_no_quorum() {
 
 #[tokio::test]
 async fn a_server_without_a_quorum_and_an_agent_without_a_server_are_ready_and_feed_the_watchdog() {
-    let mut site = site(&[]).await;
+    let mut deployment = deployment(&[]).await;
     let files = r#"export TENURE_DIR=~ WATCHDOG_USEC=400000
         printf 'cluster="c"\nserver=1\ndata_dir="%s/s"\njoin=true\nraft.listen="127.0.0.1:0"\napi.listen="127.0.0.1:0"\n' ~ > server.toml
         printf 'cluster="c"\nservers=["127.0.0.1:1"]\nnode="n"\nstate_dir="%s/a"\n' ~ > agent.toml"#;
-    site.paste([1], files).await;
+    deployment.paste([1], files).await;
     for process in ["server", "agent"] {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("notify");
@@ -406,7 +442,7 @@ async fn a_server_without_a_quorum_and_an_agent_without_a_server_are_ready_and_f
             "NOTIFY_SOCKET={} sh -c 'WATCHDOG_PID=$$ exec tenure {process}' &",
             path.display()
         );
-        site.paste([1], &start).await;
+        deployment.paste([1], &start).await;
         for wanted in ["READY=1\n", "WATCHDOG=1\n", "WATCHDOG=1\n"] {
             let mut said = [0; 64];
             let length = systemd.recv(&mut said).expect("a notice");

@@ -72,12 +72,12 @@ impl Drop for Shell {
 }
 
 /// Three machines, each with a shell.
-pub struct Site {
+pub struct Deployment {
     shells: Vec<Shell>,
     network: String,
 }
 
-impl Site {
+impl Deployment {
     pub fn on(hosts: &[Host], network: &str) -> Self {
         // This thread must stay in the network of the bridge, or that network would vanish.
         let open = || {
@@ -131,15 +131,16 @@ impl Site {
 
 /// Follows a page that ends with a failover. Returns the screen of machine 1.
 async fn follow(page: &str, hosts: &[Host], network: &str) -> String {
-    let (mut site, began) = (Site::on(hosts, network), Instant::now());
-    let lines = site.follow(page).await;
+    let (mut deployment, began) = (Deployment::on(hosts, network), Instant::now());
+    let lines = deployment.follow(page).await;
     println!("{lines} lines in {:.1?}", began.elapsed());
-    site.paste(
-        [1],
-        "until [ $(tenure status --json | grep -c '\"voter\": true') = 3 ]; do sleep 1; done",
-    )
-    .await;
-    let screen = site.read(1, "screen");
+    deployment
+        .paste(
+            [1],
+            "until [ $(tenure status --json | grep -c '\"voter\": true') = 3 ]; do sleep 1; done",
+        )
+        .await;
+    let screen = deployment.read(1, "screen");
     says(&screen, "no write that replicas had confirmed was lost");
     screen
 }
@@ -152,7 +153,7 @@ pub fn own_loopback() -> String {
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn the_first_site_fails_over() {
+async fn the_first_deployment_fails_over() {
     let screen = follow(
         include_str!("../../docs/site.md"),
         &[Host::LOOPBACK; 3],

@@ -6,7 +6,7 @@ use serde_json::Value;
 use testkit::failover::network::Host;
 
 use super::identities::tenure;
-use super::pages::{Site, own_loopback};
+use super::pages::{Deployment, own_loopback};
 
 /// Names the program of the latest release. The nightly run builds it from its tag.
 const RELEASED: &str = "TENURE_RELEASED";
@@ -15,7 +15,7 @@ const RELEASED: &str = "TENURE_RELEASED";
 ///
 /// On a busy machine, a restart can outlast the default lease, and a stall the default election. `packaging/trial` uses
 /// the defaults.
-const SITE: &str = r#"
+const DEPLOYMENT: &str = r#"
 # On each machine
 umask 077 && export TENURE_DIR=~/tenure && mkdir ~/tenure ~/bin && cd ~/tenure && PATH=~/bin:$PATH
 ln -s "$OLD" ~/bin/tenure
@@ -25,7 +25,7 @@ start_server() { tenure server >> server.log 2>&1 & SERVER=$!; }
 start_agent() { tenure agent >> agent.log 2>&1 & AGENT=$!; }
 timing="timing = { heartbeat = '300ms', election_min = '1s', election_max = '1300ms' }"
 # On machine 1
-tenure init site-1 --address 10.0.0.1; echo "$timing" >> server.toml; start_server
+tenure init prod-1 --address 10.0.0.1; echo "$timing" >> server.toml; start_server
 tenure invite server --uses 2
 # On machines 2 and 3
 tenure join LINE --address 10.0.0.$N; echo "$timing" >> server.toml; start_server
@@ -54,65 +54,66 @@ kill -USR2 $AGENT; wait $AGENT; start_agent
 until tenure cluster export | grep "db-$N .*preference = $preference"; do sleep 0.05; done
 "#;
 
-async fn released_site() -> Site {
+async fn released_deployment() -> Deployment {
     let old = std::env::var_os(RELEASED).map(PathBuf::from);
     let old = old.unwrap_or_else(|| {
         println!("{RELEASED} is not set: the current program runs beside itself");
         tenure()
     });
-    let mut site = Site::on(&[Host::LOOPBACK; 3], &own_loopback());
+    let mut deployment = Deployment::on(&[Host::LOOPBACK; 3], &own_loopback());
     let programs = format!("OLD='{}' NEW='{}'", old.display(), tenure().display());
-    site.paste(1..=3, &programs).await;
-    site.follow(SITE).await;
-    site
+    deployment.paste(1..=3, &programs).await;
+    deployment.follow(DEPLOYMENT).await;
+    deployment
 }
 
-async fn replace(site: &mut Site, machine: usize, program: &str) {
-    site.paste([machine], &format!("PROGRAM={program}{REPLACE}"))
+async fn replace(deployment: &mut Deployment, machine: usize, program: &str) {
+    deployment
+        .paste([machine], &format!("PROGRAM={program}{REPLACE}"))
         .await;
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn an_upgrade_and_its_way_back_refuse_no_write_and_move_no_primary() {
-    let mut site = released_site().await;
+    let mut deployment = released_deployment().await;
     let writer = "redis-cli -h 10.0.0.1 -r -1 -i 0.005 INCR n > ~/answers 2>&1 & WRITER=$!
         more() { seen=$(wc -l < ~/answers); until [ $(wc -l < ~/answers) -gt $seen ]; do kill -0 $WRITER; sleep 0.05; done; }
         until [ -s ~/answers ]; do sleep 0.05; done";
-    site.paste([1], writer).await;
+    deployment.paste([1], writer).await;
     for program in ["$NEW", "$OLD", "$NEW"] {
         for machine in 1..=3 {
-            replace(&mut site, machine, program).await;
+            replace(&mut deployment, machine, program).await;
         }
     }
     let seal = "tenure cluster may-stop --wait
         until tenure cluster seal; do sleep 0.05; done
         tenure status --wait; tenure cluster versions; tenure primary cache --json > ~/primary
         more; kill $WRITER; wait $WRITER || true";
-    site.paste([1], seal).await;
+    deployment.paste([1], seal).await;
 
-    let primary: Value = serde_json::from_str(&site.read(1, "primary")).expect("JSON");
+    let primary: Value = serde_json::from_str(&deployment.read(1, "primary")).expect("JSON");
     assert_eq!(primary["epoch"], 1);
-    let answers = site.read(1, "answers");
+    let answers = deployment.read(1, "answers");
     for (answer, number) in answers.lines().zip(1..) {
         assert_eq!(answer, number.to_string());
     }
     let written = answers.lines().count();
     let has_all =
         format!("until [ $(redis-cli -h 10.0.0.$N GET n) -ge {written} ]; do sleep 0.05; done");
-    site.paste(1..=3, &has_all).await;
+    deployment.paste(1..=3, &has_all).await;
     println!("{written} writes, none refused or lost");
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn a_primary_moves_between_the_versions_in_both_directions() {
-    let mut site = released_site().await;
-    replace(&mut site, 2, "$NEW").await;
+    let mut deployment = released_deployment().await;
+    replace(&mut deployment, 2, "$NEW").await;
     let moves = "redis-cli -h 10.0.0.1 SET greeting hello
         tenure cluster may-stop --wait; tenure switchover cache --to db-2
         tenure cluster may-stop --wait --node db-2; redis-cli -h 10.0.0.2 SHUTDOWN NOSAVE
         tenure receipts cache --epoch 3
         redis-cli -h 10.0.0.1 GET greeting | grep hello";
-    site.paste([1], moves).await;
+    deployment.paste([1], moves).await;
 }

@@ -8,21 +8,21 @@ use tenure_core::Epoch;
 use tenure_proto::net::Security;
 use tenure_proto::v1;
 use testkit::cluster::{Cluster, Options};
+use testkit::deployment::config::{self, AgentFile};
+use testkit::deployment::processes::Deployment;
 use testkit::failover::network::Host;
 use testkit::flood::Flood;
 use testkit::redis::{Redis, link};
-use testkit::site::config::{self, AgentFile};
-use testkit::site::processes::Site;
 use testkit::store::Store;
 
 use super::identities::{Identities, WAIT, findings, node_of, refused, says, start};
 use super::raw;
 
-async fn site(options: Options) -> Site<Redis> {
-    let site = Site::with_redis(start(options).await, WAIT).await;
-    let mut site = site.expect("a site");
-    assert_eq!(site.replicating().await.expect("in sync"), 0);
-    site
+async fn deployment(options: Options) -> Deployment<Redis> {
+    let deployment = Deployment::with_redis(start(options).await, WAIT).await;
+    let mut deployment = deployment.expect("a deployment");
+    assert_eq!(deployment.replicating().await.expect("in sync"), 0);
+    deployment
 }
 
 fn login_of(cluster: &Cluster, agent: usize) -> Login {
@@ -106,9 +106,13 @@ async fn rotate(cluster: &Cluster) {
 #[ignore = "needs redis-server"]
 async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
     // The revoked agent is replaced only after its lease.
-    let mut site = site(Options::default().production_timing()).await;
-    let (primary, is_over, service) = (site.store(0).address(), Cell::new(false), site.service());
-    let cluster = &site.cluster;
+    let mut deployment = deployment(Options::default().production_timing()).await;
+    let (primary, is_over, service) = (
+        deployment.store(0).address(),
+        Cell::new(false),
+        deployment.service(),
+    );
+    let cluster = &deployment.cluster;
     // This client shares its login file with an agent. So the agent's renewals replace the client's key too.
     let reader = super::identities::client(&login_of(cluster, 3));
     let load = async {
@@ -143,7 +147,7 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
     let (rounds, ()) = tokio::join!(load, trouble);
     println!("{rounds} rounds of a write to Redis, a read and a write to the log; none failed");
     assert_eq!(
-        site.latest_receipt().await.expect("a receipt").epoch,
+        deployment.latest_receipt().await.expect("a receipt").epoch,
         Epoch(1)
     );
     assert!(
@@ -158,7 +162,8 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
     refused(access.revoke("node/db-1", false).await, "is the primary");
     access.revoke("node/db-1", true).await.expect("revoked");
     let moved = async || {
-        site.latest_receipt()
+        deployment
+            .latest_receipt()
             .await
             .ok()
             .filter(|it| it.epoch == Epoch(2))
@@ -171,8 +176,8 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
 #[ignore = "needs redis-server"]
 async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
     const STRANGERS: usize = 2_000;
-    let mut site = site(Options::default().production_timing()).await;
-    let ports = site.cluster.ports().expect("ports");
+    let mut deployment = deployment(Options::default().production_timing()).await;
+    let ports = deployment.cluster.ports().expect("ports");
     assert_eq!(ports.len(), 12);
     let flood = Flood::start(ports, STRANGERS).await.expect("a flood");
     WAIT.eventually("all strangers", async || {
@@ -180,12 +185,14 @@ async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
     })
     .await;
 
-    site.cluster
+    deployment
+        .cluster
         .enrol(tenure_core::access::AccessRole::Reader, "ann", &[])
         .await;
-    site.store(0).kill().expect("killed");
+    deployment.store(0).kill().expect("killed");
     let moved = async || {
-        site.latest_receipt()
+        deployment
+            .latest_receipt()
             .await
             .ok()
             .filter(|it| it.epoch > Epoch(1))
@@ -199,7 +206,7 @@ async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
         (flood.thrown_out() == STRANGERS).then_some(())
     })
     .await;
-    for server in site.cluster.processes() {
+    for server in deployment.cluster.processes() {
         server.check().expect("it runs");
         assert!(
             server.log().matches("WARN audit:").count() < 20,

@@ -8,7 +8,7 @@ use super::machines::Machine;
 #[tokio::test]
 async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {
     let refused = Machine::new()
-        .try_run("init site --address 192.0.2.1")
+        .try_run("init deployment --address 192.0.2.1")
         .expect_err("not its address");
     assert!(refused.contains("cannot listen at 192.0.2.1"), "{refused}");
 

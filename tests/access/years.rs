@@ -121,7 +121,7 @@ async fn a_server_is_never_open_by_accident() {
     let (file, data) = (dir.join("server.toml"), dir.join("server"));
     let start = format!("server --config {}", file.display());
     refused(
-        server.try_run("init site-2 --address 127.0.0.1"),
+        server.try_run("init prod-2 --address 127.0.0.1"),
         "has a server already",
     );
     server.run("raft checkpoint 1");

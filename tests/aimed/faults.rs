@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure_client::Resolved;
 use tenure_core::{Epoch, Health, NodeRef, Note, decision::Fact};
-use testkit::site::{NODES, config::node_name, operator};
+use testkit::deployment::{NODES, config::node_name, operator};
 use testkit::store::Store;
 use testkit::wait::Wait;
 
@@ -139,7 +139,7 @@ impl<S: Target> Run<S> {
                 let other = (0..NODES)
                     .find(|it| ![primary, lagging].contains(it))
                     .expect("a third node");
-                let (client, service) = (self.site.client.clone(), self.site.service());
+                let (client, service) = (self.deployment.client.clone(), self.deployment.service());
                 let to = Some(NodeRef::Name(node_name(other + 1)));
                 // The second fault must not wait for the answer.
                 tokio::spawn(async move {
@@ -155,10 +155,13 @@ impl<S: Target> Run<S> {
             First::CutAndKilled => self.cut_and_kill(primary).await,
             First::DiskReplaced => {
                 self.kill(lagging);
-                let emptied = self.site.store(lagging);
+                let emptied = self.deployment.store(lagging);
                 emptied.store.replace_disk(&emptied.directory);
-                self.site.store(primary).store.purge_log().await;
-                self.site.store(lagging).start().expect("the store starts");
+                self.deployment.store(primary).store.purge_log().await;
+                self.deployment
+                    .store(lagging)
+                    .start()
+                    .expect("the store starts");
             }
         }
     }
@@ -177,15 +180,18 @@ impl<S: Target> Run<S> {
 
     /// Waits for an event, and returns the node that is primary then.
     async fn wait_for(&mut self, event: Event, lagging: usize) -> Option<usize> {
-        let (service, before) = (self.site.service(), self.oracle.epoch);
+        let (service, before) = (self.deployment.service(), self.oracle.epoch);
         let has_come = async || {
-            let resolved = operator::resolve(&self.site.client, &service).await.ok()?;
+            let resolved = operator::resolve(&self.deployment.client, &service)
+                .await
+                .ok()?;
             let (primary, epoch) = self.primary_in(&resolved)?;
             let connected_to = self.links.lock()[lagging].connected_to;
             let has_come = match event {
                 Event::Promotion | Event::AgentRestart => epoch > before,
                 Event::Attach => {
-                    epoch > before && connected_to == Some(self.site.address(primary, &service))
+                    epoch > before
+                        && connected_to == Some(self.deployment.address(primary, &service))
                 }
                 Event::Copy => self.is_copying().await,
             };
@@ -193,12 +199,12 @@ impl<S: Target> Run<S> {
         };
         let primary = EVENT_WAIT.find(has_come).await?;
         if matches!(event, Event::AgentRestart) {
-            let agent = &mut self.site.nodes[lagging].agent;
+            let agent = &mut self.deployment.nodes[lagging].agent;
             agent
                 .kill()
                 .and_then(|()| agent.start())
                 .expect("the agent restarts");
-            let proxy = self.site.store(lagging).proxy;
+            let proxy = self.deployment.store(lagging).proxy;
             EVENT_WAIT
                 .find(async || tokio::net::TcpStream::connect(proxy).await.ok())
                 .await?;
@@ -211,7 +217,12 @@ impl<S: Target> Run<S> {
             matches!(fact, Fact::Instance { health, note, .. }
                 if *health == Health::Starting || note.as_str().contains("copying all data"))
         };
-        let explained = self.site.client.admin().explain(&self.site.service()).await;
+        let explained = self
+            .deployment
+            .client
+            .admin()
+            .explain(&self.deployment.service())
+            .await;
         explained.is_ok_and(|(_, it)| it.facts.iter().any(is_copying))
     }
 
@@ -223,25 +234,32 @@ impl<S: Target> Run<S> {
             .iter()
             .find(|it| it.node == node)?
             .endpoint;
-        let is_there =
-            |at: &usize| self.site.nodes[*at].stores[0].address().to_string() == endpoint.as_str();
+        let is_there = |at: &usize| {
+            self.deployment.nodes[*at].stores[0].address().to_string() == endpoint.as_str()
+        };
         Some(((0..NODES).find(is_there)?, assignment.epoch))
     }
 
     fn kill(&mut self, node: usize) {
         // MariaDB and MySQL exit by themselves at the end of a copy.
-        if let Err(exited) = self.site.store(node).kill() {
+        if let Err(exited) = self.deployment.store(node).kill() {
             assert!(S::RESTARTED_BY_AGENT, "{exited}");
         }
     }
 
     fn restart(&mut self, node: usize) {
         self.kill(node);
-        self.site.store(node).start().expect("the store starts");
+        self.deployment
+            .store(node)
+            .start()
+            .expect("the store starts");
     }
 
     fn kill_node(&mut self, node: usize) {
-        self.site.nodes[node].agent.kill().expect("the agent runs");
+        self.deployment.nodes[node]
+            .agent
+            .kill()
+            .expect("the agent runs");
         self.kill(node);
     }
 

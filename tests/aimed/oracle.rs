@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use tenure_core::controller::{Hold, HoldCode};
 use tenure_core::{Command, Epoch, LossPolicy, Policy, PrimaryPolicy, Receipt};
+use testkit::deployment::{NODES, operator};
 use testkit::failover::writer::Protocol;
-use testkit::site::{NODES, operator};
 use testkit::store::Store;
 use testkit::wait::Wait;
 
@@ -50,8 +50,11 @@ impl<S: Target> Run<S> {
         };
         DECISION_WAIT.find(is_decided).await;
         for node in 0..NODES {
-            self.site.store(node).start().expect("the store starts");
-            self.site.nodes[node]
+            self.deployment
+                .store(node)
+                .start()
+                .expect("the store starts");
+            self.deployment.nodes[node]
                 .agent
                 .start()
                 .expect("the agent starts");
@@ -85,10 +88,10 @@ impl<S: Target> Run<S> {
 
     async fn hold(&self) -> Option<Hold> {
         let (_, explanation) = self
-            .site
+            .deployment
             .client
             .admin()
-            .explain(&self.site.service())
+            .explain(&self.deployment.service())
             .await
             .ok()?;
         explanation.decision.err()
@@ -96,11 +99,11 @@ impl<S: Target> Run<S> {
 
     /// Waits until the primary serves with both replicas in sync. None if only an operator can end the outage.
     async fn in_sync_unless_blocked(&self) -> Option<(usize, Epoch)> {
-        let (service, before) = (self.site.service(), self.acknowledged());
+        let (service, before) = (self.deployment.service(), self.acknowledged());
         let mut blocked_since = None;
         let settled = WAIT.until("the service to recover", async || {
             let mut are_up = true;
-            for node in &self.site.nodes {
+            for node in &self.deployment.nodes {
                 are_up &= node.stores[0].is_up().await;
             }
             let hold = self.hold().await;
@@ -116,9 +119,9 @@ impl<S: Target> Run<S> {
             }
             if hold != Some(Hold::Serving) || self.acknowledged() <= before + NODES as u64 {
                 blocked_since.take_if(|_| hold == Some(Hold::Serving));
-                return Err(operator::diagnosis(&self.site.client, &service).await);
+                return Err(operator::diagnosis(&self.deployment.client, &service).await);
             }
-            self.site.in_sync(&service).await.map(Some)
+            self.deployment.in_sync(&service).await.map(Some)
         });
         settled.await.unwrap_or_else(|error| panic!("{error}"))
     }
@@ -147,11 +150,11 @@ impl<S: Target> Run<S> {
         self.count("failovers blocked without a proof", 1);
 
         self.set_loss(LossPolicy::Available).await;
-        let (service, before) = (self.site.service(), self.acknowledged());
+        let (service, before) = (self.deployment.service(), self.acknowledged());
         let serves = WAIT.until("writes after loss was allowed", async || {
             match self.acknowledged() > before + NODES as u64 {
-                true => self.site.in_sync(&service).await,
-                false => Err(operator::diagnosis(&self.site.client, &service).await),
+                true => self.deployment.in_sync(&service).await,
+                false => Err(operator::diagnosis(&self.deployment.client, &service).await),
             }
         });
         let (primary, epoch) = serves.await.unwrap_or_else(|error| panic!("{error}"));
@@ -182,7 +185,7 @@ impl<S: Target> Run<S> {
         let Policy::Primary(lossless) = operator::lossless_policy() else {
             unreachable!("the service has a primary");
         };
-        let (client, name) = (&self.site.client, self.site.service());
+        let (client, name) = (&self.deployment.client, self.deployment.service());
         let set = WAIT.until("a new policy", async || {
             let command = Command::UpdateService {
                 expected: operator::resolve(client, &name).await?.service.modified,
@@ -201,10 +204,10 @@ impl<S: Target> Run<S> {
     /// The receipts of this round, the latest first.
     async fn new_receipts(&self) -> Vec<Receipt> {
         let receipts = self
-            .site
+            .deployment
             .client
             .admin()
-            .receipts(Some(&self.site.service()), 32)
+            .receipts(Some(&self.deployment.service()), 32)
             .await;
         let (_, mut receipts) = receipts.expect("the receipts");
         receipts.retain(|it| it.epoch > self.oracle.epoch);
@@ -228,7 +231,7 @@ impl<S: Target> Run<S> {
         node: usize,
         writes: &BTreeSet<Write>,
     ) -> Result<BTreeSet<Write>, String> {
-        let address = self.site.nodes[node].stores[0].store.address();
+        let address = self.deployment.nodes[node].stores[0].store.address();
         let mut missing = BTreeSet::new();
         for writer in 0..NODES {
             let numbers: Vec<u64> = writes

@@ -4,17 +4,17 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use testkit::deployment::{NODES, config};
 use testkit::failover::network::Host;
 use testkit::failover::relay::{Link, Links, Relay};
 use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::{dialect::Dialect, link, server::Mariadb, writer::Insert};
 use testkit::process::ProcessError;
 use testkit::redis::{Redis, writer::Set};
-use testkit::site::{NODES, config};
 use testkit::store::Store;
 
 use super::WAIT;
-use crate::stores::site::{Kind, Plan};
+use crate::stores::deployment::{Kind, Plan};
 
 /// What the aimed faults must know of a kind of store.
 pub trait Target: Kind {

@@ -50,7 +50,7 @@ fn no_mistake_in_a_file_prints_its_secret() {
     for text in [mistakes(AGENT), mistakes(SERVER)].concat() {
         let errors = [
             tenure_agent::AgentConfig::parse(path, &text)
-                .and_then(|it| it.with_stores(&testkit::site::config::STORES))
+                .and_then(|it| it.with_stores(&testkit::deployment::config::STORES))
                 .err()
                 .map(|it| it.to_string()),
             tenure_server::ServerConfig::parse(path, &text)

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use testkit::cluster::Options;
+use testkit::deployment::holders::{Application, Deployment, FILES, GIT, Wanted};
 use testkit::failover::network::{Network, enter_new};
 use testkit::power_loss::chance::Chance;
 use testkit::seeded::Seeded;
-use testkit::site::holders::{Application, FILES, GIT, Site, Wanted};
 use tokio::sync::RwLock;
 
 use super::verdict;
@@ -138,14 +138,14 @@ fn staged_tips(repository: &std::path::Path, version: u64) -> Vec<String> {
 
 /// The first fresh copy that lacks an acknowledged write, except on the node `spared`. Also fails with fewer copies than `least`.
 async fn judge(
-    site: &Site,
+    deployment: &Deployment,
     journal: &Mutex<Journal>,
     spared: Option<usize>,
     least: usize,
 ) -> Result<(), String> {
     for item in (0..ITEMS).map(|it| format!("item-{it}")) {
-        let files = verdict::contents(site, &item).await;
-        let (version, repositories) = verdict::fresh(site, GIT, &item).await;
+        let files = verdict::contents(deployment, &item).await;
+        let (version, repositories) = verdict::fresh(deployment, GIT, &item).await;
         if files.len().min(repositories.len()) < least {
             return Err(format!(
                 "{item} has {} and {} fresh copies",
@@ -168,7 +168,7 @@ async fn judge(
             }
         }
         for (at, directory) in repositories.into_iter().filter(|it| Some(it.0) != spared) {
-            let (mut git, directory) = (site.program("git"), directory.unwrap_or_default());
+            let (mut git, directory) = (deployment.program("git"), directory.unwrap_or_default());
             git.arg("--git-dir").arg(&directory).args([
                 "rev-list",
                 "--all",
@@ -201,7 +201,7 @@ async fn judge(
 }
 
 /// Waits until the writers have had this many more pushes acknowledged.
-async fn goes_on(site: &Site, journal: &Mutex<Journal>, more: usize) {
+async fn goes_on(deployment: &Deployment, journal: &Mutex<Journal>, more: usize) {
     let count = || {
         journal
             .lock()
@@ -212,100 +212,114 @@ async fn goes_on(site: &Site, journal: &Mutex<Journal>, more: usize) {
             .sum::<usize>()
     };
     let goal = count() + more;
-    site.wait("pushes succeed", async || {
-        (count() >= goal).then_some(()).ok_or_else(String::new)
-    })
-    .await;
-}
-
-async fn strike(site: &mut Site, journal: &Mutex<Journal>, fault: Fault, at: usize) {
-    let (name, disk) = (site.stores[at].name.clone(), site.stores[at].disk.clone());
-    let restart = async |site: &mut Site, meanwhile: String| {
-        site.stores[at].process.kill().expect("it ran");
-        // A `git` of the dead agent may still write for a moment.
-        site.wait("the disk is changed", async || {
-            let output = site
-                .program("sh")
-                .args(["-ec", &meanwhile])
-                .output()
-                .await
-                .expect("a shell");
-            output
-                .status
-                .success()
-                .then_some(())
-                .ok_or(format!("{output:?}"))
+    deployment
+        .wait("pushes succeed", async || {
+            (count() >= goal).then_some(()).ok_or_else(String::new)
         })
         .await;
-        goes_on(site, journal, 2).await;
-        site.stores[at].process.start().expect("it starts");
+}
+
+async fn strike(deployment: &mut Deployment, journal: &Mutex<Journal>, fault: Fault, at: usize) {
+    let (name, disk) = (
+        deployment.stores[at].name.clone(),
+        deployment.stores[at].disk.clone(),
+    );
+    let restart = async |deployment: &mut Deployment, meanwhile: String| {
+        deployment.stores[at].process.kill().expect("it ran");
+        // A `git` of the dead agent may still write for a moment.
+        deployment
+            .wait("the disk is changed", async || {
+                let output = deployment
+                    .program("sh")
+                    .args(["-ec", &meanwhile])
+                    .output()
+                    .await
+                    .expect("a shell");
+                output
+                    .status
+                    .success()
+                    .then_some(())
+                    .ok_or(format!("{output:?}"))
+            })
+            .await;
+        goes_on(deployment, journal, 2).await;
+        deployment.stores[at].process.start().expect("it starts");
     };
     match fault {
-        Fault::Kill => restart(site, "true".to_owned()).await,
+        Fault::Kill => restart(deployment, "true".to_owned()).await,
         Fault::NewDisk => {
             restart(
-                site,
+                deployment,
                 format!("rm -rf {disk:?}; mkdir -p {disk:?}/files {disk:?}/git"),
             )
             .await
         }
         Fault::Snapshot => {
-            restart(site, format!("rm -rf snapshot; cp -a {disk:?} snapshot")).await;
-            goes_on(site, journal, 2 * ITEMS).await;
-            restart(site, format!("rm -rf {disk:?}; mv snapshot {disk:?}")).await;
+            restart(
+                deployment,
+                format!("rm -rf snapshot; cp -a {disk:?} snapshot"),
+            )
+            .await;
+            goes_on(deployment, journal, 2 * ITEMS).await;
+            restart(deployment, format!("rm -rf {disk:?}; mv snapshot {disk:?}")).await;
         }
         Fault::Freeze => {
-            site.stores[at].process.freeze().expect("it runs");
-            goes_on(site, journal, 3).await;
-            site.stores[at].process.thaw().expect("it runs");
+            deployment.stores[at].process.freeze().expect("it runs");
+            goes_on(deployment, journal, 3).await;
+            deployment.stores[at].process.thaw().expect("it runs");
         }
         Fault::Cut => {
-            site.network.cut(at).expect("a cut");
-            goes_on(site, journal, 3).await;
-            site.network.heal(at).expect("it heals");
+            deployment.network.cut(at).expect("a cut");
+            goes_on(deployment, journal, 3).await;
+            deployment.network.heal(at).expect("it heals");
         }
         Fault::Rot => {
             for item in (0..ITEMS).map(|it| format!("item-{it}")) {
-                site.stores[at].rot(FILES, &item);
-                site.stores[at].rot(GIT, &item);
+                deployment.stores[at].rot(FILES, &item);
+                deployment.stores[at].rot(GIT, &item);
             }
         }
         Fault::Drain => {
-            site.says(&["node", "drain", &name], 0).await;
-            site.says(&["node", "activate", &name], 0).await;
+            deployment.says(&["node", "drain", &name], 0).await;
+            deployment.says(&["node", "activate", &name], 0).await;
         }
-        Fault::Leader => site.lose_leader().await,
+        Fault::Leader => deployment.lose_leader().await,
         Fault::Restore => {
-            site.shell("rm -f old; tenure backup old", 0).await;
-            goes_on(site, journal, 2 * ITEMS).await;
-            site.restore("old").await;
+            deployment.shell("rm -f old; tenure backup old", 0).await;
+            goes_on(deployment, journal, 2 * ITEMS).await;
+            deployment.restore("old").await;
             for service in [FILES, GIT] {
-                site.says(&["copies", "rebuild", "--service", service], 0)
+                deployment
+                    .says(&["copies", "rebuild", "--service", service], 0)
                     .await;
             }
         }
     }
-    goes_on(site, journal, 2).await;
+    goes_on(deployment, journal, 2).await;
 }
 
 /// Judges the disks after a fault, and again once the repair has had its time.
-async fn settle(site: &Site, journal: &Mutex<Journal>, (step, fault, at): (usize, Fault, usize)) {
+async fn settle(
+    deployment: &Deployment,
+    journal: &Mutex<Journal>,
+    (step, fault, at): (usize, Fault, usize),
+) {
     use Fault::{NewDisk, Rot, Snapshot};
     // Nobody can know at once what has happened to a disk. All other copies must be right at the first look.
     let spared = matches!(fault, NewDisk | Snapshot | Rot).then_some(at);
-    if let Err(why) = judge(site, journal, spared, 0).await {
+    if let Err(why) = judge(deployment, journal, spared, 0).await {
         panic!(
             "step {step}, {fault:?} at node {at}: {why}\n{}",
-            site.story()
+            deployment.story()
         );
     }
-    site.joined(NODES).await;
-    site.wait(&format!("step {step}, {fault:?} at node {at}: three right copies"), async || {
+    deployment.joined(NODES).await;
+    deployment.wait(&format!("step {step}, {fault:?} at node {at}: three right copies"), async || {
             // Only the schedule finds rot that nobody reads.
             if matches!(fault, Rot) {
-                site.shell("tenure copies verify --service files || true; tenure copies verify --service git || true", 0).await;
+                deployment.shell("tenure copies verify --service files || true; tenure copies verify --service git || true", 0).await;
             }
-            judge(site, journal, None, 3).await
+            judge(deployment, journal, None, 3).await
         })
         .await;
 }
@@ -320,18 +334,21 @@ async fn trial(run: &Seeded) {
     let dir = tempfile::tempdir().expect("a directory");
     let network = Network::namespaces(NODES, None, dir.path()).expect("a network");
     let options = Options::on(&vec![network.hub.clone(); 3]).production_timing();
-    let mut site = Site::start_in(network, options, wanted).await;
+    let mut deployment = Deployment::start_in(network, options, wanted).await;
     let (journal, turn, mut writers) = (
         Arc::<Mutex<Journal>>::default(),
         Arc::<RwLock<()>>::default(),
         tokio::task::JoinSet::new(),
     );
     for own in 0..2 {
-        let (dir, ports) = (site.dir().to_owned(), [site.ports(FILES), site.ports(GIT)]);
+        let (dir, ports) = (
+            deployment.dir().to_owned(),
+            [deployment.ports(FILES), deployment.ports(GIT)],
+        );
         writers.spawn(
             Writer {
                 own,
-                application: site.application.clone(),
+                application: deployment.application.clone(),
                 dir,
                 ports,
                 journal: journal.clone(),
@@ -340,7 +357,7 @@ async fn trial(run: &Seeded) {
             .run(),
         );
     }
-    goes_on(&site, &journal, 4 * ITEMS).await;
+    goes_on(&deployment, &journal, 4 * ITEMS).await;
     let (kinds, mut chance) = (
         [Kill, Freeze, Cut, NewDisk, Snapshot, Rot, Drain, Leader],
         Chance::new(run.seed),
@@ -360,9 +377,9 @@ async fn trial(run: &Seeded) {
             },
             chance.up_to(NODES - 1),
         );
-        strike(&mut site, &journal, fault, at).await;
+        strike(&mut deployment, &journal, fault, at).await;
         let _still = turn.write().await;
-        settle(&site, &journal, (step, fault, at)).await;
+        settle(&deployment, &journal, (step, fault, at)).await;
     }
     writers.shutdown().await;
     let journal = journal.lock().expect("no writer dies");

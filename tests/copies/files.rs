@@ -2,15 +2,15 @@
 
 use tenure_core::access::AccessRole;
 use tenure_proto::net::Wire;
-use testkit::site::holders::{FILES, Site, Wanted};
+use testkit::deployment::holders::{Deployment, FILES, Wanted};
 use testkit::small_disk::SmallDisk;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{start, start_with_production_timing, verdict};
 
-async fn bad_requests_change_nothing(site: &Site, big: &[u8]) {
-    let at = site.stores[0].port(FILES);
-    let before = site.says(&["copies", "list"], 0).await;
+async fn bad_requests_change_nothing(deployment: &Deployment, big: &[u8]) {
+    let at = deployment.stores[0].port(FILES);
+    let before = deployment.says(&["copies", "list"], 0).await;
     for name in [
         "../../etc",
         "-rf",
@@ -19,10 +19,13 @@ async fn bad_requests_change_nothing(site: &Site, big: &[u8]) {
         "a/",
         &"x/".repeat(100),
     ] {
-        let said = site.says(&["copies", "put", "--", name, "big"], 3).await;
+        let said = deployment
+            .says(&["copies", "put", "--", name, "big"], 3)
+            .await;
         assert!(said.contains(&format!("name {name:?}")), "{said}");
         assert_eq!(
-            site.application
+            deployment
+                .application
                 .http(at, "PUT", name, b"x")
                 .await
                 .expect("an answer")
@@ -32,57 +35,69 @@ async fn bad_requests_change_nothing(site: &Site, big: &[u8]) {
         );
     }
     assert!(
-        site.says(&["copies", "put", "a/big", "big", "--new"], 1)
+        deployment
+            .says(&["copies", "put", "a/big", "big", "--new"], 1)
             .await
             .contains("exists, at version 1")
     );
-    site.says(&["copies", "remove", "a/big", "--expected", "7"], 1)
+    deployment
+        .says(&["copies", "remove", "a/big", "--expected", "7"], 1)
         .await;
-    site.says(&["copies", "get", "none", "back"], 1).await;
+    deployment.says(&["copies", "get", "none", "back"], 1).await;
     for item in ["a/big", "new"] {
-        let mut wire = site.application.connect(at).await.expect("it listens");
+        let mut wire = deployment
+            .application
+            .connect(at)
+            .await
+            .expect("it listens");
         let head = format!("PUT /{item} HTTP/1.1\r\nhost: x\r\ncontent-length: 9000000\r\n\r\n");
         wire.write_all(&[head.as_bytes(), big].concat())
             .await
             .expect("it reads");
         wire.flush().await.expect("it reads");
         let is_under_way = || {
-            site.stores.iter().any(|it| {
+            deployment.stores.iter().any(|it| {
                 it.disk
                     .join("files/.tenure/work")
                     .read_dir()
                     .is_ok_and(|mut it| it.next().is_some())
             })
         };
-        site.wait("the upload begins", async || {
-            is_under_way().then_some(()).ok_or_else(String::new)
-        })
-        .await;
+        deployment
+            .wait("the upload begins", async || {
+                is_under_way().then_some(()).ok_or_else(String::new)
+            })
+            .await;
         drop(wire);
-        site.wait("the cut upload is gone", async || {
-            let now = site.says(&["copies", "list"], 0).await;
-            (now == before && !is_under_way()).then_some(()).ok_or(now)
-        })
-        .await;
+        deployment
+            .wait("the cut upload is gone", async || {
+                let now = deployment.says(&["copies", "list"], 0).await;
+                (now == before && !is_under_way()).then_some(()).ok_or(now)
+            })
+            .await;
     }
 }
 
 #[tokio::test]
 async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
-    let site = start(Wanted::THREE).await;
-    let (at, other) = (site.stores[0].port(FILES), site.stores[1].port(FILES));
-    let said = site.shell("head -c 3000000 /dev/urandom > big; tenure copies put a/big big; tenure copies get a/big back; cmp big back", 0).await;
+    let deployment = start(Wanted::THREE).await;
+    let (at, other) = (
+        deployment.stores[0].port(FILES),
+        deployment.stores[1].port(FILES),
+    );
+    let said = deployment.shell("head -c 3000000 /dev/urandom > big; tenure copies put a/big big; tenure copies get a/big back; cmp big back", 0).await;
     assert!(said.contains("a/big is stored: version 1"), "{said}");
-    site.whole(FILES).await;
-    let big = std::fs::read(site.dir().join("big")).expect("it was made");
+    deployment.whole(FILES).await;
+    let big = std::fs::read(deployment.dir().join("big")).expect("it was made");
     assert!(
-        verdict::contents(&site, "a/big")
+        verdict::contents(&deployment, "a/big")
             .await
             .iter()
             .all(|it| it.1.as_ref() == Some(&big))
     );
     assert_eq!(
-        site.application
+        deployment
+            .application
             .http(at, "PUT", "empty", b"")
             .await
             .expect("an answer")
@@ -90,18 +105,23 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
         200
     );
     assert_eq!(
-        site.application.http(other, "GET", "empty", b"").await,
+        deployment
+            .application
+            .http(other, "GET", "empty", b"")
+            .await,
         Ok((200, Vec::new()))
     );
 
-    bad_requests_change_nothing(&site, &big).await;
-    site.shell(
-        "cmp big back; tenure copies get a/big - | cmp big; tenure copies remove a/big",
-        0,
-    )
-    .await;
+    bad_requests_change_nothing(&deployment, &big).await;
+    deployment
+        .shell(
+            "cmp big back; tenure copies get a/big - | cmp big; tenure copies remove a/big",
+            0,
+        )
+        .await;
     assert_eq!(
-        site.application
+        deployment
+            .application
             .http(other, "GET", "a/big", b"")
             .await
             .expect("an answer")
@@ -109,40 +129,44 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
         404
     );
     let is_gone = async || {
-        site.stores
+        deployment
+            .stores
             .iter()
             .all(|it| it.directory_of(FILES, "a/big").is_none())
             .then_some(())
             .ok_or_else(String::new)
     };
-    site.wait("the copies are deleted", is_gone).await;
+    deployment.wait("the copies are deleted", is_gone).await;
 
-    let said = site.says(&["what-if", "node", "lost", "store-1"], 0).await;
+    let said = deployment
+        .says(&["what-if", "node", "lost", "store-1"], 0)
+        .await;
     assert!(
         said.contains("2 holders serve (store-2, store-3)")
             && said.contains("1 lack copies, 0 cannot be read"),
         "{said}"
     );
     assert!(
-        site.says(&["explain", FILES], 0)
+        deployment
+            .says(&["explain", FILES], 0)
             .await
             .contains("all 1 items have their copies")
     );
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_directory_is_adopted_and_nothing_is_replaced() {
-    let site = start(Wanted::THREE).await;
-    let said = site
+    let deployment = start(Wanted::THREE).await;
+    let said = deployment
         .shell(
             "mkdir -p old/a; echo 1 > old/a/one; echo 2 > 'old/.t wo%2F'; tenure copies adopt old",
             0,
         )
         .await;
     assert!(said.contains("2 items stored"), "{said}");
-    let said = site
+    let said = deployment
         .shell(
             "echo 3 > old/a/one; echo 4 > old/four; ln -s four old/link; tenure copies adopt old",
             1,
@@ -153,150 +177,172 @@ async fn a_directory_is_adopted_and_nothing_is_replaced() {
         "{said}"
     );
     assert_eq!(
-        site.shell(
-            "tenure copies get a/one -; tenure copies get '.t wo%2F' -",
-            0
-        )
-        .await,
+        deployment
+            .shell(
+                "tenure copies get a/one -; tenure copies get '.t wo%2F' -",
+                0
+            )
+            .await,
         "1\n2\n"
     );
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn no_reader_gets_a_rotten_copy_and_an_operator_can_take_the_last_one() {
-    let site = start(Wanted::THREE).await;
-    site.shell("head -c 3000000 /dev/urandom > big; echo small > small; tenure copies put big big; tenure copies put small small", 0).await;
-    site.whole(FILES).await;
-    for (store, item) in site.stores[..2]
+    let deployment = start(Wanted::THREE).await;
+    deployment.shell("head -c 3000000 /dev/urandom > big; echo small > small; tenure copies put big big; tenure copies put small small", 0).await;
+    deployment.whole(FILES).await;
+    for (store, item) in deployment.stores[..2]
         .iter()
         .flat_map(|it| [(it, "big"), (it, "small")])
     {
         assert_eq!(store.rot(FILES, item), 1);
     }
     assert_eq!(
-        site.application
-            .http(site.stores[0].port(FILES), "GET", "small", b"")
+        deployment
+            .application
+            .http(deployment.stores[0].port(FILES), "GET", "small", b"")
             .await,
         Ok((200, b"small\n".to_vec()))
     );
     assert!(
-        site.application
-            .http(site.stores[0].port(FILES), "GET", "big", b"")
+        deployment
+            .application
+            .http(deployment.stores[0].port(FILES), "GET", "big", b"")
             .await
             .is_err()
     );
-    site.shell("tenure copies get big back; cmp big back", 0)
+    deployment
+        .shell("tenure copies get big back; cmp big back", 0)
         .await;
     // Nobody orders a verification.
-    site.wait("the rotten copies are replaced", async || {
-        let all = verdict::contents(&site, "small").await;
-        (all.len() == 3 && all.iter().all(|it| it.1.as_deref() == Some(b"small\n")))
-            .then_some(())
-            .ok_or(format!("{all:?}"))
-    })
-    .await;
-
-    site.says(&["copies", "accept", "small", "--from", "store-2"], 1)
+    deployment
+        .wait("the rotten copies are replaced", async || {
+            let all = verdict::contents(&deployment, "small").await;
+            (all.len() == 3 && all.iter().all(|it| it.1.as_deref() == Some(b"small\n")))
+                .then_some(())
+                .ok_or(format!("{all:?}"))
+        })
         .await;
-    site.stores
+
+    deployment
+        .says(&["copies", "accept", "small", "--from", "store-2"], 1)
+        .await;
+    deployment
+        .stores
         .iter()
         .for_each(|it| assert_eq!(it.rot(FILES, "small"), 1));
-    site.says(&["copies", "verify", "small"], 1).await;
-    site.says(&["copies", "list", "small"], 2).await;
-    site.says(&["copies", "verify", "small"], 2).await;
-    site.says(&["copies", "verify", "none"], 1).await;
-    site.says(&["copies", "accept", "small", "--from", "store-2"], 0)
+    deployment.says(&["copies", "verify", "small"], 1).await;
+    deployment.says(&["copies", "list", "small"], 2).await;
+    deployment.says(&["copies", "verify", "small"], 2).await;
+    deployment.says(&["copies", "verify", "none"], 1).await;
+    deployment
+        .says(&["copies", "accept", "small", "--from", "store-2"], 0)
         .await;
-    site.whole(FILES).await;
+    deployment.whole(FILES).await;
     assert_eq!(
-        site.says(&["copies", "get", "small", "-"], 0).await,
+        deployment.says(&["copies", "get", "small", "-"], 0).await,
         "smaml\n"
     );
     assert!(
-        site.says(&["history"], 0)
+        deployment
+            .says(&["history"], 0)
             .await
             .contains("were entered as the disks have them")
     );
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn after_a_restore_one_command_brings_back_every_later_write() {
-    let mut site = start_with_production_timing(Wanted::FIVE).await;
+    let mut deployment = start_with_production_timing(Wanted::FIVE).await;
     let put = |item: &str, text: &str| format!("echo {text} | tenure copies put {item} -\n");
-    site.shell(
-        &(put("same", "1") + &put("changed", "1") + &put("removed", "1") + "tenure backup old"),
-        0,
-    )
-    .await;
-    site.shell(
-        &(put("changed", "2") + &put("new", "3") + "tenure copies remove removed"),
-        0,
-    )
-    .await;
+    deployment
+        .shell(
+            &(put("same", "1") + &put("changed", "1") + &put("removed", "1") + "tenure backup old"),
+            0,
+        )
+        .await;
+    deployment
+        .shell(
+            &(put("changed", "2") + &put("new", "3") + "tenure copies remove removed"),
+            0,
+        )
+        .await;
     let is_gone = async || {
-        site.stores
+        deployment
+            .stores
             .iter()
             .all(|it| it.directory_of(FILES, "removed").is_none())
             .then_some(())
             .ok_or_else(String::new)
     };
-    site.wait("the copies are deleted", is_gone).await;
-    site.stores[4].process.kill().expect("it ran");
-    site.restore("old").await;
+    deployment.wait("the copies are deleted", is_gone).await;
+    deployment.stores[4].process.kill().expect("it ran");
+    deployment.restore("old").await;
 
     // An operator who takes the old ledger as it is must not make the holders lose anything.
-    site.says(&["resume", FILES], 0).await;
-    site.wait("the holders refuse the ledger", async || {
-        let said = String::from_utf8_lossy(
-            &site
-                .begin(&["copies", "status"])
-                .await
-                .expect("it ends")
-                .stdout,
-        )
-        .into_owned();
-        (said.matches("tenure copies rebuild").count() == 4)
-            .then_some(())
-            .ok_or(said)
-    })
-    .await;
+    deployment.says(&["resume", FILES], 0).await;
+    deployment
+        .wait("the holders refuse the ledger", async || {
+            let said = String::from_utf8_lossy(
+                &deployment
+                    .begin(&["copies", "status"])
+                    .await
+                    .expect("it ends")
+                    .stdout,
+            )
+            .into_owned();
+            (said.matches("tenure copies rebuild").count() == 4)
+                .then_some(())
+                .ok_or(said)
+        })
+        .await;
     assert!(
-        site.says(&["copies", "rebuild"], 3)
+        deployment
+            .says(&["copies", "rebuild"], 3)
             .await
             .contains("store-5")
     );
-    let said = site.says(&["copies", "rebuild", "--accept-loss"], 1).await;
+    let said = deployment
+        .says(&["copies", "rebuild", "--accept-loss"], 1)
+        .await;
     assert!(
         said.contains("has 3 items") && said.contains("remove`: removed"),
         "{said}"
     );
-    site.joined(4).await;
-    site.shell(&(put("changed", "4") + "tenure copies remove removed"), 0)
+    deployment.joined(4).await;
+    deployment
+        .shell(&(put("changed", "4") + "tenure copies remove removed"), 0)
         .await;
-    site.stores[4].process.start().expect("it starts");
-    site.wait("the last holder is entered", async || {
-        let output = site.begin(&["copies", "rebuild"]).await.expect("it ends");
-        output
-            .status
-            .success()
-            .then_some(())
-            .ok_or(format!("{output:?}"))
-    })
-    .await;
-    site.whole(FILES).await;
+    deployment.stores[4].process.start().expect("it starts");
+    deployment
+        .wait("the last holder is entered", async || {
+            let output = deployment
+                .begin(&["copies", "rebuild"])
+                .await
+                .expect("it ends");
+            output
+                .status
+                .success()
+                .then_some(())
+                .ok_or(format!("{output:?}"))
+        })
+        .await;
+    deployment.whole(FILES).await;
     assert_eq!(
-        site.shell(
-            "for it in same changed new; do tenure copies get $it -; done",
-            0
-        )
-        .await,
+        deployment
+            .shell(
+                "for it in same changed new; do tenure copies get $it -; done",
+                0
+            )
+            .await,
         "1\n4\n3\n"
     );
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
@@ -335,41 +381,45 @@ async fn another_cluster_touches_no_directory_until_its_ledger_is_rebuilt() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn reads_go_on_without_servers_and_writes_do_not() {
-    let mut site = start_with_production_timing(Wanted::FIVE).await;
-    site.shell(
-        "echo 1 | tenure copies put one -; echo 2 | tenure copies put one -",
-        0,
-    )
-    .await;
+    let mut deployment = start_with_production_timing(Wanted::FIVE).await;
+    deployment
+        .shell(
+            "echo 1 | tenure copies put one -; echo 2 | tenure copies put one -",
+            0,
+        )
+        .await;
     for left in [1, 0] {
-        for server in site.cluster.processes().skip(left) {
+        for server in deployment.cluster.processes().skip(left) {
             server.kill().expect("it ran");
         }
-        for at in site.ports(FILES) {
+        for at in deployment.ports(FILES) {
             assert_eq!(
-                site.application.http(at, "GET", "one", b"").await,
+                deployment.application.http(at, "GET", "one", b"").await,
                 Ok((200, b"2\n".to_vec()))
             );
         }
         if left == 1 {
             assert!(
-                site.says(&["copies", "get", "one", "-"], 0)
+                deployment
+                    .says(&["copies", "get", "one", "-"], 0)
                     .await
                     .contains("no quorum")
             );
         }
     }
     assert_eq!(
-        site.application
-            .http(site.stores[0].port(FILES), "GET", "other", b"")
+        deployment
+            .application
+            .http(deployment.stores[0].port(FILES), "GET", "other", b"")
             .await
             .expect("an answer")
             .0,
         503
     );
     assert_eq!(
-        site.application
-            .http(site.stores[0].port(FILES), "PUT", "one", b"3")
+        deployment
+            .application
+            .http(deployment.stores[0].port(FILES), "PUT", "one", b"3")
             .await
             .expect("an answer")
             .0,
@@ -393,48 +443,54 @@ async fn refused_before_its_body(mut wire: Box<dyn Wire>, item: &str) -> String 
 /// A holder that stops reading at its refusal resets a caller that is still sending, and `curl` then loses the refusal.
 #[tokio::test]
 async fn a_holder_reads_the_rest_of_a_request_that_it_has_refused() {
-    let site = start(Wanted::THREE).await;
-    let at = site.stores[0].port(FILES);
+    let deployment = start(Wanted::THREE).await;
+    let at = deployment.stores[0].port(FILES);
     let without_login = tokio::net::TcpStream::connect(at)
         .await
         .expect("it listens");
     let said = refused_before_its_body(Box::new(without_login), "a").await;
     assert_eq!(said.matches("HTTP/1.1 403").count(), 2, "{said}");
 
-    let with_login = site.application.connect(at).await.expect("it listens");
+    let with_login = deployment
+        .application
+        .connect(at)
+        .await
+        .expect("it listens");
     let said = refused_before_its_body(with_login, "a//b").await;
     assert!(
         said.starts_with("HTTP/1.1 400") && said.contains("HTTP/1.1 404"),
         "{said}"
     );
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "needs curl"]
 async fn a_holder_serves_only_logins_with_the_right_to_its_items() {
-    let site = start(Wanted::THREE).await;
+    let deployment = start(Wanted::THREE).await;
     for (role, name, services) in [
         (AccessRole::Service, "shop", &[FILES][..]),
         (AccessRole::Service, "other", &[]),
         (AccessRole::Reader, "reader", &[]),
     ] {
-        let login = site.cluster.admin().enrol(role, name, services).await;
+        let login = deployment.cluster.admin().enrol(role, name, services).await;
         login.expect("a login");
     }
-    let at = site.stores[0].port(FILES);
+    let at = deployment.stores[0].port(FILES);
     let curl = async |words: &str| {
-        site.shell(
-            &format!("curl -sk -o answer -w '%{{http_code}}' {words}"),
+        deployment
+            .shell(
+                &format!("curl -sk -o answer -w '%{{http_code}}' {words}"),
+                0,
+            )
+            .await
+    };
+    deployment
+        .shell(
+            "head -c 3000000 /dev/urandom > big; tenure --login shop.pem copies put first big",
             0,
         )
-        .await
-    };
-    site.shell(
-        "head -c 3000000 /dev/urandom > big; tenure --login shop.pem copies put first big",
-        0,
-    )
-    .await;
+        .await;
     assert_eq!(
         curl(&format!("--cert shop.pem -T big https://{at}/photos/")).await,
         "200"
@@ -472,125 +528,153 @@ async fn a_holder_serves_only_logins_with_the_right_to_its_items() {
             );
         }
     }
-    site.says(&["access", "revoke", "login", "shop"], 0).await;
+    deployment
+        .says(&["access", "revoke", "login", "shop"], 0)
+        .await;
     let is_refused = async || {
         Some(curl(&format!("--cert shop.pem https://{at}/first")).await).filter(|it| it == "403")
     };
     testkit::wait::eventually("the revoked key is refused", is_refused).await;
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "needs root for namespaces"]
 async fn full_disks_refuse_a_write_and_go_on_serving() {
-    let mut site = start(Wanted::THREE).await;
+    let mut deployment = start(Wanted::THREE).await;
     let mut disks = Vec::new();
-    for store in &mut site.stores[..2] {
+    for store in &mut deployment.stores[..2] {
         store.process.kill().expect("it ran");
         disks.push(SmallDisk::mount(&store.disk, 2));
         store.make_directories();
         store.process.start().expect("it starts");
     }
-    site.wait("a write reaches the new disks", async || {
-        let answer = site
-            .application
-            .http(site.stores[2].port(FILES), "PUT", "one", b"1")
-            .await?;
-        String::from_utf8_lossy(&answer.1)
-            .contains("\"copies\":3")
-            .then_some(())
-            .ok_or(format!("{answer:?}"))
-    })
-    .await;
-    let said = site
+    deployment
+        .wait("a write reaches the new disks", async || {
+            let answer = deployment
+                .application
+                .http(deployment.stores[2].port(FILES), "PUT", "one", b"1")
+                .await?;
+            String::from_utf8_lossy(&answer.1)
+                .contains("\"copies\":3")
+                .then_some(())
+                .ok_or(format!("{answer:?}"))
+        })
+        .await;
+    let said = deployment
         .shell("head -c 30000000 /dev/urandom | tenure copies put one -", 1)
         .await;
     assert!(
         said.contains("No space left") && said.contains("needs 2 holders"),
         "{said}"
     );
-    assert_eq!(site.says(&["copies", "get", "one", "-"], 0).await, "1");
-    site.shell("echo 2 | tenure copies put one -", 0).await;
-    site.stop().await;
+    assert_eq!(
+        deployment.says(&["copies", "get", "one", "-"], 0).await,
+        "1"
+    );
+    deployment
+        .shell("echo 2 | tenure copies put one -", 0)
+        .await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn of_writers_with_one_condition_one_wins_also_with_the_same_data() {
-    let site = start(Wanted::THREE).await;
+    let deployment = start(Wanted::THREE).await;
     for item in 0..5 {
         let writer = format!(
             "(echo held | tenure copies put lock-{item} - --new >/dev/null 2>&1 && echo won) &\n"
         );
-        assert_eq!(site.shell(&(writer.repeat(6) + "wait"), 0).await, "won\n");
+        assert_eq!(
+            deployment.shell(&(writer.repeat(6) + "wait"), 0).await,
+            "won\n"
+        );
     }
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_directory_that_is_gone_is_not_made_again() {
-    let mut site = start_with_production_timing(Wanted::THREE).await;
-    site.shell(
-        "echo 1 | tenure copies put one -; for n in 1 2 3; do mv store-$n unmounted-$n; done",
-        0,
-    )
-    .await;
-    site.stores[0].process.kill().expect("it ran");
-    site.stores[0].process.start().expect("it starts");
-    site.joined(0).await;
-    site.shell("echo 2 | tenure copies put one -", 3).await;
-    site.shell(
-        "for n in 1 2 3; do test ! -e store-$n; mv unmounted-$n store-$n; done",
-        0,
-    )
-    .await;
-    site.joined(3).await;
-    site.whole(FILES).await;
-    assert_eq!(site.says(&["copies", "get", "one", "-"], 0).await, "1\n");
-    site.stop().await;
+    let mut deployment = start_with_production_timing(Wanted::THREE).await;
+    deployment
+        .shell(
+            "echo 1 | tenure copies put one -; for n in 1 2 3; do mv store-$n unmounted-$n; done",
+            0,
+        )
+        .await;
+    deployment.stores[0].process.kill().expect("it ran");
+    deployment.stores[0].process.start().expect("it starts");
+    deployment.joined(0).await;
+    deployment
+        .shell("echo 2 | tenure copies put one -", 3)
+        .await;
+    deployment
+        .shell(
+            "for n in 1 2 3; do test ! -e store-$n; mv unmounted-$n store-$n; done",
+            0,
+        )
+        .await;
+    deployment.joined(3).await;
+    deployment.whole(FILES).await;
+    assert_eq!(
+        deployment.says(&["copies", "get", "one", "-"], 0).await,
+        "1\n"
+    );
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn the_last_sound_copy_is_not_dropped() {
-    let site = start(Wanted::THREE).await;
+    let deployment = start(Wanted::THREE).await;
     let items = ["a", "b", "c", "d", "e", "f"];
-    site.shell(
-        "for it in a b c d e f; do echo sound | tenure copies put $it -; done",
-        0,
-    )
-    .await;
-    site.whole(FILES).await;
-    for item in items {
-        assert_eq!(
-            site.stores[0].rot(FILES, item) + site.stores[1].rot(FILES, item),
-            2
-        );
-    }
-    site.says(&["service", "set", FILES, "copies=1", "write_min=1"], 0)
-        .await;
-    site.wait("the rot is found", async || {
-        let output = site.begin(&["copies", "list"]).await.expect("it ends");
-        (output.status.code() == Some(2))
-            .then_some(())
-            .ok_or(format!("{output:?}"))
-    })
-    .await;
-    for item in items {
-        site.says(
-            &[
-                "copies",
-                "accept",
-                item,
-                "--from",
-                "store-3",
-                "--accept-loss",
-            ],
+    deployment
+        .shell(
+            "for it in a b c d e f; do echo sound | tenure copies put $it -; done",
             0,
         )
         .await;
-        assert_eq!(site.says(&["copies", "get", item, "-"], 0).await, "sound\n");
+    deployment.whole(FILES).await;
+    for item in items {
+        assert_eq!(
+            deployment.stores[0].rot(FILES, item) + deployment.stores[1].rot(FILES, item),
+            2
+        );
+    }
+    deployment
+        .says(&["service", "set", FILES, "copies=1", "write_min=1"], 0)
+        .await;
+    deployment
+        .wait("the rot is found", async || {
+            let output = deployment
+                .begin(&["copies", "list"])
+                .await
+                .expect("it ends");
+            (output.status.code() == Some(2))
+                .then_some(())
+                .ok_or(format!("{output:?}"))
+        })
+        .await;
+    for item in items {
+        deployment
+            .says(
+                &[
+                    "copies",
+                    "accept",
+                    item,
+                    "--from",
+                    "store-3",
+                    "--accept-loss",
+                ],
+                0,
+            )
+            .await;
+        assert_eq!(
+            deployment.says(&["copies", "get", item, "-"], 0).await,
+            "sound\n"
+        );
     }
 }
 
@@ -665,23 +749,29 @@ async fn late_disk(others_are_away: bool) {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_rebuild_names_an_item_whose_disks_are_all_behind_the_ledger() {
-    let mut site = start(Wanted::THREE).await;
-    site.shell("echo 1 | tenure copies put one -; for n in 1 2 3; do cp -a store-$n/files/items old-$n; done; echo 2 | tenure copies put one -", 0).await;
-    site.whole(FILES).await;
-    site.stores
+    let mut deployment = start(Wanted::THREE).await;
+    deployment.shell("echo 1 | tenure copies put one -; for n in 1 2 3; do cp -a store-$n/files/items old-$n; done; echo 2 | tenure copies put one -", 0).await;
+    deployment.whole(FILES).await;
+    deployment
+        .stores
         .iter_mut()
         .for_each(|it| it.process.kill().expect("it ran"));
-    site.shell(
-        "for n in 1 2 3; do rm -r store-$n/files/items; mv old-$n store-$n/files/items; done",
-        0,
-    )
-    .await;
-    site.stores
+    deployment
+        .shell(
+            "for n in 1 2 3; do rm -r store-$n/files/items; mv old-$n store-$n/files/items; done",
+            0,
+        )
+        .await;
+    deployment
+        .stores
         .iter_mut()
         .for_each(|it| it.process.start().expect("it starts"));
-    let output = site
+    let output = deployment
         .wait("the holders list their directories", async || {
-            let output = site.begin(&["copies", "rebuild"]).await.expect("it ends");
+            let output = deployment
+                .begin(&["copies", "rebuild"])
+                .await
+                .expect("it ends");
             if output.status.code() == Some(3) {
                 Err(format!("{output:?}"))
             } else {

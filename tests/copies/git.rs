@@ -1,6 +1,6 @@
 //! Repositories, as a person uses them with the real `git`.
 
-use testkit::site::holders::{GIT, Site, Wanted};
+use testkit::deployment::holders::{Deployment, GIT, Wanted};
 use testkit::tools::in_repository;
 
 use super::{start, start_with_production_timing, verdict};
@@ -11,8 +11,11 @@ const THREE: Wanted = Wanted {
 };
 const NEW: &str = "git init -q -b main work; cd work; echo 1 > a; git add .; git commit -qm one";
 
-fn url(site: &Site, at: usize, name: &str) -> String {
-    format!("{}/{name}", site.application.url(site.stores[at].port(GIT)))
+fn url(deployment: &Deployment, at: usize, name: &str) -> String {
+    format!(
+        "{}/{name}",
+        deployment.application.url(deployment.stores[at].port(GIT))
+    )
 }
 
 /// What a day of work does. `remote` is the address of a repository that does not exist yet.
@@ -32,26 +35,34 @@ fn day(remote: &str) -> String {
 #[tokio::test]
 #[ignore = "needs git, curl"]
 async fn git_works_over_http_and_bad_pushes_change_nothing() {
-    let site = start(THREE).await;
-    site.shell(&day(&url(&site, 0, "team/app.git")), 0).await;
-    site.whole(GIT).await;
-    let refs = site
-        .shell(&format!("git ls-remote {}", url(&site, 1, "team/app")), 0)
+    let deployment = start(THREE).await;
+    deployment
+        .shell(&day(&url(&deployment, 0, "team/app.git")), 0)
         .await;
-    let disks = async || {
-        for (_, directory) in verdict::fresh(&site, GIT, "team/app").await.1 {
-            let directory = directory.expect("a fresh copy is on its disk");
-            assert_eq!(site.shell(&format!("git -C {directory:?} fsck --no-dangling --no-progress; git ls-remote {directory:?}"), 0).await, refs);
-        }
-        site.shell(
-            "find store-? -type f -not -path '*/.tenure/*' | sort; tenure copies list",
+    deployment.whole(GIT).await;
+    let refs = deployment
+        .shell(
+            &format!("git ls-remote {}", url(&deployment, 1, "team/app")),
             0,
         )
-        .await
+        .await;
+    let disks = async || {
+        for (_, directory) in verdict::fresh(&deployment, GIT, "team/app").await.1 {
+            let directory = directory.expect("a fresh copy is on its disk");
+            assert_eq!(deployment.shell(&format!("git -C {directory:?} fsck --no-dangling --no-progress; git ls-remote {directory:?}"), 0).await, refs);
+        }
+        deployment
+            .shell(
+                "find store-? -type f -not -path '*/.tenure/*' | sort; tenure copies list",
+                0,
+            )
+            .await
     };
     let (before, tip, zero) = (disks().await, &refs[..40], "0".repeat(40));
-    let login = site.application.curl_options();
-    let tree = site.shell("git -C work rev-parse main^{tree}", 0).await;
+    let login = deployment.application.curl_options();
+    let tree = deployment
+        .shell("git -C work rev-parse main^{tree}", 0)
+        .await;
     for (name, old, new, pack, why) in [
         (
             "refs/heads/x",
@@ -83,9 +94,9 @@ async fn git_works_over_http_and_bad_pushes_change_nothing() {
         let body = format!("{:04x}{command}0000{pack}", command.len() + 4);
         let (kind, to) = (
             "content-type: application/x-git-receive-pack-request",
-            url(&site, 2, "team/app.git/git-receive-pack"),
+            url(&deployment, 2, "team/app.git/git-receive-pack"),
         );
-        let said = site
+        let said = deployment
             .shell(
                 &format!("curl -s {login} -H '{kind}' --data-binary '{body}' {to}"),
                 0,
@@ -97,67 +108,72 @@ async fn git_works_over_http_and_bad_pushes_change_nothing() {
         );
     }
     assert!(
-        site.shell(
-            &format!("git -C work push {} main", url(&site, 0, "-rf")),
-            128
-        )
-        .await
-        .contains("it begins with `-`")
+        deployment
+            .shell(
+                &format!("git -C work push {} main", url(&deployment, 0, "-rf")),
+                128
+            )
+            .await
+            .contains("it begins with `-`")
     );
     assert!(
-        site.shell(&format!("git clone {}", url(&site, 0, "none")), 128)
+        deployment
+            .shell(&format!("git clone {}", url(&deployment, 0, "none")), 128)
             .await
             .contains("there is no item none")
     );
     assert_eq!(disks().await, before);
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "needs root for namespaces, git, sshd"]
 async fn git_works_over_the_real_sshd_in_a_secure_cluster() {
-    let site = start(THREE).await;
-    let (_sshd, ssh) = site.sshd("sshd", true).await;
-    site.shell(
-        &format!(
-            "export GIT_SSH_COMMAND='{ssh}'\n{}",
-            day("127.0.0.1:team/app.git")
-        ),
-        0,
-    )
-    .await;
+    let deployment = start(THREE).await;
+    let (_sshd, ssh) = deployment.sshd("sshd", true).await;
+    deployment
+        .shell(
+            &format!(
+                "export GIT_SSH_COMMAND='{ssh}'\n{}",
+                day("127.0.0.1:team/app.git")
+            ),
+            0,
+        )
+        .await;
     assert!(
-        site.shell(&format!("{ssh} 127.0.0.1 'cat /etc/passwd'"), 3)
+        deployment
+            .shell(&format!("{ssh} 127.0.0.1 'cat /etc/passwd'"), 3)
             .await
             .contains("is not allowed")
     );
     assert!(
-        site.shell(
-            &format!("{ssh} 127.0.0.1 \"git-upload-pack '../../etc'\""),
-            3
-        )
-        .await
-        .contains("`..`")
+        deployment
+            .shell(
+                &format!("{ssh} 127.0.0.1 \"git-upload-pack '../../etc'\""),
+                3
+            )
+            .await
+            .contains("`..`")
     );
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "needs git"]
 async fn pushes_to_different_branches_all_win_and_to_one_branch_only_one() {
-    let site = start(THREE).await;
+    let deployment = start(THREE).await;
     let push = |at: usize| {
-        let to = url(&site, at % 3, "app");
+        let to = url(&deployment, at % 3, "app");
         format!(
             "(for n in 1 2 3 4 5; do git push -q {to} $(git commit-tree -m {at}.$n main^{{tree}}):refs/heads/b-{at}-$n; done) &\n"
         )
     };
     let pushes: String = (0..6).map(push).collect();
-    let said = site
+    let said = deployment
         .shell(
             &format!(
                 "{NEW}\n{pushes}wait; git ls-remote --heads {} | wc -l",
-                url(&site, 0, "app")
+                url(&deployment, 0, "app")
             ),
             0,
         )
@@ -166,26 +182,27 @@ async fn pushes_to_different_branches_all_win_and_to_one_branch_only_one() {
     let rival = |at: usize| {
         format!(
             "(git push -q {} $(git commit-tree -m r{at} main^{{tree}}):refs/heads/one 2>/dev/null && echo won) &\n",
-            url(&site, at % 3, "app")
+            url(&deployment, at % 3, "app")
         )
     };
     assert_eq!(
-        site.shell(
-            &format!("cd work\n{}wait", (0..6).map(rival).collect::<String>()),
-            0
-        )
-        .await,
+        deployment
+            .shell(
+                &format!("cd work\n{}wait", (0..6).map(rival).collect::<String>()),
+                0
+            )
+            .await,
         "won\n"
     );
-    site.whole(GIT).await;
-    site.says(&["copies", "verify"], 0).await;
-    site.stop().await;
+    deployment.whole(GIT).await;
+    deployment.says(&["copies", "verify"], 0).await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "needs git"]
 async fn this_repository_outlives_a_holder_and_rot() {
-    let mut site = start_with_production_timing(Wanted {
+    let mut deployment = start_with_production_timing(Wanted {
         services: &[GIT],
         ..Wanted::FIVE
     })
@@ -195,54 +212,60 @@ async fn this_repository_outlives_a_holder_and_rot() {
         "git -c safe.directory='*' -C {:?} archive HEAD | tar x",
         in_repository("")
     );
-    let push = format!("git push -q --mirror {}", url(&site, 0, "tenure"));
-    site.shell(
-        &format!(
-            "git init -q -b trunk work; cd work; {files}; git add .; git commit -qm all; {push}"
-        ),
-        0,
-    )
-    .await;
-    site.whole(GIT).await;
-    let holders = verdict::fresh(&site, GIT, "tenure").await.1;
+    let push = format!("git push -q --mirror {}", url(&deployment, 0, "tenure"));
+    deployment
+        .shell(
+            &format!(
+                "git init -q -b trunk work; cd work; {files}; git add .; git commit -qm all; {push}"
+            ),
+            0,
+        )
+        .await;
+    deployment.whole(GIT).await;
+    let holders = verdict::fresh(&deployment, GIT, "tenure").await.1;
     let (dead, rotten) = (holders[0].0, holders[1].0);
-    assert_eq!(site.stores[rotten].rot(GIT, "tenure"), 1);
-    site.stores[dead].process.kill().expect("it ran");
-    std::fs::remove_dir_all(&site.stores[dead].disk).expect("it can be removed");
-    site.wait("three sound copies", async || {
-        let (mut sound, now) = (0, verdict::fresh(&site, GIT, "tenure").await.1);
-        for directory in now.iter().filter_map(|it| it.1.as_ref()) {
-            sound += usize::from(
-                site.program("git")
-                    .arg("--git-dir")
-                    .arg(directory)
-                    .arg("fsck")
-                    .output()
-                    .await
-                    .expect("git runs")
-                    .status
-                    .success(),
-            );
-        }
-        site.begin(&["copies", "verify"]).await.expect("it ends");
-        (sound == 3).then_some(()).ok_or(format!("{now:?}"))
-    })
-    .await;
-    for at in site.ports(GIT) {
-        let holder = site.application.url(at);
-        site.shell(&format!("git clone -q {holder}/tenure clone; diff -r -x .git work clone; test $(git -C clone rev-parse HEAD) = $(git -C work rev-parse HEAD); rm -rf clone"), 0).await;
+    assert_eq!(deployment.stores[rotten].rot(GIT, "tenure"), 1);
+    deployment.stores[dead].process.kill().expect("it ran");
+    std::fs::remove_dir_all(&deployment.stores[dead].disk).expect("it can be removed");
+    deployment
+        .wait("three sound copies", async || {
+            let (mut sound, now) = (0, verdict::fresh(&deployment, GIT, "tenure").await.1);
+            for directory in now.iter().filter_map(|it| it.1.as_ref()) {
+                sound += usize::from(
+                    deployment
+                        .program("git")
+                        .arg("--git-dir")
+                        .arg(directory)
+                        .arg("fsck")
+                        .output()
+                        .await
+                        .expect("git runs")
+                        .status
+                        .success(),
+                );
+            }
+            deployment
+                .begin(&["copies", "verify"])
+                .await
+                .expect("it ends");
+            (sound == 3).then_some(()).ok_or(format!("{now:?}"))
+        })
+        .await;
+    for at in deployment.ports(GIT) {
+        let holder = deployment.application.url(at);
+        deployment.shell(&format!("git clone -q {holder}/tenure clone; diff -r -x .git work clone; test $(git -C clone rev-parse HEAD) = $(git -C work rev-parse HEAD); rm -rf clone"), 0).await;
     }
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "needs git"]
 async fn old_repositories_are_adopted_with_their_oddities() {
-    let site = start(THREE).await;
+    let deployment = start(THREE).await;
     let odd = "printf 'tree %s\\nauthor nobody 1 +0000\\ncommitter nobody 1 +0000\\n\\nodd\\n' $(git rev-parse main^{tree}) | git hash-object -t commit -w --stdin --literally";
     let old = "mkdir -p old/team; git clone -q --mirror work old/team/app.git; git -C old/team/app.git symbolic-ref HEAD refs/heads/odd
         git init -q --bare old/empty.git; git clone -q work work/inner 2>/dev/null; mv work old/work; mkdir old/broken.git";
-    let said = site
+    let said = deployment
         .shell(
             &format!("{NEW}; git branch odd $({odd}); cd ..; {old}; tenure copies adopt old"),
             1,
@@ -253,37 +276,40 @@ async fn old_repositories_are_adopted_with_their_oddities() {
         "{said}"
     );
     assert!(
-        site.says(&["copies", "adopt", "old"], 1)
+        deployment
+            .says(&["copies", "adopt", "old"], 1)
             .await
             .contains("4 were there already")
     );
-    site.whole(GIT).await;
-    site.says(&["copies", "verify"], 0).await;
+    deployment.whole(GIT).await;
+    deployment.says(&["copies", "verify"], 0).await;
     let list = async |from: &str| {
-        site.shell(&format!("git ls-remote --symref {from}"), 0)
+        deployment
+            .shell(&format!("git ls-remote --symref {from}"), 0)
             .await
     };
     assert_eq!(
-        list(&url(&site, 1, "team/app.git")).await,
+        list(&url(&deployment, 1, "team/app.git")).await,
         list("old/team/app.git").await
     );
 
     // A push past Tenure makes that copy differ. It is replaced, and kept.
-    site.shell(
-        "git -C old/work push -q ../../store-1/git/work.git main:past",
-        0,
-    )
-    .await;
-    site.says(&["copies", "verify"], 1).await;
-    site.whole(GIT).await;
-    site.shell("git --git-dir store-1/git/.tenure/trash/*/work.git rev-parse past; ! git ls-remote store-1/git/work.git | grep past", 0).await;
-    site.stop().await;
+    deployment
+        .shell(
+            "git -C old/work push -q ../../store-1/git/work.git main:past",
+            0,
+        )
+        .await;
+    deployment.says(&["copies", "verify"], 1).await;
+    deployment.whole(GIT).await;
+    deployment.shell("git --git-dir store-1/git/.tenure/trash/*/work.git rev-parse past; ! git ls-remote store-1/git/work.git | grep past", 0).await;
+    deployment.stop().await;
 }
 
 #[tokio::test]
 #[ignore = "needs git"]
 async fn whatever_is_done_to_a_copy_clones_work_again_without_an_operator() {
-    let site = start(THREE).await;
+    let deployment = start(THREE).await;
     let harms = [
         "for it in objects/pack/*.pack; do chmod u+w $it; printf XXXX | dd of=$it bs=1 seek=9000 conv=notrunc status=none; done",
         "rm objects/pack/*.idx",
@@ -294,43 +320,52 @@ async fn whatever_is_done_to_a_copy_clones_work_again_without_an_operator() {
         "echo garbage > config",
         "mkdir -p refs/heads; touch refs/heads/main.lock packed-refs.lock",
     ];
-    site.shell(
-        &format!("{NEW}; head -c 20000 /dev/urandom > big; git add .; git commit -qm two"),
-        0,
-    )
-    .await;
-    for (at, harm) in harms.iter().enumerate() {
-        let to = url(&site, 0, &format!("app-{at}"));
-        site.shell(&format!("git -C work push -q {to} main"), 0)
-            .await;
-        site.whole(GIT).await;
-        site.shell(
-            &format!("for n in 1 2; do (cd store-$n/git/app-{at}.git; {harm}); done"),
+    deployment
+        .shell(
+            &format!("{NEW}; head -c 20000 /dev/urandom > big; git add .; git commit -qm two"),
             0,
         )
         .await;
-        site.wait(harm, async || {
-            let clone = format!("rm -rf clone; git clone -q {to} clone; cmp clone/big work/big");
-            let output = site
-                .program("sh")
-                .args(["-ec", &clone])
-                .output()
-                .await
-                .expect("a shell");
-            output
-                .status
-                .success()
-                .then_some(())
-                .ok_or(format!("{output:?}"))
-        })
-        .await;
+    for (at, harm) in harms.iter().enumerate() {
+        let to = url(&deployment, 0, &format!("app-{at}"));
+        deployment
+            .shell(&format!("git -C work push -q {to} main"), 0)
+            .await;
+        deployment.whole(GIT).await;
+        deployment
+            .shell(
+                &format!("for n in 1 2; do (cd store-$n/git/app-{at}.git; {harm}); done"),
+                0,
+            )
+            .await;
+        deployment
+            .wait(harm, async || {
+                let clone =
+                    format!("rm -rf clone; git clone -q {to} clone; cmp clone/big work/big");
+                let output = deployment
+                    .program("sh")
+                    .args(["-ec", &clone])
+                    .output()
+                    .await
+                    .expect("a shell");
+                output
+                    .status
+                    .success()
+                    .then_some(())
+                    .ok_or(format!("{output:?}"))
+            })
+            .await;
     }
     // The durable list of refs counts, and not what a power cut has left of `packed-refs`.
-    site.shell(": > store-3/git/app-5.git/packed-refs; tenure copies accept app-5 --from store-3 --accept-loss", 0).await;
+    deployment.shell(": > store-3/git/app-5.git/packed-refs; tenure copies accept app-5 --from store-3 --accept-loss", 0).await;
     assert!(
-        site.shell(&format!("git ls-remote {}", url(&site, 2, "app-5")), 0)
+        deployment
+            .shell(
+                &format!("git ls-remote {}", url(&deployment, 2, "app-5")),
+                0
+            )
             .await
             .contains("refs/heads/main")
     );
-    site.stop().await;
+    deployment.stop().await;
 }

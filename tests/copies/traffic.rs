@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use testkit::site::holders::{Application, FILES, Site};
+use testkit::deployment::holders::{Application, Deployment, FILES};
 use tokio::task::JoinSet;
 
 /// How long a user retries across nodes before that counts as an error. Longer than a node's own
@@ -146,10 +146,10 @@ impl Ground {
 
 impl Traffic {
     /// Writes `items` items once, then starts continuous writers and readers.
-    pub async fn start(site: &Site, items: usize) -> Self {
+    pub async fn start(deployment: &Deployment, items: usize) -> Self {
         let ground = Arc::new(Ground {
-            application: site.application.clone(),
-            nodes: Mutex::new(site.ports(FILES)),
+            application: deployment.application.clone(),
+            nodes: Mutex::new(deployment.ports(FILES)),
             ..Ground::default()
         });
         let names: Vec<String> = (0..items).map(|at| format!("box-{at}/item")).collect();

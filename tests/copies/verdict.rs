@@ -4,14 +4,21 @@ use std::path::PathBuf;
 
 use tenure_client::Consistency;
 use tenure_core::copies::{CopyState, ItemName};
-use testkit::site::holders::{FILES, Site};
+use testkit::deployment::holders::{Deployment, FILES};
 
 use super::traffic::is_write;
 
-/// The ledger's version of an item, and each fresh copy: its node's place in the site, and its directory.
-pub async fn fresh(site: &Site, service: &str, item: &str) -> (u64, Vec<(usize, Option<PathBuf>)>) {
-    let (copies, names) = (site.copies(service), [ItemName::new(item).expect("a name")]);
-    let found = site
+/// The ledger's version of an item, and each fresh copy: its node's place in the deployment, and its directory.
+pub async fn fresh(
+    deployment: &Deployment,
+    service: &str,
+    item: &str,
+) -> (u64, Vec<(usize, Option<PathBuf>)>) {
+    let (copies, names) = (
+        deployment.copies(service),
+        [ItemName::new(item).expect("a name")],
+    );
+    let found = deployment
         .wait("the ledger answers", async || {
             copies
                 .items(&names, Consistency::Linearizable)
@@ -29,19 +36,19 @@ pub async fn fresh(site: &Site, service: &str, item: &str) -> (u64, Vec<(usize, 
         .filter(|it| matches!(it.state, CopyState::InSync | CopyState::Leaving) && !it.lost);
     let place = |node| {
         let name = found.holders[&node].name.as_ref().expect("it has a name");
-        let at = site
+        let at = deployment
             .stores
             .iter()
             .position(|it| it.name == name.as_str())
-            .expect("a node of the site");
-        (at, site.stores[at].directory_of(service, item))
+            .expect("a node of the deployment");
+        (at, deployment.stores[at].directory_of(service, item))
     };
     (known.version, counts.map(|it| place(it.node)).collect())
 }
 
 /// What the fresh copies of a file have under the ledger's version.
-pub async fn contents(site: &Site, item: &str) -> Vec<(usize, Option<Vec<u8>>)> {
-    let (version, copies) = fresh(site, FILES, item).await;
+pub async fn contents(deployment: &Deployment, item: &str) -> Vec<(usize, Option<Vec<u8>>)> {
+    let (version, copies) = fresh(deployment, FILES, item).await;
     let read = |directory: PathBuf| {
         let mut files = Vec::from_iter(
             std::fs::read_dir(directory)
@@ -64,9 +71,9 @@ pub async fn contents(site: &Site, item: &str) -> Vec<(usize, Option<Vec<u8>>)> 
 }
 
 /// Checks that each file has three fresh copies of its last acknowledged write.
-pub async fn all_is_there(site: &Site, acknowledged: &[(String, u64)]) {
+pub async fn all_is_there(deployment: &Deployment, acknowledged: &[(String, u64)]) {
     for (item, number) in acknowledged {
-        let copies = contents(site, item).await;
+        let copies = contents(deployment, item).await;
         assert_eq!(copies.len(), 3, "{item}");
         for (at, data) in copies {
             assert!(

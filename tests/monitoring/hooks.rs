@@ -7,12 +7,12 @@ use std::path::Path;
 use serde_json::{Value, json};
 use tenure_core::{Epoch, Phase};
 use testkit::cluster::Options;
-use testkit::site::operator;
+use testkit::deployment::operator;
 use testkit::store::Store as _;
 use testkit::tools;
 
 use super::receiver::{Receiver, SILENT, certified};
-use super::scrape::{Monitored as _, WAIT, append, piped, servers, shows, site, tenure};
+use super::scrape::{Monitored as _, WAIT, append, deployment, piped, servers, shows, tenure};
 
 #[tokio::test]
 async fn events_arrive_in_order_after_the_death_of_the_leader_and_of_all_servers() {
@@ -73,16 +73,16 @@ async fn a_failover_reaches_a_program_and_is_one_trace() {
         collector.port,
         directory.path(),
     );
-    let mut site = site(Options::servers(1), &more).await;
-    let [old, ..] = site.whole().await;
-    site.store(old).kill().expect("killed");
+    let mut deployment = deployment(Options::servers(1), &more).await;
+    let [old, ..] = deployment.whole().await;
+    deployment.store(old).kill().expect("killed");
     let read = |name: &str| fs::read_to_string(directory.path().join(name)).ok();
     let event = WAIT.eventually("the event", async || read("event")).await;
     let event: Value = serde_json::from_str(&event).expect("JSON");
-    let (change, service) = (&event["change"], site.service());
+    let (change, service) = (&event["change"], deployment.service());
     let told = json!([change["from"], change["cause"], change["lossless"]]);
     assert_eq!(told, json!([format!("db-{}", old + 1), "exited", true]));
-    let now = operator::resolve(&site.client, &service)
+    let now = operator::resolve(&deployment.client, &service)
         .await
         .expect("an answer");
     let endpoint = &now.primary().expect("a primary").endpoint;
@@ -96,7 +96,7 @@ async fn a_failover_reaches_a_program_and_is_one_trace() {
         .await;
     assert!(trace.head.starts_with("POST /v1/traces "), "{trace:?}");
     let epoch = Epoch(change["epoch"].as_u64().expect("an epoch"));
-    let receipt = operator::receipt(&site.client, &service, epoch, WAIT).await;
+    let receipt = operator::receipt(&deployment.client, &service, epoch, WAIT).await;
     let timeline = receipt.expect("a receipt").account.timeline;
     let steps = Phase::ALL.map(|phase| format!("{} {}\n", phase.step(), timeline[&phase].0));
     let mut official = tools::command("python3");
@@ -105,7 +105,7 @@ async fn a_failover_reaches_a_program_and_is_one_trace() {
         piped(&mut official, &trace.body.to_string()),
         steps.concat()
     );
-    site.stop_with_clean_logs().await;
+    deployment.stop_with_clean_logs().await;
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use testkit::tools;
 
 use super::files::{DASHBOARD, PAGE, RULES};
 use super::scrape::{
-    Monitored as _, Site, WAIT, append, get, piped, servers, shows, site, tenure, value,
+    Deployment, Monitored as _, WAIT, append, deployment, get, piped, servers, shows, tenure, value,
 };
 
 /// The metric that a series belongs to.
@@ -76,14 +76,17 @@ async fn secure_server() -> String {
 }
 
 /// Restarts an agent with a proxy. Returns its scrape once a client has connected.
-async fn waiting_proxy(site: &mut Site, node: usize) -> String {
+async fn waiting_proxy(deployment: &mut Deployment, node: usize) -> String {
     let listen = Host::LOOPBACK.free_address().expect("a port");
-    let file = site.cluster.dir().join(format!("agent-{}.toml", node + 1));
+    let file = deployment
+        .cluster
+        .dir()
+        .join(format!("agent-{}.toml", node + 1));
     append(
         &file,
         &format!("[[proxies]]\nlisten = '{listen}'\nservice = 'redis-server'"),
     );
-    let agent = &mut site.nodes[node].agent;
+    let agent = &mut deployment.nodes[node].agent;
     agent
         .kill()
         .and_then(|()| agent.start())
@@ -92,18 +95,21 @@ async fn waiting_proxy(site: &mut Site, node: usize) -> String {
         .eventually("the proxy", async || TcpStream::connect(listen).ok())
         .await;
     let accepted = format!("proxy_accepted_total{{S,listen=\"{listen}\"}} = 1");
-    shows(&site.agent(node), &[&accepted]).await
+    shows(&deployment.agent(node), &[&accepted]).await
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server, promtool"]
 async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
     let hook = "[[hooks]]\nname = 'all'\nevents = ['*']\nprogram = ['true']";
-    let mut site = site(Options::servers(1), hook).await;
-    let (server, _holders) = (&site.cluster.endpoints()[0], site.holders().await);
-    tenure(&site.cluster, "pause blobs --reason test").await;
-    tenure(&site.cluster, "raft checkpoint 1").await;
-    let [first, ..] = site.whole().await;
+    let mut deployment = deployment(Options::servers(1), hook).await;
+    let (server, _holders) = (
+        &deployment.cluster.endpoints()[0],
+        deployment.holders().await,
+    );
+    tenure(&deployment.cluster, "pause blobs --reason test").await;
+    tenure(&deployment.cluster, "raft checkpoint 1").await;
+    let [first, ..] = deployment.whole().await;
     let healthy = [
         "service_failover_ready{S} = 1",
         "service_status{S} = 0",
@@ -121,20 +127,20 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
     ];
     let mut scrapes = vec![
         shows(server, &healthy).await,
-        shows(&site.agent(first), &leased).await,
+        shows(&deployment.agent(first), &leased).await,
     ];
 
-    site.store(first).kill().expect("killed");
+    deployment.store(first).kill().expect("killed");
     let moved = [
         r#"change_outage_seconds_count{S,cause="exited"} = 1"#,
         "receipts_unacknowledged{S} > 0",
     ];
     shows(server, &moved).await;
-    site.store(first).start().expect("started");
-    let [primary, one, other] = site.whole().await;
+    deployment.store(first).start().expect("started");
+    let [primary, one, other] = deployment.whole().await;
     for node in [one, other] {
         tenure(
-            &site.cluster,
+            &deployment.cluster,
             &format!("node pin db-{} down --reason test", node + 1),
         )
         .await;
@@ -145,14 +151,14 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
         r#"service_failover_blocked{S,reason="no_candidate"} = 1"#,
     ];
     scrapes.push(shows(server, &unguarded).await);
-    site.store(primary).kill().expect("killed");
+    deployment.store(primary).kill().expect("killed");
     let held = [
         "service_status{S} = 2",
         r#"service_held{S,reason="no_candidate"} = 1"#,
     ];
     scrapes.push(shows(server, &held).await);
-    scrapes.push(waiting_proxy(&mut site, primary).await);
-    site.stop_with_clean_logs().await;
+    scrapes.push(waiting_proxy(&mut deployment, primary).await);
+    deployment.stop_with_clean_logs().await;
     scrapes.push(secure_server().await);
     compare_with_the_files(&scrapes);
 }
@@ -160,27 +166,30 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
 #[tokio::test]
 #[ignore = "needs redis-server, promtool"]
 async fn an_agent_reports_why_it_fenced_and_when_it_relies_on_pledges() {
-    let mut site = site(Options::servers(1).production_timing(), "").await;
-    let [old, ..] = site.whole().await;
-    tenure(&site.cluster, "switchover redis-server").await;
+    let mut deployment = deployment(Options::servers(1).production_timing(), "").await;
+    let [old, ..] = deployment.whole().await;
+    tenure(&deployment.cluster, "switchover redis-server").await;
     shows(
-        &site.agent(old),
+        &deployment.agent(old),
         &[r#"agent_fences_total{S,cause="switchover"} > 0"#],
     )
     .await;
-    let [primary, replica, _] = site.whole().await;
-    let (agent, server) = (site.agent(primary), &site.cluster.endpoints()[0]);
+    let [primary, replica, _] = deployment.whole().await;
+    let (agent, server) = (
+        deployment.agent(primary),
+        &deployment.cluster.endpoints()[0],
+    );
     let connected = |is: u8| format!("agent_server_connected{{server={server:?}}} = {is}");
     shows(&agent, &["agent_pledged{S} = 0", &connected(1)]).await;
-    site.cluster.kill(0).expect("killed");
+    deployment.cluster.kill(0).expect("killed");
     shows(&agent, &["agent_pledged{S} = 1", &connected(0)]).await;
-    site.nodes[replica].agent.kill().expect("killed");
+    deployment.nodes[replica].agent.kill().expect("killed");
     let expired = [
         r#"agent_fences_total{S,cause="lease_expired"} > 0"#,
         "agent_lease_remaining_seconds{S} = 0",
     ];
     shows(&agent, &expired).await;
-    site.stop_with_clean_logs().await;
+    deployment.stop_with_clean_logs().await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Scrapes the metrics of a site, and gives it something to report.
+//! Scrapes the metrics of a deployment, and gives it something to report.
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -12,14 +12,14 @@ use tenure_core::access::AccessRole;
 use tenure_core::copies::{ItemName, Reported};
 use tenure_core::{CopiesPolicy, Endpoint, Policy, ServiceName};
 use testkit::cluster::{Cluster, Options, Timing};
+use testkit::deployment::{operator, processes};
 use testkit::redis::Redis;
-use testkit::site::{operator, processes};
 use testkit::wait::Wait;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 pub const WAIT: Wait = Wait::seconds(90).every_ms(100);
 
-pub type Site = processes::Site<Redis>;
+pub type Deployment = processes::Deployment<Redis>;
 
 /// Starts servers whose files end with `more`. Anybody may scrape them.
 pub async fn servers(options: Options, more: &str) -> Cluster {
@@ -32,9 +32,9 @@ pub async fn servers(options: Options, more: &str) -> Cluster {
 }
 
 /// Adds three nodes with Redis to [`servers`].
-pub async fn site(options: Options, more: &str) -> Site {
-    let site = Site::with_redis(servers(options, more).await, WAIT).await;
-    site.expect("a site")
+pub async fn deployment(options: Options, more: &str) -> Deployment {
+    let deployment = Deployment::with_redis(servers(options, more).await, WAIT).await;
+    deployment.expect("a deployment")
 }
 
 pub fn append(file: &Path, more: &str) {
@@ -125,7 +125,7 @@ pub async fn shows(address: &str, lines: &[&str]) -> String {
     found.await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// What the monitoring tests do to a site.
+/// What the monitoring tests do to a deployment.
 pub trait Monitored {
     /// Waits until all instances are in sync. Returns the primary's node, then those of the replicas.
     async fn whole(&mut self) -> [usize; 3];
@@ -133,11 +133,11 @@ pub trait Monitored {
     fn agent(&self, node: usize) -> String;
     /// Adds the service `blobs`, with one item on three holders. A dropped holder is a lost node.
     async fn holders(&self) -> Vec<Holder>;
-    /// Stops the site, and checks that no server has logged an error.
+    /// Stops the deployment, and checks that no server has logged an error.
     async fn stop_with_clean_logs(self);
 }
 
-impl Monitored for Site {
+impl Monitored for Deployment {
     async fn whole(&mut self) -> [usize; 3] {
         let primary = self.replicating().await.expect("all in sync");
         [primary, (primary + 1) % 3, (primary + 2) % 3]

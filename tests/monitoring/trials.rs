@@ -1,4 +1,4 @@
-//! A real Prometheus scrapes a site. `cargo xtask verify alerts` runs these tests; the full tier leaves them out.
+//! A real Prometheus scrapes a deployment. `cargo xtask verify alerts` runs these tests; the full tier leaves them out.
 #![allow(clippy::print_stdout, reason = "a long run prints its progress")]
 
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use testkit::tools;
 
 use super::files::{RULES, alerts, queries};
 use super::receiver::Receiver;
-use super::scrape::{Monitored as _, Site, WAIT, get, site, tenure};
+use super::scrape::{Deployment, Monitored as _, WAIT, deployment, get, tenure};
 
 /// The time between two operator actions during normal operation.
 const ACT_EVERY: Duration = Duration::from_secs(20);
@@ -30,28 +30,28 @@ struct Trial {
     chat: Receiver,
     /// The alerts whose faults have happened.
     expected: BTreeSet<String>,
-    site: Site,
+    deployment: Deployment,
 }
 
 impl Trial {
     async fn start(rules: &str) -> Trial {
         let chat = Receiver::start(None).await;
-        let mut site = site(
+        let mut deployment = deployment(
             Options::default().production_timing(),
             &chat.hook("chat", "*"),
         )
         .await;
-        site.whole().await;
+        deployment.whole().await;
         let job =
             |name, targets| json!({ "job_name": name, "static_configs": [{ "targets": targets }] });
-        let agents: Vec<String> = (0..3).map(|node| site.agent(node)).collect();
+        let agents: Vec<String> = (0..3).map(|node| deployment.agent(node)).collect();
         let config = json!({
             "global": { "scrape_interval": "1s" },
             "rule_files": ["alerts.yml"],
-            "scrape_configs": [job("tenure", site.cluster.endpoints()), job("tenure-agent", agents)],
+            "scrape_configs": [job("tenure", deployment.cluster.endpoints()), job("tenure-agent", agents)],
         });
         let (dir, address) = (
-            site.cluster.dir(),
+            deployment.cluster.dir(),
             Host::LOOPBACK.free_address().expect("a port"),
         );
         fs::write(dir.join("alerts.yml"), rules).expect("written");
@@ -69,7 +69,7 @@ impl Trial {
             address,
             chat,
             expected,
-            site,
+            deployment,
         };
         trial.finds("sum(up) == 6").await;
         trial
@@ -94,7 +94,7 @@ impl Trial {
     }
 
     async fn run(&self, line: &str) {
-        tenure(&self.site.cluster, line).await;
+        tenure(&self.deployment.cluster, line).await;
     }
 
     /// Waits until these alerts fire. Fails if an alert has fired before its fault.
@@ -121,7 +121,7 @@ impl Trial {
 
     /// Delays each sync of a follower's log by 100 ms, until the returned process is dropped.
     async fn slow_disk(&mut self) -> Process {
-        let cluster = &mut self.site.cluster;
+        let cluster = &mut self.deployment.cluster;
         let follower = (cluster.wait_for_leader().await.expect("a leader") + 1) % 3;
         let pid = cluster.servers()[follower].pid().expect("it runs");
         let is_writer = |it: &Path| fs::read(it.join("comm")).is_ok_and(|it| it == b"tenure-log\n");
@@ -147,8 +147,8 @@ impl Trial {
     }
 
     async fn break_the_service(&mut self) {
-        let [first, ..] = self.site.whole().await;
-        self.site.store(first).kill().expect("killed");
+        let [first, ..] = self.deployment.whole().await;
+        self.deployment.store(first).kill().expect("killed");
         // After one more loss, no replica would be left to confirm a write.
         self.fires(&[
             "PrimaryMoved",
@@ -156,23 +156,26 @@ impl Trial {
             "FailoverWouldFail",
         ])
         .await;
-        self.site.store(first).start().expect("started");
+        self.deployment.store(first).start().expect("started");
         self.run("service ack redis-server").await;
         self.ends("PrimaryMoved|FailoverWouldFail").await;
 
-        let [primary, ..] = self.site.whole().await;
+        let [primary, ..] = self.deployment.whole().await;
         self.run("service set redis-server loss=available").await;
         for node in (0..3).filter(|node| *node != primary) {
-            self.site.store(node).kill().expect("killed");
+            self.deployment.store(node).kill().expect("killed");
         }
         self.fires(&["FailoverWouldFail"]).await;
-        self.site.store(primary).kill().expect("killed");
+        self.deployment.store(primary).kill().expect("killed");
         self.fires(&["ServiceDown", "ServiceHeld"]).await;
         for query in queries() {
             self.finds(&format!("last_over_time(({query})[10m:1s])"))
                 .await;
         }
-        self.site.store((primary + 1) % 3).start().expect("started");
+        self.deployment
+            .store((primary + 1) % 3)
+            .start()
+            .expect("started");
         self.fires(&["WritesMaybeLost"]).await;
         self.ends("ServiceDown|ServiceHeld").await;
     }
@@ -185,12 +188,12 @@ impl Trial {
             2 => self.run(&format!("node activate {node}")).await,
             4 => self.run("pause redis-server --reason work --for 90s").await,
             6 => {
-                let [_, replica, _] = self.site.whole().await;
-                self.site.store(replica).kill().expect("killed");
-                self.site.store(replica).start().expect("started");
+                let [_, replica, _] = self.deployment.whole().await;
+                self.deployment.store(replica).kill().expect("killed");
+                self.deployment.store(replica).start().expect("started");
             }
             7 if number % 18 == 7 => {
-                let cluster = &mut self.site.cluster;
+                let cluster = &mut self.deployment.cluster;
                 let leader = cluster.wait_for_leader().await.expect("a leader");
                 cluster.terminate(leader).expect("signalled");
                 cluster.wait_for_end(leader).await.expect("it ends");
@@ -204,7 +207,7 @@ impl Trial {
         let rules = get(self.address, "/api/v1/rules").await.expect("the rules");
         assert_eq!(rules.matches(r#""health":"ok""#).count(), alerts().count());
         self.prometheus.kill().expect("it ran until now");
-        self.site.stop_with_clean_logs().await;
+        self.deployment.stop_with_clean_logs().await;
     }
 }
 
@@ -222,7 +225,7 @@ async fn each_alert_fires_on_its_fault() {
     trial.fires(&["SlowDisk"]).await;
     drop(slow);
 
-    let mut holders = trial.site.holders().await;
+    let mut holders = trial.deployment.holders().await;
     trial.chat.answer(500);
     trial.run("pause blobs --reason forgotten").await;
     holders.truncate(1);
@@ -246,7 +249,7 @@ async fn each_alert_fires_on_its_fault() {
     trial.break_the_service().await;
     trial.ends("AutomationPaused|HookStuck|NodeSilent").await;
 
-    let log = trial.site.cluster.servers()[0].data().join("log");
+    let log = trial.deployment.cluster.servers()[0].data().join("log");
     fs::rename(&log, log.with_extension("away")).expect("moved");
     trial.fires(&["DiskTrouble"]).await;
     fs::rename(log.with_extension("away"), &log).expect("moved back");
@@ -256,14 +259,14 @@ async fn each_alert_fires_on_its_fault() {
     }
     trial.fires(&["LeaderFlaps"]).await;
     let leader = trial
-        .site
+        .deployment
         .cluster
         .wait_for_leader()
         .await
         .expect("a leader");
     for (next, alert) in [(1, "OneMoreServerEndsQuorum"), (2, "NoLeader")] {
         trial
-            .site
+            .deployment
             .cluster
             .kill((leader + next) % 3)
             .expect("killed");
@@ -282,7 +285,7 @@ async fn each_alert_fires_on_its_fault() {
 async fn no_alert_fires_in_normal_operation() {
     let seconds = testkit::seeded::number("TENURE_ALERTS_QUIET_S").unwrap_or(60);
     let mut trial = Trial::start(RULES).await;
-    let (_holders, began) = (trial.site.holders().await, Instant::now());
+    let (_holders, began) = (trial.deployment.holders().await, Instant::now());
     for number in (0..).take_while(|_| began.elapsed().as_secs() < seconds) {
         trial.act(number).await;
         tokio::time::sleep(ACT_EVERY).await;

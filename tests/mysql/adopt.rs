@@ -9,10 +9,10 @@ use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 use testkit::mariadb::writer::prepare;
 
+use super::deployment::Load;
+use super::deployment::{ALL, Deployment, Plan};
 use super::sessions::Session;
 use super::setup::shown;
-use super::site::Load;
-use super::site::{ALL, Plan, Site};
 use testkit::mariadb::dialect::Dialect;
 
 const PRIMARY: u64 = 1;
@@ -33,15 +33,15 @@ fn in_the_file(dialect: Dialect) -> &'static str {
     }
 }
 
-impl Site {
+impl Deployment {
     /// Sets up one primary, and two replicas that use the operator's own account.
-    async fn made_by_hand(dialect: Dialect) -> Site {
+    async fn made_by_hand(dialect: Dialect) -> Deployment {
         let plan = Plan {
             dialect,
             settings: by_hand(dialect),
             ..Plan::default()
         };
-        let site = Site::unattended(plan.production_timing()).await;
+        let deployment = Deployment::unattended(plan.production_timing()).await;
         for node in ALL {
             let account = [
                 "SET SESSION sql_log_bin = 0",
@@ -49,9 +49,9 @@ impl Site {
                 "CREATE USER 'by-hand'@'%' IDENTIFIED BY 'by hand'",
                 "GRANT REPLICATION SLAVE ON *.* TO 'by-hand'@'%'",
             ];
-            site.tell(node, &account).await;
+            deployment.tell(node, &account).await;
         }
-        let address = site.address(PRIMARY);
+        let address = deployment.address(PRIMARY);
         prepare(address, OPERATOR).await.expect("a table");
         let (ip, port) = (address.ip(), address.port());
         let (follow, start) = match dialect {
@@ -82,10 +82,10 @@ impl Site {
                 _ => (follow.clone(), start),
             };
             let follow = ["SET GLOBAL read_only = 1", &follow, start];
-            site.tell(node, &follow).await;
+            deployment.tell(node, &follow).await;
         }
-        site.all_alike().await;
-        site
+        deployment.all_alike().await;
+        deployment
     }
 
     /// Follows the documentation up to the start of the agents.
@@ -157,111 +157,115 @@ impl Site {
 pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_nothing(
     dialect: Dialect,
 ) {
-    let mut site = Site::made_by_hand(dialect).await;
-    let load = Load::at(site.address(PRIMARY));
+    let mut deployment = Deployment::made_by_hand(dialect).await;
+    let load = Load::at(deployment.address(PRIMARY));
     load.acknowledged(300).await;
-    let (before, processes) = (Moment::now(), site.processes());
+    let (before, processes) = (Moment::now(), deployment.processes());
 
-    site.handed_over().await;
+    deployment.handed_over().await;
     load.acknowledged(300).await;
-    site.choose_first().await;
-    site.whole().await;
+    deployment.choose_first().await;
+    deployment.whole().await;
     load.acknowledged(300).await;
 
     assert_eq!(load.unknown_since(before), 0, "no commit fails");
     assert_eq!(load.refused_since(before), 0, "none is refused");
-    assert_eq!(site.processes(), processes, "nothing was restarted");
-    assert_eq!(site.primary().await.0, PRIMARY);
+    assert_eq!(deployment.processes(), processes, "nothing was restarted");
+    assert_eq!(deployment.primary().await.0, PRIMARY);
     for node in ALL {
-        let read_only = shown(&site, node, "VARIABLES LIKE 'read_only'").await;
+        let read_only = shown(&deployment, node, "VARIABLES LIKE 'read_only'").await;
         assert_eq!(read_only == "OFF", node == PRIMARY, "node {node}");
-        println!("{}", site.remark(node).await);
+        println!("{}", deployment.remark(node).await);
     }
     let clients = dialect.semi_sync("clients");
-    let acknowledge = shown(&site, PRIMARY, &format!("STATUS LIKE '{clients}'")).await;
+    let acknowledge = shown(&deployment, PRIMARY, &format!("STATUS LIKE '{clients}'")).await;
     assert_eq!(acknowledge, "2", "both replicas acknowledge");
-    site.nothing_lost(load).await;
-    site.all_alike().await;
+    deployment.nothing_lost(load).await;
+    deployment.all_alike().await;
 
     // The adopted service must now behave like any other service.
-    let load = site.busy().await;
-    site.survives_a_kill(&load).await;
-    site.finish(load).await;
+    let load = deployment.busy().await;
+    deployment.survives_a_kill(&load).await;
+    deployment.finish(load).await;
 }
 
 /// A lock on the table of accounts makes the first promotions time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn an_adoption_that_needs_several_attempts_fails_no_commit() {
-    let mut site = Site::made_by_hand(Dialect::MariaDb).await;
-    let (load, before) = (Load::at(site.address(PRIMARY)), Moment::now());
-    site.handed_over().await;
-    let lock = Session::open(site.address(PRIMARY), OPERATOR).await;
+    let mut deployment = Deployment::made_by_hand(Dialect::MariaDb).await;
+    let (load, before) = (Load::at(deployment.address(PRIMARY)), Moment::now());
+    deployment.handed_over().await;
+    let lock = Session::open(deployment.address(PRIMARY), OPERATOR).await;
     lock.tell("LOCK TABLES mysql.global_priv WRITE").await;
     let attempts = async {
         let blocked = "SELECT ID FROM information_schema.PROCESSLIST \
                        WHERE USER = 'tenure' AND STATE LIKE 'Waiting for table%'";
         let mut seen = BTreeSet::new();
-        site.until("a second attempt", async || {
-            let ids = link::ask::<u64>(site.address(PRIMARY), OPERATOR, blocked).await;
-            seen.extend(ids.expect("it answers"));
-            (seen.len() > 1).then_some(())
-        })
-        .await;
+        deployment
+            .until("a second attempt", async || {
+                let ids = link::ask::<u64>(deployment.address(PRIMARY), OPERATOR, blocked).await;
+                seen.extend(ids.expect("it answers"));
+                (seen.len() > 1).then_some(())
+            })
+            .await;
         drop(lock);
     };
-    tokio::join!(site.choose_first(), attempts);
-    site.whole().await;
+    tokio::join!(deployment.choose_first(), attempts);
+    deployment.whole().await;
     load.acknowledged(100).await;
     assert_eq!(load.unknown_since(before), 0, "no commit fails");
     assert_eq!(load.refused_since(before), 0, "none is refused");
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }
 
 /// The first epoch would hide that write for good, and a failover would then lose rows behind a clean receipt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_replica_that_somebody_has_written_to_is_not_adopted() {
-    let mut site = Site::made_by_hand(Dialect::MariaDb).await;
-    site.tell(2, &["CREATE DATABASE errant"]).await;
-    site.tell(PRIMARY, &["CREATE DATABASE one", "CREATE DATABASE two"])
+    let mut deployment = Deployment::made_by_hand(Dialect::MariaDb).await;
+    deployment.tell(2, &["CREATE DATABASE errant"]).await;
+    deployment
+        .tell(PRIMARY, &["CREATE DATABASE one", "CREATE DATABASE two"])
         .await;
-    site.tell(PRIMARY, &["CREATE ROLE dba", "GRANT ALL ON *.* TO dba"])
+    deployment
+        .tell(PRIMARY, &["CREATE ROLE dba", "GRANT ALL ON *.* TO dba"])
         .await;
-    let said = site.make_account(PRIMARY, 0).await;
+    let said = deployment.make_account(PRIMARY, 0).await;
     assert!(
         said.contains("'dba'@''"),
         "a role writes past the fence too: {said}"
     );
-    let said = site.make_account(2, 1).await;
+    let said = deployment.make_account(2, 1).await;
     assert!(
         said.contains("transactions that its primary lacks"),
         "{said}"
     );
 
-    site.start_agent(2).await;
+    deployment.start_agent(2).await;
     let is_named = async || {
-        site.remark(2)
+        deployment
+            .remark(2)
             .await
             .contains("that its primary lacks")
             .then_some(())
     };
-    site.until("its agent says so too", is_named).await;
-    site.stop().await;
+    deployment.until("its agent says so too", is_named).await;
+    deployment.stop().await;
 }
 
 /// Without these rights, the event would go on writing at the old primary after a failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_scheduled_event_makes_the_adoption_ask_for_more_rights() {
-    let site = Site::made_by_hand(Dialect::MariaDb).await;
+    let deployment = Deployment::made_by_hand(Dialect::MariaDb).await;
     let event = ["CREATE EVENT app.nightly ON SCHEDULE EVERY 1 DAY DO DO 0"];
-    site.tell(PRIMARY, &event).await;
-    let said = site.make_account(PRIMARY, 1).await;
+    deployment.tell(PRIMARY, &event).await;
+    let said = deployment.make_account(PRIMARY, 1).await;
     assert!(
         said.contains("    GRANT EVENT, SET USER ON *.* TO 'tenure'@'%';"),
         "{said}"
     );
-    site.stop().await;
+    deployment.stop().await;
 }

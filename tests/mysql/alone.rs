@@ -8,8 +8,8 @@ use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 use tokio::task::JoinSet;
 
+use super::deployment::{Deployment, Plan, eventually};
 use super::setup::shown;
-use super::site::{Plan, Site, eventually};
 use crate::stores::conformance::Conforms as _;
 
 const WAITING: u64 = 10;
@@ -18,7 +18,7 @@ const GROUP: u64 = 80;
 const CLOSED_WITHIN: Duration = Duration::from_secs(1);
 const FENCED_WITHIN: Duration = Duration::from_secs(60);
 
-impl Site {
+impl Deployment {
     /// Waits until a commit at a primary waits for a replica.
     pub async fn waits_for_replicas(&self, primary: u64) {
         let query = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE STATE LIKE '%semi-sync ACK%'";
@@ -37,9 +37,9 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_fence_confirms_no_commit_of_a_waiting_group() {
-    let mut site = Site::with_production_timing().await;
-    let (primary, _) = site.primary().await;
-    let address = site.address(primary);
+    let mut deployment = Deployment::with_production_timing().await;
+    let (primary, _) = deployment.primary().await;
+    let address = deployment.address(primary);
     let ids = async |which: &str| -> Vec<u64> {
         let query = format!("SELECT ID FROM information_schema.PROCESSLIST WHERE {which}");
         link::ask(address, OPERATOR, &query).await.expect("answers")
@@ -59,9 +59,9 @@ async fn a_fence_confirms_no_commit_of_a_waiting_group() {
 
     let replicas = [primary % 3 + 1, (primary + 1) % 3 + 1];
     for replica in replicas {
-        site.freeze(replica);
+        deployment.freeze(replica);
     }
-    site.waits_for_replicas(primary).await;
+    deployment.waits_for_replicas(primary).await;
     let mut waiting = JoinSet::new();
     for (number, mut session) in sessions.into_iter().rev() {
         let write = format!("INSERT INTO app.writes (writer, number) VALUES ('waits', {number})");
@@ -78,51 +78,55 @@ async fn a_fence_confirms_no_commit_of_a_waiting_group() {
     .await;
     // Without servers and pledges, the lease expires and the agent fences the primary.
     for replica in replicas {
-        site.drop_agent(replica);
+        deployment.drop_agent(replica);
     }
-    site.servers.stop_all().await;
+    deployment.servers.stop_all().await;
     let answers = waiting.join_all().await;
-    let is_fenced =
-        async || (shown(&site, primary, "VARIABLES LIKE 'read_only'").await == "ON").then_some(());
+    let is_fenced = async || {
+        (shown(&deployment, primary, "VARIABLES LIKE 'read_only'").await == "ON").then_some(())
+    };
     eventually("the primary is fenced", is_fenced).await;
     assert_eq!(answers.into_iter().filter(|ok| *ok).count(), 0, "confirmed");
     for replica in replicas {
-        site.thaw(replica);
+        deployment.thaw(replica);
     }
-    site.stop().await;
+    deployment.stop().await;
 }
 
 /// A graceful stop, as by `systemctl stop`. By itself, MySQL would report success for all waiting
 /// commits, and MariaDB for some. The agent protects MySQL. MariaDB needs the step in docs/mysql.md.
 pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
-    let (primary, epoch) = site.primary().await;
+    let mut deployment = Deployment::of_store(dialect).await;
+    let (primary, epoch) = deployment.primary().await;
     let replicas = [primary % 3 + 1, (primary + 1) % 3 + 1];
     for replica in replicas {
-        site.freeze(replica);
+        deployment.freeze(replica);
     }
     // Otherwise the replicas would later read the write from their socket buffers.
-    site.end_dumps(primary).await;
-    let address = site.address(primary);
+    deployment.end_dumps(primary).await;
+    let address = deployment.address(primary);
     let mut waiting = JoinSet::new();
     for number in 0..WAITING {
         let write = format!("INSERT INTO app.writes (writer, number) VALUES ('waits', {number})");
         waiting.spawn(async move { (number, link::tell(address, WRITER, &[&write]).await) });
     }
-    site.waits_for_replicas(primary).await;
-    site.until("its agent has seen that no replica is attached", || async {
-        let clients = format!("SHOW GLOBAL STATUS LIKE '{}'", dialect.semi_sync("clients"));
-        let clients = link::shown(address, OPERATOR, &clients).await.ok()?;
-        (clients == "0" && is_guarded(&site, dialect, primary).await).then_some(())
-    })
-    .await;
+    deployment.waits_for_replicas(primary).await;
+    deployment
+        .until("its agent has seen that no replica is attached", || async {
+            let clients = format!("SHOW GLOBAL STATUS LIKE '{}'", dialect.semi_sync("clients"));
+            let clients = link::shown(address, OPERATOR, &clients).await.ok()?;
+            (clients == "0" && is_guarded(&deployment, dialect, primary).await).then_some(())
+        })
+        .await;
     let close = link::tell(address, OPERATOR, &["SET GLOBAL read_only = 1"]);
     let is_killed =
         dialect == Dialect::MariaDb && link::within(CLOSED_WITHIN, close).await.is_err();
     if is_killed {
-        site.kill(primary);
+        deployment.kill(primary);
     } else {
-        site.stores[&primary].terminate().expect("told to stop");
+        deployment.stores[&primary]
+            .terminate()
+            .expect("told to stop");
     }
     // A replica that attaches while MySQL stops is a known gap: see "Stopping MySQL" in docs/mysql.md.
     eventually("the port is closed", || async {
@@ -130,11 +134,11 @@ pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dial
     })
     .await;
     for replica in replicas {
-        site.thaw(replica);
+        deployment.thaw(replica);
     }
-    let (successor, _) = site.serves_after(epoch).await;
+    let (successor, _) = deployment.serves_after(epoch).await;
     let there = "SELECT number FROM app.writes WHERE writer = 'waits'";
-    let there: Vec<u64> = link::ask(site.address(successor), OPERATOR, there)
+    let there: Vec<u64> = link::ask(deployment.address(successor), OPERATOR, there)
         .await
         .expect("answers");
     let mut confirmed = Vec::new();
@@ -147,67 +151,72 @@ pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dial
         confirmed, [0u64; 0],
         "clients were told that these are committed"
     );
-    site.until("the stopped server is gone", || async {
-        (is_killed || site.stores[&primary].check().is_err()).then_some(())
-    })
-    .await;
-    site.start_store(primary);
-    site.whole().await;
-    site.all_alike().await;
-    site.stop().await;
+    deployment
+        .until("the stopped server is gone", || async {
+            (is_killed || deployment.stores[&primary].check().is_err()).then_some(())
+        })
+        .await;
+    deployment.start_store(primary);
+    deployment.whole().await;
+    deployment.all_alike().await;
+    deployment.stop().await;
 }
 
 /// MySQL waits for one replica more than needed while too few are attached.
-async fn is_guarded(site: &Site, dialect: Dialect, primary: u64) -> bool {
+async fn is_guarded(deployment: &Deployment, dialect: Dialect, primary: u64) -> bool {
     if dialect == Dialect::MariaDb {
         return true;
     }
     let count = "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_source_wait_for_replica_count'";
-    let count = link::shown(site.address(primary), OPERATOR, count).await;
+    let count = link::shown(deployment.address(primary), OPERATOR, count).await;
     count.is_ok_and(|count| count == "2")
 }
 
 /// A possible deadlock: the copies wait for the commits, and the commits wait for the replicas
 /// being copied.
 pub async fn two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
-    let load = site.busy().await;
-    let (primary, _) = site.primary().await;
+    let mut deployment = Deployment::of_store(dialect).await;
+    let load = deployment.busy().await;
+    let (primary, _) = deployment.primary().await;
     let replicas = [primary % 3 + 1, (primary + 1) % 3 + 1];
     // Otherwise an empty server could replay the whole binary log, and would need no copy.
-    site.purge(primary).await;
+    deployment.purge(primary).await;
     for replica in replicas {
-        site.kill(replica);
+        deployment.kill(replica);
     }
-    site.waits_for_replicas(primary).await;
+    deployment.waits_for_replicas(primary).await;
     for replica in replicas {
-        site.stores[&replica].empty().expect("an empty server");
-        site.start_store(replica);
+        deployment.stores[&replica]
+            .empty()
+            .expect("an empty server");
+        deployment.start_store(replica);
     }
-    tokio::time::timeout(Duration::from_secs(60), site.whole())
+    tokio::time::timeout(Duration::from_secs(60), deployment.whole())
         .await
         .expect("both are copied");
     load.acknowledged(200).await;
-    site.finish(load).await;
+    deployment.finish(load).await;
 }
 
 async fn the_successor_fences_a_primary_whose_agent_is_gone(dialect: Dialect) {
-    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
-    site.decide_by(|it| it.agent_grace = tenure_core::Millis(2_000))
+    let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
+    deployment
+        .decide_by(|it| it.agent_grace = tenure_core::Millis(2_000))
         .await;
-    let (primary, epoch) = site.primary().await;
-    let (address, load) = (site.address(primary), site.busy().await);
+    let (primary, epoch) = deployment.primary().await;
+    let (address, load) = (deployment.address(primary), deployment.busy().await);
     let connected =
         tokio::spawn(async move { link::tell(address, WRITER, &["DO SLEEP(600)"]).await });
-    site.drop_agent(primary);
-    let (_, next) = site.serves_after(epoch).await;
+    deployment.drop_agent(primary);
+    let (_, next) = deployment.serves_after(epoch).await;
     let is_fenced = async || {
-        (!site.stores[&primary].truth().await.takes_writes && connected.is_finished()).then_some(())
+        (!deployment.stores[&primary].truth().await.takes_writes && connected.is_finished())
+            .then_some(())
     };
     eventually("a fence, and the end of a client", is_fenced).await;
-    site.start_agent(primary).await;
-    site.rejoined(&site.receipt(next).await).await;
-    site.finish(load).await;
+    deployment.start_agent(primary).await;
+    deployment.rejoined(&deployment.receipt(next).await).await;
+    deployment.finish(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,23 +5,23 @@ use std::path::Path;
 
 use testkit::mariadb::config::AGENT;
 
-use super::site::{Plan, Site, eventually, rounds};
+use super::deployment::{Deployment, Plan, eventually, rounds};
 
 /// The primary, whose process the agents cannot find locally, and the replica that needs a copy.
 const PRIMARY: u64 = 1;
 const LATE: u64 = 2;
 
-impl Site {
-    /// A site whose primary appears to run on another machine.
-    async fn with_primary_elsewhere() -> Site {
-        let mut site = Site::unattended(Plan::default().production_timing()).await;
-        let pid = site.stores[&PRIMARY].files.directory.join("pid");
+impl Deployment {
+    /// A deployment whose primary appears to run on another machine.
+    async fn with_primary_elsewhere() -> Deployment {
+        let mut deployment = Deployment::unattended(Plan::default().production_timing()).await;
+        let pid = deployment.stores[&PRIMARY].files.directory.join("pid");
         std::fs::remove_file(pid).expect("it has written one");
-        for node in super::site::ALL {
-            site.start_agent(node).await;
+        for node in super::deployment::ALL {
+            deployment.start_agent(node).await;
         }
-        site.serving().await;
-        site
+        deployment.serving().await;
+        deployment
     }
 
     /// Writes a script beside the servers' directories, and returns its command line.
@@ -63,85 +63,92 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn an_operator_program_fetches_the_backup_from_another_machine() {
-    let mut site = Site::with_primary_elsewhere().await;
-    let load = site.busy().await;
-    let backup = site.backup_there();
-    let stream = site.program("backup", &format!("{backup}backup --stream=xbstream\n"));
+    let mut deployment = Deployment::with_primary_elsewhere().await;
+    let load = deployment.busy().await;
+    let backup = deployment.backup_there();
+    let stream = deployment.program("backup", &format!("{backup}backup --stream=xbstream\n"));
     for _ in 0..rounds(1) {
-        site.told_how(String::new()).await;
-        site.whole().await;
-        let data = site.data_of(LATE);
-        site.comes_too_late().await;
+        deployment.told_how(String::new()).await;
+        deployment.whole().await;
+        let data = deployment.data_of(LATE);
+        deployment.comes_too_late().await;
         load.acknowledged(100).await;
         let said = eventually("the remark names the missing setting", || async {
-            let said = site.remark(LATE).await;
+            let said = deployment.remark(LATE).await;
             said.contains("set `backup` to a program").then_some(said)
         })
         .await;
         println!("{said}");
-        assert_eq!(site.data_of(LATE), data, "nothing is touched");
+        assert_eq!(deployment.data_of(LATE), data, "nothing is touched");
 
-        site.told_how(format!("backup = {stream}\n")).await;
-        site.whole().await;
-        assert_ne!(site.data_of(LATE), data, "its data are a copy");
+        deployment.told_how(format!("backup = {stream}\n")).await;
+        deployment.whole().await;
+        assert_ne!(deployment.data_of(LATE), data, "its data are a copy");
     }
-    site.finish(load).await;
+    deployment.finish(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn an_operator_program_does_the_whole_copy() {
-    let mut site = Site::with_primary_elsewhere().await;
-    let load = site.busy().await;
-    let own = site.stores[&LATE].files.directory.clone();
+    let mut deployment = Deployment::with_primary_elsewhere().await;
+    let load = deployment.busy().await;
+    let own = deployment.stores[&LATE].files.directory.clone();
     let copying = copying(&own);
-    let copies = site.program("reclone", &format!("{}{copying}", site.backup_there()));
-    site.told_how(format!("reclone = {copies}\n")).await;
+    let copies = deployment.program(
+        "reclone",
+        &format!("{}{copying}", deployment.backup_there()),
+    );
+    deployment.told_how(format!("reclone = {copies}\n")).await;
     for _ in 0..rounds(1) {
-        site.whole().await;
-        let data = site.data_of(LATE);
-        site.comes_too_late().await;
+        deployment.whole().await;
+        let data = deployment.data_of(LATE);
+        deployment.comes_too_late().await;
         load.acknowledged(100).await;
-        site.until("the copy is reported", || async {
-            let said = site.remark(LATE).await;
-            said.contains("copying all data of").then_some(())
-        })
-        .await;
-        site.whole().await;
-        assert_ne!(site.data_of(LATE), data, "its data are a copy");
+        deployment
+            .until("the copy is reported", || async {
+                let said = deployment.remark(LATE).await;
+                said.contains("copying all data of").then_some(())
+            })
+            .await;
+        deployment.whole().await;
+        assert_ne!(deployment.data_of(LATE), data, "its data are a copy");
     }
-    site.finish(load).await;
+    deployment.finish(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_copy_that_lacks_a_table_is_noticed_although_the_agent_has_restarted() {
-    let mut site = Site::with_primary_elsewhere().await;
+    let mut deployment = Deployment::with_primary_elsewhere().await;
     let table = [
         "CREATE TABLE app.old (id INT) ENGINE = MyISAM",
         "INSERT INTO app.old VALUES (1), (2)",
     ];
-    site.tell(PRIMARY, &table).await;
-    let own = site.stores[&LATE].files.directory.clone();
+    deployment.tell(PRIMARY, &table).await;
+    let own = deployment.stores[&LATE].files.directory.clone();
     let marker = own.join("copied-once");
     // The first copy loses the table, and its program does not end before the agent does.
     let script = format!(
         "{}{}if [ ! -e {marker} ]; then\nrm \"$TENURE_DATADIR\"/app/old.*\ntouch {marker}\nexec sleep 600\nfi\n",
-        site.backup_there(),
+        deployment.backup_there(),
         copying(&own),
         marker = marker.display()
     );
-    let copies = site.program("reclone", &script);
-    site.told_how(format!("reclone = {copies}\n")).await;
-    site.whole().await;
-    site.comes_too_late().await;
-    site.until("the first copy", || async { marker.exists().then_some(()) })
+    let copies = deployment.program("reclone", &script);
+    deployment.told_how(format!("reclone = {copies}\n")).await;
+    deployment.whole().await;
+    deployment.comes_too_late().await;
+    deployment
+        .until("the first copy", || async { marker.exists().then_some(()) })
         .await;
 
-    site.restart_agents(&[LATE]).await;
-    site.shows(LATE, "SELECT COUNT(*) FROM app.old", "2").await;
-    site.whole().await;
-    site.stop().await;
+    deployment.restart_agents(&[LATE]).await;
+    deployment
+        .shows(LATE, "SELECT COUNT(*) FROM app.old", "2")
+        .await;
+    deployment.whole().await;
+    deployment.stop().await;
 }
 
 /// A script that makes a backup, stops the server in `own`, and replaces its data.

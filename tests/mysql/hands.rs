@@ -8,9 +8,9 @@ use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
-use super::site::{ALL, Plan, Site, eventually};
+use super::deployment::{ALL, Deployment, Plan, eventually};
 
-impl Site {
+impl Deployment {
     /// Waits until the first value that a query returns equals `wanted`.
     pub async fn shows(&self, node: u64, query: &str, wanted: &str) {
         let what = format!("{query} gives {wanted}");
@@ -44,33 +44,36 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn statements_on_replicas_that_change_no_data_stop_no_replication() {
-    let mut site = Site::start().await;
-    let load = site.load().await;
+    let mut deployment = Deployment::start().await;
+    let load = deployment.load().await;
     load.acknowledged(100).await;
     for replicas in [&[2][..], &[2, 3]] {
         for replica in replicas {
             let statements = ["FLUSH PRIVILEGES", "ANALYZE TABLE app.writes"];
-            site.tell(*replica, &statements).await;
+            deployment.tell(*replica, &statements).await;
         }
         load.acknowledged(100).await;
         for replica in replicas {
             let own = format!("SELECT @@gtid_binlog_state LIKE CONCAT('%-{replica}-%')");
-            site.shows(*replica, &own, "0").await;
-            assert!(site.saved(*replica).is_empty(), "nothing is worth saving");
+            deployment.shows(*replica, &own, "0").await;
+            assert!(
+                deployment.saved(*replica).is_empty(),
+                "nothing is worth saving"
+            );
         }
-        site.whole().await;
+        deployment.whole().await;
     }
     // A repaired replica counts only once it has caught up.
-    site.settled().await;
-    site.moves().await;
+    deployment.settled().await;
+    deployment.moves().await;
     load.acknowledged(100).await;
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }
 
 pub async fn settings_tables_and_accounts_are_restored(dialect: Dialect) {
-    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
-    let (primary, epoch) = site.primary().await;
+    let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
+    let (primary, epoch) = deployment.primary().await;
     let settings: &[_] = match dialect {
         Dialect::MariaDb => &[
             ("sync_binlog", "0", "1"),
@@ -84,36 +87,41 @@ pub async fn settings_tables_and_accounts_are_restored(dialect: Dialect) {
     };
     for node in [primary, primary % 3 + 1] {
         for (name, wrong, right) in settings {
-            site.tell(node, &[&format!("SET GLOBAL {name} = {wrong}")])
+            deployment
+                .tell(node, &[&format!("SET GLOBAL {name} = {wrong}")])
                 .await;
-            site.shows(node, &format!("SELECT @@{name}"), right).await;
+            deployment
+                .shows(node, &format!("SELECT @@{name}"), right)
+                .await;
         }
     }
-    site.provoke(2, "SET GLOBAL read_only = 0").await;
-    site.shows(2, "SELECT @@read_only", "1").await;
+    deployment.provoke(2, "SET GLOBAL read_only = 0").await;
+    deployment.shows(2, "SELECT @@read_only", "1").await;
     for change in [
         "DROP TABLE tenure.progress",
         "ALTER TABLE tenure.progress DROP COLUMN written",
         "DROP DATABASE tenure",
     ] {
-        site.tell(primary, &[change]).await;
+        deployment.tell(primary, &[change]).await;
         let written = "SELECT written > 1 FROM tenure.progress WHERE id = 1";
-        site.shows(primary, written, "1").await;
+        deployment.shows(primary, written, "1").await;
     }
-    site.accounts_are_put_right(primary).await;
+    deployment.accounts_are_put_right(primary).await;
     assert_eq!(
-        site.primary().await,
+        deployment.primary().await,
         (primary, epoch),
         "the primary did not move"
     );
-    site.whole().await;
+    deployment.whole().await;
     // The next primary received the drop by replication.
-    site.tell(primary, &["DROP TABLE tenure.progress"]).await;
-    site.moves().await;
-    site.stop().await;
+    deployment
+        .tell(primary, &["DROP TABLE tenure.progress"])
+        .await;
+    deployment.moves().await;
+    deployment.stop().await;
 }
 
-impl Site {
+impl Deployment {
     async fn accounts_are_put_right(&self, primary: u64) {
         let replica = self.address(primary % 3 + 1);
         let endpoint = Endpoint::new(&replica.to_string()).expect("an endpoint");
@@ -167,29 +175,31 @@ impl Site {
 #[ignore = "needs mariadbd"]
 async fn accounts_are_made_where_a_password_may_be_set_only_once() {
     let plan = Plan::with("plugin-load-add = password_reuse_check");
-    let mut site = Site::of(plan).await;
-    let load = site.load().await;
+    let mut deployment = Deployment::of(plan).await;
+    let load = deployment.load().await;
     load.acknowledged(50).await;
-    site.moves().await;
+    deployment.moves().await;
     load.acknowledged(50).await;
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_replica_whose_filter_leaves_transactions_out_is_named_and_never_takes_over() {
     let plan = Plan::with("replicate-do-db = app");
-    let mut site = Site::empty(plan).await;
-    site.choose_first().await;
-    let (primary, epoch) = site.primary().await;
+    let mut deployment = Deployment::empty(plan).await;
+    deployment.choose_first().await;
+    let (primary, epoch) = deployment.primary().await;
     for node in ALL.into_iter().filter(|node| *node != primary) {
-        site.names(node, "replicate_do_db = app").await;
+        deployment.names(node, "replicate_do_db = app").await;
     }
-    let hold = site.held(|hold| hold.kind() == HoldCode::Unguarded).await;
+    let hold = deployment
+        .held(|hold| hold.kind() == HoldCode::Unguarded)
+        .await;
     println!("{hold}");
-    assert_eq!(site.primary().await, (primary, epoch));
-    site.stop().await;
+    assert_eq!(deployment.primary().await, (primary, epoch));
+    deployment.stop().await;
 }
 
 /// An event runs at the primary alone, also after a failover and once the old primary is back.
@@ -199,17 +209,17 @@ pub async fn scheduled_events_move_with_the_primary(dialect: Dialect) {
         settings: "event-scheduler = ON",
         ..Plan::default()
     };
-    let mut site = Site::of(plan).await;
-    let (primary, _) = site.primary().await;
+    let mut deployment = Deployment::of(plan).await;
+    let (primary, _) = deployment.primary().await;
     let grant = match dialect {
         Dialect::MariaDb => "GRANT EVENT, SET USER ON *.* TO 'tenure'@'%'",
-        Dialect::MySql if site.reset_master().await == "RESET MASTER" => {
+        Dialect::MySql if deployment.reset_master().await == "RESET MASTER" => {
             "GRANT SET_USER_ID ON *.* TO 'tenure'@'%'"
         }
         Dialect::MySql => "GRANT SET_ANY_DEFINER ON *.* TO 'tenure'@'%'",
     };
-    site.tell(primary, &[grant]).await;
-    site.tell(
+    deployment.tell(primary, &[grant]).await;
+    deployment.tell(
         primary,
         &[
             "CREATE TABLE app.ticks (id BIGINT AUTO_INCREMENT PRIMARY KEY, server INT) ENGINE = InnoDB",
@@ -219,22 +229,23 @@ pub async fn scheduled_events_move_with_the_primary(dialect: Dialect) {
         ],
     )
     .await;
-    site.shows(
-        primary,
-        "SELECT GROUP_CONCAT(name) FROM tenure.events",
-        "tick",
-    )
-    .await;
-    let (next, _) = site.moves().await;
+    deployment
+        .shows(
+            primary,
+            "SELECT GROUP_CONCAT(name) FROM tenure.events",
+            "tick",
+        )
+        .await;
+    let (next, _) = deployment.moves().await;
     let ran = format!("SELECT COUNT(*) > 1 FROM app.ticks WHERE server = {next}");
-    site.shows(next, &ran, "1").await;
-    site.start_store(primary);
-    site.whole().await;
+    deployment.shows(next, &ran, "1").await;
+    deployment.start_store(primary);
+    deployment.whole().await;
     let on =
         "SELECT GROUP_CONCAT(event_name) FROM information_schema.EVENTS WHERE status = 'ENABLED'";
-    site.shows(next, on, "tick").await;
-    site.shows(primary, on, "").await;
-    site.stop().await;
+    deployment.shows(next, on, "tick").await;
+    deployment.shows(primary, on, "").await;
+    deployment.stop().await;
 }
 
 /// A program that reads the binary log and acknowledges nothing, as change capture does.
@@ -247,7 +258,7 @@ impl Drop for Reader {
     }
 }
 
-impl Site {
+impl Deployment {
     fn read_log(&self, node: u64) -> Reader {
         let address = self.address(node);
         let to = self.directory.path().join("read-");
@@ -287,26 +298,26 @@ async fn a_reader_of_the_binary_log_stays_attached_where_it_is_allowed_and_is_na
         agent: "readers = [\"cdc\"]\n".to_owned(),
         ..Plan::default()
     };
-    let mut site = Site::of(plan).await;
-    let (primary, _) = site.primary().await;
-    site.tell(primary, &account).await;
-    let reader = site.read_log(primary);
-    let dump = eventually("the reader", || site.dump_of_reader(primary)).await;
-    let load = site.load().await;
+    let mut deployment = Deployment::of(plan).await;
+    let (primary, _) = deployment.primary().await;
+    deployment.tell(primary, &account).await;
+    let reader = deployment.read_log(primary);
+    let dump = eventually("the reader", || deployment.dump_of_reader(primary)).await;
+    let load = deployment.load().await;
     load.acknowledged(500).await;
     assert_eq!(
-        site.dump_of_reader(primary).await,
+        deployment.dump_of_reader(primary).await,
         Some(dump),
         "it was detached"
     );
     drop(reader);
-    site.nothing_lost(load).await;
+    deployment.nothing_lost(load).await;
 
-    site.plan.agent = String::new();
-    site.drop_agent(primary);
-    site.start_agent(primary).await;
-    site.whole().await;
-    let _reader = site.read_log(primary);
-    site.names(primary, "detached cdc of ").await;
-    site.stop().await;
+    deployment.plan.agent = String::new();
+    deployment.drop_agent(primary);
+    deployment.start_agent(primary).await;
+    deployment.whole().await;
+    let _reader = deployment.read_log(primary);
+    deployment.names(primary, "detached cdc of ").await;
+    deployment.stop().await;
 }

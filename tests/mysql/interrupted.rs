@@ -10,10 +10,10 @@ use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
+use super::deployment::{Deployment, service};
 use super::setup::shown;
-use super::site::{Site, service};
 
-impl Site {
+impl Deployment {
     fn endpoint(&self, node: u64) -> Endpoint {
         Endpoint::new(&self.address(node).to_string()).expect("an address")
     }
@@ -96,105 +96,116 @@ async fn interrupted<T>(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn after_an_interrupted_follow_an_old_primary_can_be_detached_and_says_how_it_returned() {
-    let mut site = Site::start().await;
-    let (old, epoch) = site.primary().await;
-    site.kill(old);
-    let (new, epoch) = site.serves_after(epoch).await;
-    site.drop_agent(old);
-    site.start_store(old);
+    let mut deployment = Deployment::start().await;
+    let (old, epoch) = deployment.primary().await;
+    deployment.kill(old);
+    let (new, epoch) = deployment.serves_after(epoch).await;
+    deployment.drop_agent(old);
+    deployment.start_store(old);
     let answers = async || {
-        link::tell(site.address(old), OPERATOR, &["DO 0"])
+        link::tell(deployment.address(old), OPERATOR, &["DO 0"])
             .await
             .ok()
     };
-    site.until("the old primary runs", answers).await;
-    let mut driver = site.bare_driver(old);
-    let primary = site.endpoint(new);
+    deployment.until("the old primary runs", answers).await;
+    let mut driver = deployment.bare_driver(old);
+    let primary = deployment.endpoint(new);
     let follow = Action::Follow { epoch, primary };
-    site.follow_halfway(old, &mut *driver, &follow).await;
+    deployment.follow_halfway(old, &mut *driver, &follow).await;
 
-    site.act(&mut *driver, &Action::Detach).await;
-    assert!(!site.receives(old).await, "it is detached");
-    let followed = site.act(&mut *driver, &follow).await;
+    deployment.act(&mut *driver, &Action::Detach).await;
+    assert!(!deployment.receives(old).await, "it is detached");
+    let followed = deployment.act(&mut *driver, &follow).await;
     let is_behind = matches!(followed, ActionResult::Follows(Some((Rejoin::Behind, _))));
     assert!(is_behind, "{followed:?}");
 
     drop(driver);
-    site.start_agent(old).await;
-    site.whole().await;
-    site.all_alike().await;
-    site.stop().await;
+    deployment.start_agent(old).await;
+    deployment.whole().await;
+    deployment.all_alike().await;
+    deployment.stop().await;
 }
 
 /// The leader ignores the offset in an earlier epoch. It would pass over a replica that alone has the latest writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old_epoch() {
-    let mut site = Site::patient().await;
-    let (_, epoch) = site.primary().await;
-    site.drop_agent(3);
-    let mut driver = site.bare_driver(3);
-    let primary = site.endpoint(1);
-    site.act(&mut *driver, &Action::Follow { epoch, primary })
+    let mut deployment = Deployment::patient().await;
+    let (_, epoch) = deployment.primary().await;
+    deployment.drop_agent(3);
+    let mut driver = deployment.bare_driver(3);
+    let primary = deployment.endpoint(1);
+    deployment
+        .act(&mut *driver, &Action::Follow { epoch, primary })
         .await;
-    let epoch = site.switchover(Some(2)).await.expect("node 2 is in sync");
-    site.act(&mut *driver, &Action::Detach).await;
-    let old = site.until("node 3 has applied all", async || {
-        let received = site.replica_status(3, "Gtid_IO_Pos").await;
-        let applied = shown(&site, 3, "VARIABLES LIKE 'gtid_slave_pos'").await;
+    let epoch = deployment
+        .switchover(Some(2))
+        .await
+        .expect("node 2 is in sync");
+    deployment.act(&mut *driver, &Action::Detach).await;
+    let old = deployment.until("node 3 has applied all", async || {
+        let received = deployment.replica_status(3, "Gtid_IO_Pos").await;
+        let applied = shown(&deployment, 3, "VARIABLES LIKE 'gtid_slave_pos'").await;
         Some(driver.observe().await.position)
             .filter(|it| it.offset().is_some() && received == applied)
     });
     let old = old.await;
     let delay = ["STOP SLAVE", "CHANGE MASTER TO MASTER_DELAY = 600"];
-    site.tell(3, &delay).await;
+    deployment.tell(3, &delay).await;
 
-    let primary = site.endpoint(2);
+    let primary = deployment.endpoint(2);
     let follow = Action::Follow { epoch, primary };
-    site.follow_halfway(3, &mut *driver, &follow).await;
-    let has_all = async || site.has_received_all(3, 2).await.then_some(());
-    site.until("node 3 has the new epoch", has_all).await;
+    deployment.follow_halfway(3, &mut *driver, &follow).await;
+    let has_all = async || deployment.has_received_all(3, 2).await.then_some(());
+    deployment.until("node 3 has the new epoch", has_all).await;
     let now = driver.observe().await.position;
     let is_wrong = now.history() == old.history() && now.offset() > old.offset();
     assert!(!is_wrong, "{now:?} after {old:?}");
-    site.stop().await;
+    deployment.stop().await;
 }
 
 /// The driver gets no `Resume` after its pause, as when the leader dies during a switchover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn settings_are_still_restored_after_a_pause_that_ran_out() {
-    let mut site = Site::patient().await;
-    let (primary, _) = site.primary().await;
-    site.drop_agent(primary);
-    let mut driver = site.bare_driver(primary);
+    let mut deployment = Deployment::patient().await;
+    let (primary, _) = deployment.primary().await;
+    deployment.drop_agent(primary);
+    let mut driver = deployment.bare_driver(primary);
     let lasting = Millis(500);
-    site.act(&mut *driver, &Action::Quiesce { lasting }).await;
-    site.tell(primary, &["SET GLOBAL sync_binlog = 0"]).await;
-    site.until("sync_binlog is restored", async || {
-        driver.observe().await;
-        let value = shown(&site, primary, "VARIABLES LIKE 'sync_binlog'").await;
-        (value == "1").then_some(())
-    })
-    .await;
-    site.stop().await;
+    deployment
+        .act(&mut *driver, &Action::Quiesce { lasting })
+        .await;
+    deployment
+        .tell(primary, &["SET GLOBAL sync_binlog = 0"])
+        .await;
+    deployment
+        .until("sync_binlog is restored", async || {
+            driver.observe().await;
+            let value = shown(&deployment, primary, "VARIABLES LIKE 'sync_binlog'").await;
+            (value == "1").then_some(())
+        })
+        .await;
+    deployment.stop().await;
 }
 
 /// The agent removes its own transactions by deleting the log, and then sets the position again. It ends in between.
 pub async fn a_log_that_was_cut_halfway_gets_its_position_back(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
-    let mut load = site.load().await;
+    let mut deployment = Deployment::of_store(dialect).await;
+    let mut load = deployment.load().await;
     load.acknowledged(100).await;
     load.rest().await;
-    site.all_alike().await;
-    site.drop_agent(3);
-    site.tell(3, &["STOP REPLICA", "RESET REPLICA ALL"]).await;
+    deployment.all_alike().await;
+    deployment.drop_agent(3);
+    deployment
+        .tell(3, &["STOP REPLICA", "RESET REPLICA ALL"])
+        .await;
     let (position, delete) = match dialect {
         Dialect::MariaDb => ("gtid_binlog_pos", "RESET MASTER"),
-        Dialect::MySql => ("gtid_executed", site.reset_master().await),
+        Dialect::MySql => ("gtid_executed", deployment.reset_master().await),
     };
-    let fork = shown(&site, 3, &format!("VARIABLES LIKE '{position}'")).await;
-    let path = site
+    let fork = shown(&deployment, 3, &format!("VARIABLES LIKE '{position}'")).await;
+    let path = deployment
         .driver_directory(3)
         .join(format!("{}.journal", service()));
     let read = || {
@@ -205,18 +216,19 @@ pub async fn a_log_that_was_cut_halfway_gets_its_position_back(dialect: Dialect)
     journal["state"]["open"] =
         serde_json::json!({"what": "replacing its binary logs", "why": "", "detail": fork});
     std::fs::write(&path, journal.to_string()).expect("written");
-    site.tell(3, &[delete]).await;
+    deployment.tell(3, &[delete]).await;
 
-    let data = site.data_of(3);
-    let after = site.load().await;
+    let data = deployment.data_of(3);
+    let after = deployment.load().await;
     after.acknowledged(100).await;
-    site.start_agent(3).await;
-    site.nothing_lost(after).await;
-    site.all_alike().await;
-    assert_eq!(site.data_of(3), data, "it needs no copy");
-    site.until("the intent is closed", async || {
-        read()["state"]["open"].is_null().then_some(())
-    })
-    .await;
-    site.stop().await;
+    deployment.start_agent(3).await;
+    deployment.nothing_lost(after).await;
+    deployment.all_alike().await;
+    assert_eq!(deployment.data_of(3), data, "it needs no copy");
+    deployment
+        .until("the intent is closed", async || {
+            read()["state"]["open"].is_null().then_some(())
+        })
+        .await;
+    deployment.stop().await;
 }

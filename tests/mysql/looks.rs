@@ -6,13 +6,13 @@ use tenure_core::{Automation, Millis};
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
-use super::site::{ALL, Site, eventually};
+use super::deployment::{ALL, Deployment, eventually};
 
-impl Site {
+impl Deployment {
     /// The line of `explain` for an instance, with its current remark. The state updates the remark
     /// only when health or role change.
     pub async fn remark(&self, of: u64) -> String {
-        let name = format!("{}: ", super::site::name(of));
+        let name = format!("{}: ", super::deployment::name(of));
         eventually("an instance", || async {
             let facts = self.explained().await.facts;
             let mut facts = facts.iter().map(ToString::to_string);

@@ -5,7 +5,7 @@ use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 use testkit::mariadb::server::Mariadb;
 
-use super::site::{ALL, Plan, Site};
+use super::deployment::{ALL, Deployment, Plan};
 use crate::stores::operators;
 
 /// What an operator does.
@@ -41,57 +41,67 @@ impl operators::Act<Mariadb> for Act {
         Self::KillSessions,
     ];
 
-    async fn carry_out(self, site: &mut Site, primary: u64, replica: u64) {
+    async fn carry_out(self, deployment: &mut Deployment, primary: u64, replica: u64) {
         match self {
-            Self::FlushPrivileges => site.tell(replica, &["FLUSH PRIVILEGES"]).await,
-            Self::DropAccounts => site.each_account(primary, "DROP USER").await,
+            Self::FlushPrivileges => deployment.tell(replica, &["FLUSH PRIVILEGES"]).await,
+            Self::DropAccounts => deployment.each_account(primary, "DROP USER").await,
             Self::ExpireAccounts => {
-                site.each_account(primary, "ALTER USER PASSWORD EXPIRE")
+                deployment
+                    .each_account(primary, "ALTER USER PASSWORD EXPIRE")
                     .await;
             }
-            Self::ChangeSettings => site.change_settings(primary, replica).await,
-            Self::StopReplication => site.tell(replica, &["STOP REPLICA"]).await,
-            Self::OpenReplica => site.provoke(replica, "SET GLOBAL read_only = 0").await,
-            Self::DropProgress => {
-                site.tell(primary, &["DROP TABLE tenure.progress"]).await;
-                let restored = "SELECT COUNT(*) FROM tenure.progress";
-                site.shows(primary, restored, "1").await;
+            Self::ChangeSettings => deployment.change_settings(primary, replica).await,
+            Self::StopReplication => deployment.tell(replica, &["STOP REPLICA"]).await,
+            Self::OpenReplica => {
+                deployment
+                    .provoke(replica, "SET GLOBAL read_only = 0")
+                    .await
             }
-            Self::KillSessions => site.kill_sessions(primary).await,
+            Self::DropProgress => {
+                deployment
+                    .tell(primary, &["DROP TABLE tenure.progress"])
+                    .await;
+                let restored = "SELECT COUNT(*) FROM tenure.progress";
+                deployment.shows(primary, restored, "1").await;
+            }
+            Self::KillSessions => deployment.kill_sessions(primary).await,
         }
     }
 
-    async fn replicates(site: &Site, primary: u64) {
+    async fn replicates(deployment: &Deployment, primary: u64) {
         // A replica may stop at the act only when it comes to apply it. So it must have applied later writes.
-        let primary = site.address(primary);
+        let primary = deployment.address(primary);
         let rows = link::ask(primary, OPERATOR, "SELECT COUNT(*) FROM app.writes").await;
         let rows: u64 = rows.expect("it answers")[0];
         for node in ALL {
             let applied = format!("SELECT COUNT(*) >= {rows} FROM app.writes");
-            site.shows(node, &applied, "1").await;
+            deployment.shows(node, &applied, "1").await;
         }
-        site.until("every replica applies", || async {
-            for node in ALL
-                .into_iter()
-                .filter(|node| site.address(*node) != primary)
-            {
-                let rows = link::ask(site.address(node), OPERATOR, "SHOW REPLICA STATUS").await;
-                let row: mysql_async::Row = rows.ok()?.pop()?;
-                for thread in ["IO", "SQL"] {
-                    let state =
-                        |side| row.get::<String, _>(format!("{side}_{thread}_Running").as_str());
-                    state("Slave")
-                        .or(state("Replica"))
-                        .filter(|it| it == "Yes")?;
+        deployment
+            .until("every replica applies", || async {
+                for node in ALL
+                    .into_iter()
+                    .filter(|node| deployment.address(*node) != primary)
+                {
+                    let rows =
+                        link::ask(deployment.address(node), OPERATOR, "SHOW REPLICA STATUS").await;
+                    let row: mysql_async::Row = rows.ok()?.pop()?;
+                    for thread in ["IO", "SQL"] {
+                        let state = |side| {
+                            row.get::<String, _>(format!("{side}_{thread}_Running").as_str())
+                        };
+                        state("Slave")
+                            .or(state("Replica"))
+                            .filter(|it| it == "Yes")?;
+                    }
                 }
-            }
-            Some(())
-        })
-        .await;
+                Some(())
+            })
+            .await;
     }
 }
 
-impl Site {
+impl Deployment {
     /// Runs a statement for every account that Tenure made. The account goes after the statement's
     /// first two words.
     async fn each_account(&self, node: u64, statement: &str) {
@@ -134,15 +144,17 @@ impl Site {
 
 /// The drop replicates, and the replicas do not have these accounts.
 pub async fn dropped_accounts_stop_no_replica(dialect: Dialect) {
-    let site = Site::of_store(dialect).await;
-    site.each_account(1, "DROP USER").await;
-    site.tell(1, &["CREATE TABLE app.later (id INT PRIMARY KEY)"])
+    let deployment = Deployment::of_store(dialect).await;
+    deployment.each_account(1, "DROP USER").await;
+    deployment
+        .tell(1, &["CREATE TABLE app.later (id INT PRIMARY KEY)"])
         .await;
     for node in ALL {
-        site.shows(node, "SELECT COUNT(*) FROM app.later", "0")
+        deployment
+            .shows(node, "SELECT COUNT(*) FROM app.later", "0")
             .await;
     }
-    site.stop().await;
+    deployment.stop().await;
 }
 
 pub async fn ordinary_acts_lose_nothing_and_move_nothing_without_need(dialect: Dialect) {
@@ -151,7 +163,7 @@ pub async fn ordinary_acts_lose_nothing_and_move_nothing_without_need(dialect: D
         Dialect::MySql => "cargo xtask stress operators --only mysql",
     };
     operators::run::<_, Act>(
-        Site::of(Plan::on(dialect).production_timing()).await,
+        Deployment::of(Plan::on(dialect).production_timing()).await,
         6,
         repeat,
     )

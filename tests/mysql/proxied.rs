@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use mysql_async::{OptsBuilder, Pool, PoolOpts};
+use testkit::deployment::config::proxy;
 use testkit::failover::follower::Follower;
 use testkit::failover::moment::Moment;
 use testkit::failover::network::Host;
@@ -14,12 +15,11 @@ use testkit::failover::writers::Writers;
 use testkit::mariadb::config::{SERVICE, WRITER};
 use testkit::mariadb::link;
 use testkit::mariadb::writer::Insert;
-use testkit::site::config::proxy;
 use testkit::store::Store as _;
 use testkit::{Error, tools};
 
+use super::deployment::{ALL, Deployment, Plan, WAIT, eventually};
 use super::sessions::Session;
-use super::site::{ALL, Plan, Site, WAIT, eventually};
 
 /// Borrows a connection for each write. The pool lives for the whole test, and nothing tells it of a failover.
 #[derive(Clone, Copy)]
@@ -75,25 +75,25 @@ fn free() -> SocketAddr {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd, haproxy"]
 async fn pools_follow_the_primary_through_the_local_proxy_and_through_haproxy() {
-    let mut site = Site::unattended(Plan::default()).await;
+    let mut deployment = Deployment::unattended(Plan::default()).await;
     let (local, primary, replicas) = (free(), free(), free());
     let mut example = include_str!("../../examples/haproxy.cfg")
         .replace("127.0.0.1:3306\n", &format!("{primary}\n"))
         .replace("127.0.0.1:3307\n", &format!("{replicas}\n"));
     for node in ALL {
-        let (check, store) = (free(), site.address(node));
+        let (check, store) = (free(), deployment.address(node));
         let here = format!("{store} agent-port {0} port {0}", check.port());
         example = example.replace(
             &format!("10.0.0.{node}:3306 agent-port 7422 port 7422"),
             &here,
         );
-        let mut tables = site.stores[&node].agent_config(SERVICE);
+        let mut tables = deployment.stores[&node].agent_config(SERVICE);
         tables += &format!("[agent_check]\nlisten = \"{check}\"\n");
         tables.extend((node == 1).then(|| proxy(local, SERVICE, "primary")));
-        site.launch_agent(node, &tables).await;
+        deployment.launch_agent(node, &tables).await;
     }
-    site.serving().await;
-    let file = site.directory.path().join("haproxy.cfg");
+    deployment.serving().await;
+    let file = deployment.directory.path().join("haproxy.cfg");
     std::fs::write(&file, example).expect("written");
     let arguments = ["-n", "100", "-f", &file.to_string_lossy()];
     let mut haproxy = tools::process("haproxy", &arguments, file.with_extension("log"));
@@ -108,18 +108,18 @@ async fn pools_follow_the_primary_through_the_local_proxy_and_through_haproxy() 
 
     let mut pools = [pooled("local", local), pooled("haproxy", primary)];
     all_write(&pools, "at first", Moment::now()).await;
-    let idle = Session::open(site.address(1), WRITER).await;
-    let reader = Session::open(site.address(3), WRITER).await;
+    let idle = Session::open(deployment.address(1), WRITER).await;
+    let reader = Session::open(deployment.address(3), WRITER).await;
     let before = Moment::now();
-    let epoch = site.switchover(Some(2)).await.expect("moved");
+    let epoch = deployment.switchover(Some(2)).await.expect("moved");
     all_write(&pools, "switched", before).await;
-    site.whole().await;
+    deployment.whole().await;
     idle.refused("DO 0").await;
     reader.tell("DO 0").await;
 
     let before = Moment::now();
-    site.kill(2);
-    site.serves_after(epoch).await;
+    deployment.kill(2);
+    deployment.serves_after(epoch).await;
     all_write(&pools, "killed", before).await;
     for pool in &mut pools {
         for (name, trace) in pool.stop().await {
@@ -132,7 +132,7 @@ async fn pools_follow_the_primary_through_the_local_proxy_and_through_haproxy() 
             );
         }
     }
-    site.stop().await;
+    deployment.stop().await;
 }
 
 /// Waits for writes through each pool, and prints what the writers saw.

@@ -7,14 +7,14 @@ use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
-use super::site::{Site, rounds};
+use super::deployment::{Deployment, rounds};
 
 /// The text before an estimate.
 const ABOUT: &str = " of about ";
 /// The size of the file that every server begins with, and which is copied with the rest.
 const FIRST_FILE: u64 = 12 << 20;
 
-impl Site {
+impl Deployment {
     /// Purges the primary's binary logs, even if a replica still needs them.
     pub async fn purge(&self, primary: u64) {
         let address = self.address(primary);
@@ -49,22 +49,22 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
-    let mut site = Site::with_production_timing().await;
-    let load = site.busy().await;
+    let mut deployment = Deployment::with_production_timing().await;
+    let load = deployment.busy().await;
     for _ in 0..rounds(1) {
-        let (primary, epoch) = site.primary().await;
+        let (primary, epoch) = deployment.primary().await;
         let late = primary % 3 + 1;
-        let data = site.data_of(late);
+        let data = deployment.data_of(late);
         let before = Moment::now();
-        site.kill(late);
-        site.left_out(late).await;
+        deployment.kill(late);
+        deployment.left_out(late).await;
         load.acknowledged(300).await;
-        site.purge(primary).await;
+        deployment.purge(primary).await;
         load.acknowledged(100).await;
-        site.start_store(late);
-        let said = site
+        deployment.start_store(late);
+        let said = deployment
             .until("the copy is reported", || async {
-                let said = site.remark(late).await;
+                let said = deployment.remark(late).await;
                 (said.contains("copying all data of") && said.contains(ABOUT)).then_some(said)
             })
             .await;
@@ -72,10 +72,10 @@ async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
         let about = said.split(ABOUT).nth(1).and_then(|it| it.split(',').next());
         let about: u64 = about.and_then(|it| it.parse().ok()).expect("bytes");
         assert!(about > FIRST_FILE, "{said}");
-        site.whole().await;
-        assert_ne!(site.data_of(late), data, "its data is a copy");
-        assert_eq!(site.primary().await, (primary, epoch));
+        deployment.whole().await;
+        assert_ne!(deployment.data_of(late), data, "its data is a copy");
+        assert_eq!(deployment.primary().await, (primary, epoch));
         assert_eq!(load.unknown_since(before), 0, "no commit fails");
     }
-    site.finish(load).await;
+    deployment.finish(load).await;
 }

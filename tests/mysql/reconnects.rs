@@ -5,21 +5,22 @@ use tenure_core::controller::Hold;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
+use super::deployment::Deployment;
+use super::deployment::Load;
 use super::replicas::alter_replica;
 use super::setup::shown;
-use super::site::Load;
-use super::site::Site;
 
 /// Longer than any test.
 const NO_END: Millis = Millis(600_000);
 
-impl Site {
-    /// Starts a site whose leader drops no replica, and waits for a silent agent.
-    pub async fn patient() -> Site {
-        let site = Site::with_production_timing().await;
-        site.decide_by(|it| (it.replica_grace, it.agent_grace) = (NO_END, NO_END))
+impl Deployment {
+    /// Starts a deployment whose leader drops no replica, and waits for a silent agent.
+    pub async fn patient() -> Deployment {
+        let deployment = Deployment::with_production_timing().await;
+        deployment
+            .decide_by(|it| (it.replica_grace, it.agent_grace) = (NO_END, NO_END))
             .await;
-        site
+        deployment
     }
 
     /// One column of a server's replica status. None if the server has no primary.
@@ -60,71 +61,83 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn commits_whose_acknowledgements_were_lost_do_not_stop_the_primary() {
-    let mut site = Site::patient().await;
-    let before = site.primary().await;
-    let load = site.load().await;
+    let mut deployment = Deployment::patient().await;
+    let before = deployment.primary().await;
+    let load = deployment.load().await;
     load.acknowledged(100).await;
     for replica in [2, 3] {
-        site.drop_agent(replica);
+        deployment.drop_agent(replica);
         let deaf = [
             "STOP SLAVE IO_THREAD",
             "SET GLOBAL rpl_semi_sync_slave_enabled = 0",
             "START SLAVE",
         ];
-        site.tell(replica, &deaf).await;
+        deployment.tell(replica, &deaf).await;
     }
     let commits = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
                    WHERE STATE LIKE 'Commit%' OR STATE LIKE '%semi-sync ACK%'";
-    site.shows(1, commits, "3").await;
-    site.until("the replicas have the waiting commits", async || {
-        let have = site.has_received_all(2, 1).await && site.has_received_all(3, 1).await;
-        have.then_some(())
-    })
-    .await;
+    deployment.shows(1, commits, "3").await;
+    deployment
+        .until("the replicas have the waiting commits", async || {
+            let have =
+                deployment.has_received_all(2, 1).await && deployment.has_received_all(3, 1).await;
+            have.then_some(())
+        })
+        .await;
 
     for replica in [2, 3] {
-        site.start_agent(replica).await;
+        deployment.start_agent(replica).await;
     }
     load.acknowledged(100).await;
-    assert_eq!(site.primary().await, before, "the primary keeps its role");
-    site.finish(load).await;
+    assert_eq!(
+        deployment.primary().await,
+        before,
+        "the primary keeps its role"
+    );
+    deployment.finish(load).await;
 }
 
 /// Only node 2 has the latest commits, and it cannot apply them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_discards_it() {
-    let mut site = Site::patient().await;
-    site.drop_agent(1);
-    site.lock_out(3, 1).await;
-    alter_replica(&site, 2, "RENAME TABLE app.writes TO app.hidden").await;
-    let mut load = Load::at(site.address(1));
+    let mut deployment = Deployment::patient().await;
+    deployment.drop_agent(1);
+    deployment.lock_out(3, 1).await;
+    alter_replica(&deployment, 2, "RENAME TABLE app.writes TO app.hidden").await;
+    let mut load = Load::at(deployment.address(1));
     load.acknowledged(50).await;
     load.rest().await;
-    site.lock_out(2, 1).await;
-    let starts = site.starts(2).await;
-    site.until("the agent has tried three times", async || {
-        (site.starts(2).await >= starts + 3).then_some(())
-    })
-    .await;
-    assert!(site.has_received_all(2, 1).await, "the relay log is kept");
+    deployment.lock_out(2, 1).await;
+    let starts = deployment.starts(2).await;
+    deployment
+        .until("the agent has tried three times", async || {
+            (deployment.starts(2).await >= starts + 3).then_some(())
+        })
+        .await;
+    assert!(
+        deployment.has_received_all(2, 1).await,
+        "the relay log is kept"
+    );
 
-    let received = site.replica_status(2, "Gtid_IO_Pos").await;
-    site.kill(1);
-    site.start_agent(1).await;
-    site.held(|hold| matches!(hold, Hold::NotProven { .. }))
+    let received = deployment.replica_status(2, "Gtid_IO_Pos").await;
+    deployment.kill(1);
+    deployment.start_agent(1).await;
+    deployment
+        .held(|hold| matches!(hold, Hold::NotProven { .. }))
         .await;
     // A survey would stop the receiver too, but the leader may hold the failover without one.
-    site.tell(2, &["STOP SLAVE IO_THREAD"]).await;
-    site.names(2, "may be the only copy").await;
-    assert_eq!(site.replica_status(2, "Gtid_IO_Pos").await, received);
+    deployment.tell(2, &["STOP SLAVE IO_THREAD"]).await;
+    deployment.names(2, "may be the only copy").await;
+    assert_eq!(deployment.replica_status(2, "Gtid_IO_Pos").await, received);
 
-    alter_replica(&site, 2, "RENAME TABLE app.hidden TO app.writes").await;
-    site.tell(2, &["START SLAVE"]).await;
-    site.held(|hold| hold.to_string().contains("db-2 (restarted"))
+    alter_replica(&deployment, 2, "RENAME TABLE app.hidden TO app.writes").await;
+    deployment.tell(2, &["START SLAVE"]).await;
+    deployment
+        .held(|hold| hold.to_string().contains("db-2 (restarted"))
         .await;
 
-    site.start_store(1);
-    site.whole().await;
-    site.finish(load).await;
+    deployment.start_store(1);
+    deployment.whole().await;
+    deployment.finish(load).await;
 }

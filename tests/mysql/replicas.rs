@@ -3,74 +3,74 @@
 use tenure_core::Cause;
 use testkit::mariadb::config::{KEEPER, OPERATOR};
 
+use super::deployment::{Deployment, Plan, eventually, rounds};
 use super::sessions::Session;
-use super::site::{Plan, Site, eventually, rounds};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
 pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dialect: Dialect) {
-    let mut site = Site::of(Plan::on(dialect).production_timing()).await;
-    let load = site.busy().await;
+    let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
+    let load = deployment.busy().await;
     // The agent sets `super_read_only` again at its next observation, so both statements go together.
     let rename = |tables| match dialect {
         Dialect::MariaDb => format!("RENAME TABLE {tables}"),
         Dialect::MySql => format!("SET GLOBAL super_read_only = 0; RENAME TABLE {tables}"),
     };
     for _ in 0..rounds(1) {
-        let (primary, epoch) = site.primary().await;
+        let (primary, epoch) = deployment.primary().await;
         let (broken, other) = (primary % 3 + 1, (primary + 1) % 3 + 1);
         // Make the primary's next writes fail on this replica.
-        alter_replica(&site, broken, &rename("app.writes TO app.hidden")).await;
-        site.left_out(broken).await;
-        let said = site
+        alter_replica(&deployment, broken, &rename("app.writes TO app.hidden")).await;
+        deployment.left_out(broken).await;
+        let said = deployment
             .until("its remark", || async {
-                let said = site.remark(broken).await;
+                let said = deployment.remark(broken).await;
                 said.contains("app.writes").then_some(said)
             })
             .await;
         println!("{said}");
-        let (code, why) = site.switchover_refused(broken).await;
+        let (code, why) = deployment.switchover_refused(broken).await;
         println!("{code}: {why}");
         load.acknowledged(200).await;
 
-        site.kill(primary);
-        let (successor, next) = site.serves_after(epoch).await;
+        deployment.kill(primary);
+        let (successor, next) = deployment.serves_after(epoch).await;
         load.acknowledged(200).await;
-        let receipt = site.receipt(next).await;
+        let receipt = deployment.receipt(next).await;
         assert_eq!(successor, other, "the replica with all writes");
         assert_eq!(receipt.account.cause, Cause::Exited);
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
         println!("{:?}", receipt.account.considered);
-        site.start_store(primary);
-        site.in_sync_at_least(&[primary, other]).await;
+        deployment.start_store(primary);
+        deployment.in_sync_at_least(&[primary, other]).await;
 
-        let own = Session::open(site.address(broken), OPERATOR).await;
+        let own = Session::open(deployment.address(broken), OPERATOR).await;
         own.tell("SET SESSION sql_log_bin = 0").await;
         own.tell(&rename("app.hidden TO app.writes")).await;
-        site.whole().await;
+        deployment.whole().await;
     }
     load.acknowledged(200).await;
-    site.finish(load).await;
+    deployment.finish(load).await;
 }
 
 /// The replica receives and acknowledges, but applies nothing.
 pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: Dialect) {
-    let mut site = Site::of_store(dialect).await;
-    let load = site.busy().await;
+    let mut deployment = Deployment::of_store(dialect).await;
+    let load = deployment.busy().await;
     for _ in 0..rounds(1) {
-        let (primary, epoch) = site.primary().await;
+        let (primary, epoch) = deployment.primary().await;
         let (late, other) = (primary % 3 + 1, (primary + 1) % 3 + 1);
-        let lock = Session::open(site.address(late), KEEPER).await;
+        let lock = Session::open(deployment.address(late), KEEPER).await;
         lock.tell("LOCK TABLES app.writes READ").await;
         load.acknowledged(1_000).await;
         println!(
             "{}",
-            tenure_core::wording::join(&site.explained().await.facts, "\n")
+            tenure_core::wording::join(&deployment.explained().await.facts, "\n")
         );
-        site.kill(primary);
-        let (successor, next) = site.serves_after(epoch).await;
+        deployment.kill(primary);
+        let (successor, next) = deployment.serves_after(epoch).await;
         load.acknowledged(200).await;
-        let receipt = site.receipt(next).await;
+        let receipt = deployment.receipt(next).await;
         let considered = &receipt.account.considered;
         let at = |node: u64| {
             let found = considered.iter().find(|it| it.node.0 == node);
@@ -81,24 +81,24 @@ pub async fn a_replica_that_is_far_behind_is_passed_over_or_waited_for(dialect: 
         assert!(successor == other || at(late) > at(other), "{considered:?}");
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
         drop(lock);
-        site.start_store(primary);
-        site.whole().await;
+        deployment.start_store(primary);
+        deployment.whole().await;
     }
     load.acknowledged(200).await;
-    site.finish(load).await;
+    deployment.finish(load).await;
 }
 
 /// Runs a statement that locks a table on a replica, outside the binary log.
 ///
 /// The statement can deadlock with parallel replication: one worker waits behind the statement, and another holds the
 /// table and waits for that worker. So the statement gives up its place after a second, and asks for the lock again.
-pub async fn alter_replica(site: &Site, node: u64, statement: &str) {
+pub async fn alter_replica(deployment: &Deployment, node: u64, statement: &str) {
     let statements = [
         "SET SESSION sql_log_bin = 0, lock_wait_timeout = 1",
         statement,
     ];
     eventually("the statement gets its lock", async || {
-        match link::tell(site.address(node), OPERATOR, &statements).await {
+        match link::tell(deployment.address(node), OPERATOR, &statements).await {
             Ok(()) => Some(()),
             Err(error) if error.to_string().contains("Lock wait timeout") => None,
             Err(error) => panic!("{statement}: {error}"),

@@ -8,7 +8,7 @@ use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::link;
 use tokio::task::JoinHandle;
 
-use super::site::{Plan, Site, eventually, rounds};
+use super::deployment::{Deployment, Plan, eventually, rounds};
 use testkit::mariadb::dialect::Dialect;
 
 /// The rows of a saved extract of a binary log, as the store's own tool shows them.
@@ -51,37 +51,37 @@ pub async fn an_old_primary_that_packs_its_transactions_saves_them_as_well(diale
 
 async fn returns_with_its_own(plan: Plan) {
     let dialect = plan.dialect;
-    let mut site = Site::of(plan).await;
+    let mut deployment = Deployment::of(plan).await;
     for round in 0..rounds(1) {
-        let mut load = site.busy().await;
+        let mut load = deployment.busy().await;
         load.rest().await;
-        let (primary, epoch) = site.primary().await;
+        let (primary, epoch) = deployment.primary().await;
         let number = ALONE + round;
-        let alone = alone_at(&mut site, primary, number).await;
-        let (_, next) = site.serves_after(epoch).await;
-        let receipt = site.receipt(next).await;
+        let alone = alone_at(&mut deployment, primary, number).await;
+        let (_, next) = deployment.serves_after(epoch).await;
+        let receipt = deployment.receipt(next).await;
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
         alone
             .await
             .expect("asked")
             .expect_err("nobody acknowledged it");
-        let after = site.busy().await;
-        site.start_store(primary);
-        let said = site.returned(next).await;
+        let after = deployment.busy().await;
+        deployment.start_store(primary);
+        let said = deployment.returned(next).await;
         println!("{said}");
         let (verdict, _) = said.split_once(": ").expect("a verdict");
         assert!(matches!(verdict, "diverged" | "ahead"), "{said}");
-        let saved = site.saved(primary);
+        let saved = deployment.saved(primary);
         let found = saved
             .iter()
             .find(|path| said.contains(&path.display().to_string()));
         let tail = shown(dialect, found.expect("the remark names the file"));
         let row = number.to_string();
         assert!(tail.contains("alone") && tail.contains(&row), "{tail}");
-        site.whole().await;
+        deployment.whole().await;
         let own = "SELECT number FROM app.writes WHERE writer = 'alone'";
-        for node in super::site::ALL {
-            let rows: Vec<u64> = link::ask(site.address(node), OPERATOR, own)
+        for node in super::deployment::ALL {
+            let rows: Vec<u64> = link::ask(deployment.address(node), OPERATOR, own)
                 .await
                 .expect("answers");
             assert_eq!(
@@ -90,74 +90,76 @@ async fn returns_with_its_own(plan: Plan) {
             );
         }
         after.acknowledged(200).await;
-        site.nothing_lost(load).await;
-        site.nothing_lost(after).await;
+        deployment.nothing_lost(load).await;
+        deployment.nothing_lost(after).await;
     }
-    site.all_alike().await;
-    site.stop().await;
+    deployment.all_alike().await;
+    deployment.stop().await;
 }
 
 /// The agent reaches its verdict before the copy, and restarts before the copy ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_verdict_outlives_an_agent_that_is_restarted_while_data_are_copied() {
-    let mut site = Site::start().await;
-    let mut load = site.busy().await;
+    let mut deployment = Deployment::start().await;
+    let mut load = deployment.busy().await;
     load.rest().await;
-    let (primary, epoch) = site.primary().await;
-    let alone = alone_at(&mut site, primary, ALONE).await;
-    let (_, next) = site.serves_after(epoch).await;
+    let (primary, epoch) = deployment.primary().await;
+    let alone = alone_at(&mut deployment, primary, ALONE).await;
+    let (_, next) = deployment.serves_after(epoch).await;
     alone
         .await
         .expect("asked")
         .expect_err("nobody acknowledged it");
-    let after = site.busy().await;
-    let data = site.data_of(primary);
-    site.start_store(primary);
-    site.until("its data are copied", || async {
-        let said = site.remark(primary).await;
-        said.contains("copying all data of").then_some(())
-    })
-    .await;
-    site.stores[&primary].stay_away();
-    site.until("its data are replaced", || async {
-        let now = site.data_of(primary);
-        (now != 0 && now != data).then_some(())
-    })
-    .await;
-    site.drop_agent(primary);
-    site.start_store(primary);
-    site.start_agent(primary).await;
-    let said = site.returned(next).await;
+    let after = deployment.busy().await;
+    let data = deployment.data_of(primary);
+    deployment.start_store(primary);
+    deployment
+        .until("its data are copied", || async {
+            let said = deployment.remark(primary).await;
+            said.contains("copying all data of").then_some(())
+        })
+        .await;
+    deployment.stores[&primary].stay_away();
+    deployment
+        .until("its data are replaced", || async {
+            let now = deployment.data_of(primary);
+            (now != 0 && now != data).then_some(())
+        })
+        .await;
+    deployment.drop_agent(primary);
+    deployment.start_store(primary);
+    deployment.start_agent(primary).await;
+    let said = deployment.returned(next).await;
     println!("{said}");
     let (verdict, _) = said.split_once(": ").expect("a verdict");
     assert!(matches!(verdict, "diverged" | "ahead"), "{said}");
-    let saved = site.saved(primary);
+    let saved = deployment.saved(primary);
     let is_named = |path: &std::path::PathBuf| said.contains(&path.display().to_string());
     assert!(saved.iter().any(is_named), "{said}: {saved:?}");
-    site.whole().await;
+    deployment.whole().await;
     after.acknowledged(200).await;
-    site.nothing_lost(load).await;
-    site.finish(after).await;
+    deployment.nothing_lost(load).await;
+    deployment.finish(after).await;
 }
 
 /// Makes the primary log a row that no replica receives, then kills it. Returns the writer's
 /// result.
 async fn alone_at(
-    site: &mut Site,
+    deployment: &mut Deployment,
     primary: u64,
     number: u64,
 ) -> JoinHandle<mysql_async::Result<()>> {
     let replicas = [primary % 3 + 1, (primary + 1) % 3 + 1];
     // The server continues a commit whose client has left. Two such commits would keep the next one
     // out of the log.
-    site.has_writes(primary, "TRUE", false).await;
+    deployment.has_writes(primary, "TRUE", false).await;
     for replica in replicas {
-        site.freeze(replica);
+        deployment.freeze(replica);
     }
     // Otherwise the replicas would later read the write from their socket buffers.
-    site.end_dumps(primary).await;
-    let address = site.address(primary);
+    deployment.end_dumps(primary).await;
+    let address = deployment.address(primary);
     let alone = tokio::spawn(async move {
         let write = format!("INSERT INTO app.writes (writer, number) VALUES ('alone', {number})");
         link::tell(address, WRITER, &[&write]).await
@@ -167,24 +169,24 @@ async fn alone_at(
         [b"alone".as_slice(), &number.to_le_bytes()].concat(),
         format!("'alone', {number}").into_bytes(),
     ];
-    if site.plan.settings.contains("compress") {
+    if deployment.plan.settings.contains("compress") {
         // A search cannot find a compressed row. It is in the log once its commit has waited a
         // while for a replica.
-        site.has_writes(primary, "TIME >= 1", true).await;
+        deployment.has_writes(primary, "TIME >= 1", true).await;
     } else {
         eventually("it is in the binary log", || async {
-            is_logged(site, primary, &forms).then_some(())
+            is_logged(deployment, primary, &forms).then_some(())
         })
         .await;
     }
-    site.kill(primary);
+    deployment.kill(primary);
     for replica in replicas {
-        site.thaw(replica);
+        deployment.thaw(replica);
     }
     alone
 }
 
-impl Site {
+impl Deployment {
     /// Waits until a writer's statement that matches `which` is running, or is not, as `wanted`
     /// says.
     async fn has_writes(&self, node: u64, which: &str, wanted: bool) {
@@ -202,8 +204,8 @@ impl Site {
 }
 
 /// Whether the primary's binary log has the row in one of these forms.
-fn is_logged(site: &Site, primary: u64, forms: &[Vec<u8>]) -> bool {
-    let data = site.stores[&primary].files.data();
+fn is_logged(deployment: &Deployment, primary: u64, forms: &[Vec<u8>]) -> bool {
+    let data = deployment.stores[&primary].files.data();
     let entries = std::fs::read_dir(data).expect("a directory");
     let paths = entries.map(|entry| entry.expect("an entry").path());
     let mut logs = paths.filter(|path| {

@@ -14,7 +14,7 @@ use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
-use super::site::{ALL, Plan, Site, service};
+use super::deployment::{ALL, Deployment, Plan, service};
 
 /// Writes a new authority, and its certificate for 127.0.0.1. The certificate expires in two and a half days.
 fn write_certificates(directory: &Path) {
@@ -41,7 +41,7 @@ fn write_certificates(directory: &Path) {
     }
 }
 
-impl Site {
+impl Deployment {
     /// Runs statements over a server's Unix socket, which needs no TLS. Returns the first column.
     async fn locally(&self, node: u64, text: &str) -> Vec<String> {
         let socket = self.stores[&node].files.directory.join("s");
@@ -103,56 +103,65 @@ pub async fn everything_works_where_tls_is_required(dialect: Dialect) {
     let tls = format!(
         "tls.ca_file = '{at}/ca'\ntls.cert_file = '{at}/cert'\ntls.key_file = '{at}/key'\n"
     );
-    let mut site = Site::unattended(Plan {
+    let mut deployment = Deployment::unattended(Plan {
         dialect,
         settings: format!("ssl-ca = {at}/ca\nssl-cert = {at}/cert\nssl-key = {at}/key").leak(),
         agent: tls.clone(),
         ..Plan::default()
     })
     .await;
-    site.refuses(&format!("{tls}tls.server_name = 'db.example'"))
+    deployment
+        .refuses(&format!("{tls}tls.server_name = 'db.example'"))
         .await;
-    site.refuses(&format!("tls.ca_file = {:?}", foreign.path().join("ca")))
+    deployment
+        .refuses(&format!("tls.ca_file = {:?}", foreign.path().join("ca")))
         .await;
     for node in ALL {
-        site.locally(node, "SET GLOBAL require_secure_transport = 1")
+        deployment
+            .locally(node, "SET GLOBAL require_secure_transport = 1")
             .await;
-        site.start_agent(node).await;
+        deployment.start_agent(node).await;
     }
-    link::connect(site.address(1), OPERATOR)
+    link::connect(deployment.address(1), OPERATOR)
         .await
         .expect_err("plain text is refused");
-    site.choose_first().await;
-    site.whole().await;
+    deployment.choose_first().await;
+    deployment.whole().await;
     let plain = "SELECT User FROM mysql.user WHERE User LIKE 'tenure-%' AND ssl_type = ''";
-    assert_eq!(site.locally(1, plain).await, [""; 0]);
-    site.until("a remark on the certificate", async || {
-        site.remark(1)
-            .await
-            .find("its certificate expires within 3 day")
-    })
-    .await;
+    assert_eq!(deployment.locally(1, plain).await, [""; 0]);
+    deployment
+        .until("a remark on the certificate", async || {
+            deployment
+                .remark(1)
+                .await
+                .find("its certificate expires within 3 day")
+        })
+        .await;
 
-    site.rotate(own.path()).await;
-    site.whole().await;
-    let (old, epoch) = site.primary().await;
-    site.kill(old);
-    let (new, _) = site.serves_after(epoch).await;
+    deployment.rotate(own.path()).await;
+    deployment.whole().await;
+    let (old, epoch) = deployment.primary().await;
+    deployment.kill(old);
+    let (new, _) = deployment.serves_after(epoch).await;
     // The old primary lacks this transaction, and no log has it any more. So only a copy can bring it.
-    site.locally(new, "CREATE DATABASE copied").await;
-    site.locally(new, "FLUSH BINARY LOGS").await;
-    site.until("purged logs", async || {
-        let logs = site.locally(new, "SHOW BINARY LOGS").await;
-        site.locally(new, &format!("PURGE BINARY LOGS TO '{}'", logs.last()?))
-            .await;
-        (logs.len() == 1).then_some(())
-    })
-    .await;
-    site.start_store(old);
-    site.whole().await;
+    deployment.locally(new, "CREATE DATABASE copied").await;
+    deployment.locally(new, "FLUSH BINARY LOGS").await;
+    deployment
+        .until("purged logs", async || {
+            let logs = deployment.locally(new, "SHOW BINARY LOGS").await;
+            deployment
+                .locally(new, &format!("PURGE BINARY LOGS TO '{}'", logs.last()?))
+                .await;
+            (logs.len() == 1).then_some(())
+        })
+        .await;
+    deployment.start_store(old);
+    deployment.whole().await;
     assert_eq!(
-        site.locally(old, "SHOW DATABASES LIKE 'copied'").await,
+        deployment
+            .locally(old, "SHOW DATABASES LIKE 'copied'")
+            .await,
         ["copied"]
     );
-    site.stop().await;
+    deployment.stop().await;
 }

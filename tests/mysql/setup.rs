@@ -5,36 +5,36 @@ use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::link;
 use testkit::mariadb::writer::TABLE;
 
-use super::site::{ALL, Plan, Site, WAIT};
-use crate::stores::site::Kind as _;
+use super::deployment::{ALL, Deployment, Plan, WAIT};
+use crate::stores::deployment::Kind as _;
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::server::Mariadb;
 use testkit::store::Store as _;
 
 /// The value of `SHOW GLOBAL what` at a server.
-pub async fn shown(site: &Site, node: u64, what: &str) -> String {
+pub async fn shown(deployment: &Deployment, node: u64, what: &str) -> String {
     let query = format!("SHOW GLOBAL {what}");
-    let shown = link::shown(site.address(node), OPERATOR, &query).await;
+    let shown = link::shown(deployment.address(node), OPERATOR, &query).await;
     shown.expect("it answers")
 }
 
 pub async fn three_empty_servers_become_a_primary_and_two_replicas_that_acknowledge(
     dialect: Dialect,
 ) {
-    let site = Site::empty(Plan {
+    let deployment = Deployment::empty(Plan {
         dialect,
         ..Plan::default()
     })
     .await;
     for node in ALL {
-        let refused = link::tell(site.address(node), WRITER, &["CREATE DATABASE app"]).await;
+        let refused = link::tell(deployment.address(node), WRITER, &["CREATE DATABASE app"]).await;
         refused.expect_err("no instance has a role, so none takes writes");
     }
-    site.choose_first().await;
-    site.whole().await;
+    deployment.choose_first().await;
+    deployment.whole().await;
     for node in ALL {
         let is_primary = node == 1;
-        let read_only = shown(&site, node, "VARIABLES LIKE 'read_only'").await;
+        let read_only = shown(&deployment, node, "VARIABLES LIKE 'read_only'").await;
         assert_eq!(
             read_only == "OFF",
             is_primary,
@@ -42,9 +42,19 @@ pub async fn three_empty_servers_become_a_primary_and_two_replicas_that_acknowle
         );
     }
     let semi = |what: &str| dialect.semi_sync(what);
-    let waits = shown(&site, 1, &format!("STATUS LIKE '{}'", semi("status"))).await;
-    let waited_for = shown(&site, 1, &format!("STATUS LIKE '{}'", semi("clients"))).await;
-    let until = shown(&site, 1, &format!("VARIABLES LIKE '{}'", semi("timeout"))).await;
+    let waits = shown(&deployment, 1, &format!("STATUS LIKE '{}'", semi("status"))).await;
+    let waited_for = shown(
+        &deployment,
+        1,
+        &format!("STATUS LIKE '{}'", semi("clients")),
+    )
+    .await;
+    let until = shown(
+        &deployment,
+        1,
+        &format!("VARIABLES LIKE '{}'", semi("timeout")),
+    )
+    .await;
     assert_eq!((waits.as_str(), waited_for.as_str()), ("ON", "2"));
     let until: u64 = until.parse().expect("milliseconds");
     assert!(
@@ -54,7 +64,7 @@ pub async fn three_empty_servers_become_a_primary_and_two_replicas_that_acknowle
 
     // An application's own databases and tables replicate unchanged.
     link::tell(
-        site.address(1),
+        deployment.address(1),
         WRITER,
         &[
             "CREATE DATABASE app",
@@ -64,19 +74,21 @@ pub async fn three_empty_servers_become_a_primary_and_two_replicas_that_acknowle
     )
     .await
     .expect("a primary takes writes");
-    super::site::eventually("the row everywhere", || async {
+    super::deployment::eventually("the row everywhere", || async {
         for node in ALL {
             let query = "SELECT id FROM app.declared";
-            let rows: Vec<u64> = link::ask(site.address(node), OPERATOR, query).await.ok()?;
+            let rows: Vec<u64> = link::ask(deployment.address(node), OPERATOR, query)
+                .await
+                .ok()?;
             (rows == [7]).then_some(())?;
         }
         Some(())
     })
     .await;
-    let explained = site.explained().await;
+    let explained = deployment.explained().await;
     let hold = explained.decision.expect_err("nothing is to be done");
     assert_eq!(hold.kind(), HoldCode::Nothing, "{hold}");
-    site.stop().await;
+    deployment.stop().await;
 }
 
 /// Every instance starts read-only for accounts with a writer's ordinary rights.
@@ -100,7 +112,7 @@ async fn an_instance_without_a_role_takes_no_writes() {
     assert_eq!(history.expect("it answers"), "", "it has no history");
 }
 
-impl Site {
+impl Deployment {
     /// Runs statements at a node's server as an operator.
     pub async fn tell(&self, node: u64, statements: &[&str]) {
         let told = link::tell(self.address(node), OPERATOR, statements).await;

@@ -8,8 +8,8 @@ use tenure_core::Cause;
 use testkit::mariadb::config::{KEEPER, OPERATOR, WRITER};
 use testkit::mariadb::link;
 
+use super::deployment::{ALL, Deployment, Plan, eventually, rounds};
 use super::sessions::Session;
-use super::site::{ALL, Plan, Site, eventually, rounds};
 use crate::stores::scenarios::the_disk_fills;
 use testkit::mariadb::server::Mariadb;
 
@@ -17,30 +17,30 @@ use testkit::mariadb::server::Mariadb;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_primary_whose_commits_all_hang_is_moved_although_it_answers() {
-    let mut site = Site::with_production_timing().await;
-    let load = site.busy().await;
+    let mut deployment = Deployment::with_production_timing().await;
+    let load = deployment.busy().await;
     for _ in 0..rounds(1) {
-        let (primary, epoch) = site.primary().await;
-        let backup = Session::open(site.address(primary), KEEPER).await;
+        let (primary, epoch) = deployment.primary().await;
+        let backup = Session::open(deployment.address(primary), KEEPER).await;
         for stage in ["START", "FLUSH", "BLOCK_DDL", "BLOCK_COMMIT"] {
             backup.tell(&format!("BACKUP STAGE {stage}")).await;
         }
-        let answers: Vec<u64> = link::ask(site.address(primary), WRITER, "SELECT 1")
+        let answers: Vec<u64> = link::ask(deployment.address(primary), WRITER, "SELECT 1")
             .await
             .expect("it answers");
         assert_eq!(answers, [1]);
-        let said = site
+        let said = deployment
             .until("the hang is detected", || async {
-                let said = site.remark(primary).await;
+                let said = deployment.remark(primary).await;
                 said.contains("a commit is not answered").then_some(said)
             })
             .await;
         println!("{said}");
-        let receipt = site.moved(epoch, Cause::Stuck).await;
+        let receipt = deployment.moved(epoch, Cause::Stuck).await;
         load.acknowledged(200).await;
-        site.rejoined(&receipt).await;
+        deployment.rejoined(&receipt).await;
     }
-    site.finish(load).await;
+    deployment.finish(load).await;
 }
 
 /// A file system on a file, which can be frozen.
@@ -117,37 +117,37 @@ impl Drop for Frozen {
 async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
     let place = tempfile::tempdir().expect("a directory");
     let disk = Frozen::mount(place.path());
-    let mut site = Site::of(Plan {
+    let mut deployment = Deployment::of(Plan {
         first: Some(disk.at.join("mariadbd")),
         ..Plan::default().production_timing()
     })
     .await;
-    let load = site.busy().await;
+    let load = deployment.busy().await;
     for _ in 0..rounds(1) {
-        let (primary, epoch) = site.primary().await;
+        let (primary, epoch) = deployment.primary().await;
         assert_eq!(primary, 1, "the node with the separate disk");
         disk.freeze();
-        let (_, next) = site.serves_after(epoch).await;
-        let answers = link::ask::<u64>(site.address(primary), OPERATOR, "SELECT 1").await;
+        let (_, next) = deployment.serves_after(epoch).await;
+        let answers = link::ask::<u64>(deployment.address(primary), OPERATOR, "SELECT 1").await;
         println!(
             "a ping meanwhile: {answers:?}; {}",
-            site.remark(primary).await
+            deployment.remark(primary).await
         );
         load.acknowledged(200).await;
-        let receipt = site.receipt(next).await;
+        let receipt = deployment.receipt(next).await;
         println!("{:?}", receipt.account.evidence);
         assert_eq!(receipt.account.cause, Cause::Stuck);
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
         disk.thaw();
-        site.rejoined(&receipt).await;
+        deployment.rejoined(&receipt).await;
         // The old primary may catch up slowly, because its disk is a file.
         eventually("it is primary once more", || async {
-            site.switchover(Some(primary)).await.ok()
+            deployment.switchover(Some(primary)).await.ok()
         })
         .await;
-        site.whole().await;
+        deployment.whole().await;
     }
-    site.finish(load).await;
+    deployment.finish(load).await;
     drop(disk);
 }
 
@@ -157,17 +157,17 @@ async fn a_primary_whose_disk_hangs_is_replaced_and_follows_after_the_thaw() {
 async fn a_primary_whose_fence_fails_is_killed_before_its_stop_program_runs() {
     let directory = tempfile::tempdir().expect("a directory");
     let record = |node: u64| directory.path().join(node.to_string());
-    let mut site = Site::unattended(Plan::default().production_timing()).await;
+    let mut deployment = Deployment::unattended(Plan::default().production_timing()).await;
     for node in ALL {
-        let pid = site.stores[&node].pid().expect("the server runs");
+        let pid = deployment.stores[&node].pid().expect("the server runs");
         let record = record(node).display().to_string();
         let script = format!("echo $(grep State: /proc/{pid}/status) > {record}");
-        site.plan.agent = format!("stop = ['sh', '-c', '{script}']\n");
-        site.start_agent(node).await;
+        deployment.plan.agent = format!("stop = ['sh', '-c', '{script}']\n");
+        deployment.start_agent(node).await;
     }
-    site.serving().await;
-    let (primary, _) = site.primary().await;
-    site.freeze(primary);
+    deployment.serving().await;
+    let (primary, _) = deployment.primary().await;
+    deployment.freeze(primary);
     let state = eventually("the stop program has run", async || {
         let text = std::fs::read_to_string(record(primary)).ok();
         text.filter(|text| text.ends_with('\n'))
@@ -175,7 +175,7 @@ async fn a_primary_whose_fence_fails_is_killed_before_its_stop_program_runs() {
     .await;
     // The server is this test's child. It is a zombie until the test has seen its exit.
     assert!(state == "\n" || state.contains("zombie"), "{state}");
-    site.stop().await;
+    deployment.stop().await;
 }
 
 /// The initial data take a third of the disk, and a copy in progress takes another third. Some versions wait for free

@@ -4,8 +4,8 @@
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
+use super::deployment::{Deployment, rounds};
 use super::setup::shown;
-use super::site::{Site, rounds};
 
 /// Each statement, and the agent's report on it.
 const WAYS: [(&str, &str); 4] = [
@@ -27,7 +27,7 @@ const WAYS: [(&str, &str); 4] = [
     ),
 ];
 
-impl Site {
+impl Deployment {
     /// The primary's semi-sync settings.
     async fn wait_of(&self, primary: u64) -> [String; 4] {
         let mut all = Vec::new();
@@ -42,33 +42,39 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
-    let mut site = Site::with_production_timing().await;
-    let load = site.busy().await;
+    let mut deployment = Deployment::with_production_timing().await;
+    let load = deployment.busy().await;
     for _ in 0..rounds(1) {
         for (statement, said) in WAYS {
-            let (primary, epoch) = site.primary().await;
-            let firm = site.wait_of(primary).await;
+            let (primary, epoch) = deployment.primary().await;
+            let firm = deployment.wait_of(primary).await;
             assert_eq!(firm, ["ON", "4294967295", "ON", "AFTER_SYNC"]);
-            let told = link::tell(site.address(primary), OPERATOR, &[statement]).await;
+            let told = link::tell(deployment.address(primary), OPERATOR, &[statement]).await;
             told.expect("set");
-            let facts = site
+            let facts = deployment
                 .until("the agent reports the change", || async {
-                    let facts = tenure_core::wording::join(&site.explained().await.facts, "\n");
+                    let facts =
+                        tenure_core::wording::join(&deployment.explained().await.facts, "\n");
                     facts.contains(said).then_some(facts)
                 })
                 .await;
             let held =
                 format!("writes were blocked: semi-synchronous replication is not safe: {said}");
             assert!(facts.contains(&held), "{facts}");
-            site.until("the wait is restored", || async {
-                (site.wait_of(primary).await == firm).then_some(())
-            })
-            .await;
+            deployment
+                .until("the wait is restored", || async {
+                    (deployment.wait_of(primary).await == firm).then_some(())
+                })
+                .await;
             load.acknowledged(50).await;
-            assert_eq!(site.primary().await, (primary, epoch), "it stays primary");
+            assert_eq!(
+                deployment.primary().await,
+                (primary, epoch),
+                "it stays primary"
+            );
 
-            site.survives_a_kill(&load).await;
+            deployment.survives_a_kill(&load).await;
         }
     }
-    site.finish(load).await;
+    deployment.finish(load).await;
 }

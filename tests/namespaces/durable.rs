@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tenure_core::controller::Hold;
 use tenure_core::{Note, ServiceName};
+use testkit::deployment::{config::proxy, operator};
 use testkit::seeded::number;
-use testkit::site::{config::proxy, operator};
 use testkit::store::Store as _;
 
 use super::trial::{NODES, SERVERS, Trial, WAIT, Wanted, nodes, run};

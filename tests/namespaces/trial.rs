@@ -1,4 +1,4 @@
-//! The testkit's site of processes, with Redis. Each server and each node has its own network namespace.
+//! The testkit's deployment of processes, with Redis. Each server and each node has its own network namespace.
 
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
@@ -6,11 +6,11 @@ use std::path::Path;
 use tenure_core::{Automation, Epoch, Millis, Receipt, ServiceName};
 use testkit::Error;
 use testkit::cluster::{Cluster, Options};
+use testkit::deployment::operator;
+use testkit::deployment::processes::Deployment;
+pub use testkit::deployment::{NODES, SERVERS};
 use testkit::failover::network::{Network, Place, enter_new};
 use testkit::redis::{PROGRAM, Redis};
-use testkit::site::operator;
-use testkit::site::processes::Site;
-pub use testkit::site::{NODES, SERVERS};
 use testkit::wait::Wait;
 
 /// The time limit of waits: long enough for a machine with two busy cores.
@@ -29,7 +29,7 @@ impl Wanted {
     /// The agent's grace of [`Wanted::short_grace`].
     pub const GRACE: Millis = Millis(3_000);
 
-    /// A site that waits only briefly for a silent agent whose primary still serves its replicas.
+    /// A deployment that waits only briefly for a silent agent whose primary still serves its replicas.
     pub fn short_grace() -> Self {
         let automation = Automation {
             agent_grace: Self::GRACE,
@@ -51,14 +51,14 @@ impl Default for Wanted {
     }
 }
 
-/// A site and its network. The order of the fields lets the namespaces outlive the processes.
+/// A deployment and its network. The order of the fields lets the namespaces outlive the processes.
 #[derive(Debug)]
 pub struct Trial {
-    site: Site<Redis>,
+    deployment: Deployment<Redis>,
     pub network: Network,
 }
 
-/// Starts a settled site and runs `body`, on a thread in a new network namespace.
+/// Starts a settled deployment and runs `body`, on a thread in a new network namespace.
 pub fn run(wanted: Wanted, body: impl AsyncFnOnce(Trial) + Send + 'static) {
     let thread = std::thread::spawn(move || {
         let dir = tempfile::tempdir().expect("a directory");
@@ -100,8 +100,11 @@ impl Trial {
                 Redis::start_on(cluster.launcher(), PROGRAM.as_ref(), hosts, &name, "").await?,
             );
         }
-        let site = Site::start(cluster, hosts, stores, WAIT).await?;
-        let trial = Self { site, network };
+        let deployment = Deployment::start(cluster, hosts, stores, WAIT).await?;
+        let trial = Self {
+            deployment,
+            network,
+        };
         for service in &trial.services {
             trial.settled(service).await;
         }
@@ -125,7 +128,7 @@ impl Trial {
 
     /// The leader's index among the servers.
     pub async fn leader(&self) -> usize {
-        self.site.leader().await.expect("a leader")
+        self.deployment.leader().await.expect("a leader")
     }
 
     /// The receipt of the change that began `epoch`.
@@ -178,15 +181,15 @@ impl Trial {
 }
 
 impl Deref for Trial {
-    type Target = Site<Redis>;
+    type Target = Deployment<Redis>;
 
     fn deref(&self) -> &Self::Target {
-        &self.site
+        &self.deployment
     }
 }
 
 impl DerefMut for Trial {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        &mut self.site
+        &mut self.deployment
     }
 }

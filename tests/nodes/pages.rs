@@ -7,10 +7,10 @@ use tenure_core::access::AccessRole;
 use tenure_core::{Note, Policy, PrimaryPolicy, ServiceKind};
 use testkit::cluster::binary;
 use testkit::cluster::{Cluster, Options};
+use testkit::deployment::config::node_name;
+use testkit::deployment::operator;
 use testkit::failover::network::Host;
 use testkit::process::Process;
-use testkit::site::config::node_name;
-use testkit::site::operator;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -6,9 +6,9 @@ use tenure_client::{Client, Login};
 use tenure_core::access::AccessRole;
 use tenure_core::{Policy, PrimaryPolicy, ServiceName, Severity};
 use testkit::cluster::{Cluster, Options, Timing};
+use testkit::deployment::operator;
 use testkit::failover::network::Host;
 use testkit::process::Process;
-use testkit::site::operator;
 use testkit::wait::Wait;
 
 pub const WAIT: Wait = Wait::seconds(60).every_ms(10);

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 
 use testkit::cluster::Options;
 
+use testkit::deployment::processes::Deployment;
 use testkit::process::Process;
 use testkit::redis::apps::{App, MORE, USUAL};
 use testkit::redis::link;
-use testkit::site::processes::Site;
 use testkit::store::Store as _;
 use testkit::tools;
 
@@ -125,11 +125,14 @@ async fn every_client_follows_the_primary_and_loses_no_acknowledged_write() {
     let rig = Rig::start(Options::default().open(), "allow_failover = true").await;
     let all = std::env::var_os(ALL_CLIENTS).is_some();
     let mut programs = all.then(|| Programs::start(&rig));
-    let mut site = Site::with_redis(rig.cluster, WAIT).await.expect("a site");
-    let first = site.replicating().await.expect("a primary");
+    let mut deployment = Deployment::with_redis(rig.cluster, WAIT)
+        .await
+        .expect("a deployment");
+    let first = deployment.replicating().await.expect("a primary");
     let libraries = USUAL.into_iter().chain(MORE.into_iter().filter(|_| all));
-    let start =
-        |library| App::start(site.cluster.launcher(), library, &rig.sentinels).expect("started");
+    let start = |library| {
+        App::start(deployment.cluster.launcher(), library, &rig.sentinels).expect("started")
+    };
     let mut apps: Vec<App> = libraries.map(start).collect();
     let mut follow = async |step: &str, primary: SocketAddr| {
         for app in &mut apps {
@@ -144,18 +147,18 @@ async fn every_client_follows_the_primary_and_loses_no_acknowledged_write() {
             programs.name(primary).await;
         }
     };
-    follow("start", site.store(first).address()).await;
+    follow("start", deployment.store(first).address()).await;
 
-    let follower = (site.leader().await.expect("a leader") + 1) % 3;
+    let follower = (deployment.leader().await.expect("a leader") + 1) % 3;
     let mut sentinel = Raw::open(rig.sentinels[follower]);
     // The leader may cancel a switchover on a busy machine.
     shows("+OK", || sentinel.ask("SENTINEL FAILOVER mymaster")).await;
-    let second = site.replicating().await.expect("a primary");
+    let second = deployment.replicating().await.expect("a primary");
     assert_ne!(second, first);
-    let old = site.store(second).address();
+    let old = deployment.store(second).address();
     follow("switchover", old).await;
 
-    site.store(second).kill().expect("killed");
+    deployment.store(second).kill().expect("killed");
     let named = async || {
         plain(&sentinel.ask(ADDRESS))
             .replace(' ', ":")
@@ -176,9 +179,11 @@ async fn in_a_secure_cluster_the_password_allows_a_switchover_at_every_server() 
         password.path()
     );
     let rig = Rig::start(Options::servers(2), &more).await;
-    let mut site = Site::with_redis(rig.cluster, WAIT).await.expect("a site");
+    let mut deployment = Deployment::with_redis(rig.cluster, WAIT)
+        .await
+        .expect("a deployment");
     for server in &rig.sentinels {
-        let before = site.replicating().await.expect("a primary");
+        let before = deployment.replicating().await.expect("a primary");
         let mut sentinel = Raw::open(*server);
         assert!(
             sentinel
@@ -187,6 +192,6 @@ async fn in_a_secure_cluster_the_password_allows_a_switchover_at_every_server() 
         );
         sentinel.ask("AUTH secret");
         shows("+OK", || sentinel.ask("SENTINEL FAILOVER mymaster")).await;
-        assert_ne!(site.replicating().await.expect("a primary"), before);
+        assert_ne!(deployment.replicating().await.expect("a primary"), before);
     }
 }

@@ -10,10 +10,10 @@ use tenure_core::{
 use testkit::cluster::{Cluster, Options};
 use testkit::failover::network::Host;
 
+use testkit::deployment::config::node_name;
 use testkit::redis::apps::sentinel_tables;
-use testkit::site::config::node_name;
 
-use testkit::site::operator;
+use testkit::deployment::operator;
 use testkit::tools;
 use testkit::wait::Wait;
 

@@ -6,9 +6,9 @@ use futures::StreamExt as _;
 use redis::Value;
 use tenure_core::{ControlLoss, LossPolicy, Millis};
 
-use super::site::Load;
-use super::site::{Site, eventually};
-use super::site::{ask, ask_all};
+use super::deployment::Load;
+use super::deployment::{Deployment, eventually};
+use super::deployment::{ask, ask_all};
 
 /// A short form of a reply.
 fn short(answer: Result<Value, redis::RedisError>) -> String {
@@ -28,15 +28,16 @@ async fn expect(port: u16, commands: &[&[&str]], expected: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done() {
-    let mut site = Site::with_production_timing().await;
-    site.decide_by(|it| it.control_loss = ControlLoss::Fence)
+    let mut deployment = Deployment::with_production_timing().await;
+    deployment
+        .decide_by(|it| it.control_loss = ControlLoss::Fence)
         .await;
-    let load = site.load().await;
-    site.outlast_leases(&load, 1).await;
-    let (primary, epoch) = site.primary().await;
-    let port = site.port(primary);
+    let load = deployment.load().await;
+    deployment.outlast_leases(&load, 1).await;
+    let (primary, epoch) = deployment.primary().await;
+    let port = deployment.port(primary);
     ask(port, &["SET", "read", "me"]).await.expect("written");
-    let beside = Load::at(site.address(primary));
+    let beside = Load::at(deployment.address(primary));
     beside.acknowledged(100).await;
     let blocked = tokio::spawn(async move { ask(port, &["BLPOP", "list", "0"]).await });
     let wait: [&[&str]; 2] = [&["SET", "w", "1"], &["WAIT", "9", "60000"]];
@@ -45,7 +46,7 @@ async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done
     let mut subscribed = client.get_async_pubsub().await.expect("connects");
     subscribed.subscribe("news").await.expect("subscribes");
 
-    site.servers.stop_all().await;
+    deployment.servers.stop_all().await;
     let refused = eventually("a fence", || async {
         ask(port, &["SET", "a", "1"]).await.err()
     });
@@ -85,33 +86,37 @@ async fn clients_of_a_primary_whose_lease_expired_are_told_that_nothing_was_done
     assert!(waited.contains("UNBLOCKED"), "{waited}");
     assert_eq!(beside.count(), at_fence, "acknowledged after the fence");
 
-    site.servers.start_all().await;
+    deployment.servers.start_all().await;
     load.acknowledged(300).await;
-    assert!(site.primary().await.1 >= epoch);
-    site.whole().await;
-    site.nothing_lost(load).await;
-    site.nothing_lost(beside).await;
-    site.stop().await;
+    assert!(deployment.primary().await.1 >= epoch);
+    deployment.whole().await;
+    deployment.nothing_lost(load).await;
+    deployment.nothing_lost(beside).await;
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn the_successor_fences_a_primary_whose_agent_is_gone() {
-    let mut site = Site::with_production_timing().await;
-    site.decide_by(|it| it.agent_grace = Millis(2_000)).await;
-    site.policy(|it| it.loss = LossPolicy::Available).await;
-    let (primary, epoch) = site.primary().await;
-    let port = site.port(primary);
+    let mut deployment = Deployment::with_production_timing().await;
+    deployment
+        .decide_by(|it| it.agent_grace = Millis(2_000))
+        .await;
+    deployment
+        .policy(|it| it.loss = LossPolicy::Available)
+        .await;
+    let (primary, epoch) = deployment.primary().await;
+    let port = deployment.port(primary);
     let connected = tokio::spawn(async move { ask(port, &["BLPOP", "list", "0"]).await });
-    site.drop_agent(primary);
-    site.serves_after(epoch).await;
+    deployment.drop_agent(primary);
+    deployment.serves_after(epoch).await;
     let ended = connected
         .await
         .expect("asked")
         .expect_err("its connection ends");
     assert!(ended.is_io_error(), "{ended}");
     expect(port, &[&["SET", "a", "1"]], "READONLY").await;
-    site.start_agent(primary).await;
-    site.whole().await;
-    site.stop().await;
+    deployment.start_agent(primary).await;
+    deployment.whole().await;
+    deployment.stop().await;
 }

@@ -4,7 +4,7 @@ use testkit::redis::Redis;
 use testkit::store::Store as _;
 use testkit::wait::Wait;
 
-use super::site::{Plan, Site, ask, ask_all, eventually};
+use super::deployment::{Deployment, Plan, ask, ask_all, eventually};
 use crate::stores::operators;
 
 /// What an operator does.
@@ -44,44 +44,51 @@ impl operators::Act<Redis> for Act {
         self == Self::KillBoth
     }
 
-    async fn replicates(site: &Site, primary: u64) {
+    async fn replicates(deployment: &Deployment, primary: u64) {
         eventually("every replica attached", async || {
-            let said = ask(site.port(primary), &["INFO", "replication"]).await;
+            let said = ask(deployment.port(primary), &["INFO", "replication"]).await;
             let said: String = redis::from_redis_value(said.ok()?).ok()?;
             said.contains("connected_slaves:2").then_some(())
         })
         .await;
     }
 
-    async fn carry_out(self, site: &mut Site, primary: u64, replica: u64) {
+    async fn carry_out(self, deployment: &mut Deployment, primary: u64, replica: u64) {
         match self {
-            Self::DeleteAccounts => delete_accounts(site.port(primary)).await,
+            Self::DeleteAccounts => delete_accounts(deployment.port(primary)).await,
             Self::RewriteConfig => {
                 for node in 1..=3 {
-                    told(site.port(node), &["CONFIG", "REWRITE"]).await;
+                    told(deployment.port(node), &["CONFIG", "REWRITE"]).await;
                 }
             }
             Self::CutReplicas => {
-                told(site.port(primary), &["CLIENT", "KILL", "TYPE", "replica"]).await;
+                told(
+                    deployment.port(primary),
+                    &["CLIENT", "KILL", "TYPE", "replica"],
+                )
+                .await;
             }
             Self::CutClients => {
                 for node in 1..=3 {
-                    told(site.port(node), &["CLIENT", "KILL", "TYPE", "normal"]).await;
+                    told(deployment.port(node), &["CLIENT", "KILL", "TYPE", "normal"]).await;
                 }
             }
-            Self::ChangeSettings => change_settings(site, primary, replica).await,
-            Self::PromoteByHand => told(site.port(replica), &["REPLICAOF", "NO", "ONE"]).await,
-            Self::LongCommand => told(site.port(primary), &["DEBUG", "SLEEP", "0.7"]).await,
+            Self::ChangeSettings => change_settings(deployment, primary, replica).await,
+            Self::PromoteByHand => {
+                told(deployment.port(replica), &["REPLICAOF", "NO", "ONE"]).await
+            }
+            Self::LongCommand => told(deployment.port(primary), &["DEBUG", "SLEEP", "0.7"]).await,
             Self::KillBoth => {
-                told(site.port(primary), &["CONFIG", "REWRITE"]).await;
-                site.drop_agent(primary);
-                site.kill(primary);
-                site.start_store(primary);
-                site.store(primary)
+                told(deployment.port(primary), &["CONFIG", "REWRITE"]).await;
+                deployment.drop_agent(primary);
+                deployment.kill(primary);
+                deployment.start_store(primary);
+                deployment
+                    .store(primary)
                     .wait_until_up(Wait::DEFAULT)
                     .await
                     .expect("an answer");
-                site.start_agent(primary).await;
+                deployment.start_agent(primary).await;
             }
         }
     }
@@ -100,7 +107,7 @@ async fn delete_accounts(port: u16) {
     }
 }
 
-async fn change_settings(site: &Site, primary: u64, replica: u64) {
+async fn change_settings(deployment: &Deployment, primary: u64, replica: u64) {
     let at_primary: [&[&str]; 2] = [
         &["CONFIG", "SET", "min-replicas-to-write", "0"],
         &["CONFIG", "SET", "min-replicas-max-lag", "0"],
@@ -109,10 +116,18 @@ async fn change_settings(site: &Site, primary: u64, replica: u64) {
         &["CONFIG", "SET", "replica-read-only", "no"],
         &["CONFIG", "SET", "masterauth", "something else"],
     ];
-    ask_all(site.port(primary), &at_primary).await.expect("set");
-    ask_all(site.port(replica), &at_replica).await.expect("set");
+    ask_all(deployment.port(primary), &at_primary)
+        .await
+        .expect("set");
+    ask_all(deployment.port(replica), &at_replica)
+        .await
+        .expect("set");
     // The wrong password matters once the replica has to log in again.
-    told(site.port(primary), &["CLIENT", "KILL", "TYPE", "replica"]).await;
+    told(
+        deployment.port(primary),
+        &["CLIENT", "KILL", "TYPE", "replica"],
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -121,5 +136,5 @@ async fn ordinary_acts_of_operators_lose_nothing_and_move_nothing_without_need()
     // Redis keeps its data, so that a restart loses nothing by itself.
     let plan = Plan::with("appendonly yes\nappendfsync always\nenable-debug-command local");
     let repeat = "cargo xtask stress operators --only redis";
-    operators::run::<_, Act>(Site::of(plan.production_timing()).await, 8, repeat).await;
+    operators::run::<_, Act>(Deployment::of(plan.production_timing()).await, 8, repeat).await;
 }

@@ -9,10 +9,10 @@ use tenure_core::{Completeness, Epoch, LossPolicy, Note};
 use testkit::redis::link::Info;
 use testkit::store::Store as _;
 
-use super::site::node;
-use super::site::{DURABLE, Plan, Site, eventually, service};
+use super::deployment::node;
+use super::deployment::{DURABLE, Deployment, Plan, eventually, service};
 
-impl Site {
+impl Deployment {
     /// Kills all stores at once. The primary dies last, so that no replica can take over.
     fn cut_power(&mut self, primary: u64) {
         let others = (1..=3).filter(|id| *id != primary);
@@ -55,62 +55,78 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
-    let mut site = Site::of(Plan::with(DURABLE)).await;
-    let load = site.load().await;
+    let mut deployment = Deployment::of(Plan::with(DURABLE)).await;
+    let load = deployment.load().await;
     load.acknowledged(500).await;
-    site.is_stored().await;
-    let (primary, epoch) = site.primary().await;
-    site.cut_power(primary);
+    deployment.is_stored().await;
+    let (primary, epoch) = deployment.primary().await;
+    deployment.cut_power(primary);
     for id in 1..=3 {
-        site.start_store(id);
+        deployment.start_store(id);
     }
-    let hold = site.held(|hold| hold.kind() == HoldCode::NotProven).await;
+    let hold = deployment
+        .held(|hold| hold.kind() == HoldCode::NotProven)
+        .await;
     println!("{hold}");
     assert!(hold.why().contains("restarted"), "{hold}");
     let verb = "`tenure service set redis-server loss=available`";
     assert!(hold.why().contains(verb), "{hold}");
-    assert_eq!(site.assignment().await.epoch, epoch, "nobody was promoted");
-    site.policy(|it| it.loss = LossPolicy::Available).await;
-    load.acknowledged(200).await;
-    println!("{:?}, epoch {epoch} before", site.primary().await);
     assert_eq!(
-        site.primary().await.0,
+        deployment.assignment().await.epoch,
+        epoch,
+        "nobody was promoted"
+    );
+    deployment
+        .policy(|it| it.loss = LossPolicy::Available)
+        .await;
+    load.acknowledged(200).await;
+    println!("{:?}, epoch {epoch} before", deployment.primary().await);
+    assert_eq!(
+        deployment.primary().await.0,
         primary,
         "the old primary has the most data"
     );
-    site.policy(|it| it.loss = LossPolicy::Never).await;
-    site.whole().await;
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.policy(|it| it.loss = LossPolicy::Never).await;
+    deployment.whole().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }
 
 /// The old primary stays down. A replica takes over once an operator accepts the loss explicitly.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
-    let mut site = Site::of(Plan::with(DURABLE)).await;
-    let mut load = site.load().await;
+    let mut deployment = Deployment::of(Plan::with(DURABLE)).await;
+    let mut load = deployment.load().await;
     load.acknowledged(500).await;
-    let (primary, epoch) = site.primary().await;
-    site.cut_power(primary);
+    let (primary, epoch) = deployment.primary().await;
+    deployment.cut_power(primary);
     let others = [primary % 3 + 1, (primary + 1) % 3 + 1];
     for id in others {
-        site.start_store(id);
+        deployment.start_store(id);
     }
-    site.held(|hold| hold.kind() == HoldCode::NotProven).await;
-    let why = site.failover_refused(true).await;
+    deployment
+        .held(|hold| hold.kind() == HoldCode::NotProven)
+        .await;
+    let why = deployment.failover_refused(true).await;
     println!("{why}");
     assert!(why.contains("loss=available"), "{why}");
-    assert_eq!(site.assignment().await.epoch, epoch, "nobody was promoted");
+    assert_eq!(
+        deployment.assignment().await.epoch,
+        epoch,
+        "nobody was promoted"
+    );
 
-    let unmoved = site.assignment().await.loss;
+    let unmoved = deployment.assignment().await.loss;
     // The operator has checked the replicas, and knows better than the leader which has the most
     // data.
     let scope = Scoped::Service(service());
-    let (admin, ops) = (site.client.admin(), site.client.ops());
+    let (admin, ops) = (deployment.client.admin(), deployment.client.ops());
     let paused = ops.pause(&scope, End::Never, Note::default(), None);
     let paused = paused.await.expect("paused");
-    site.policy(|it| it.loss = LossPolicy::Available).await;
+    deployment
+        .policy(|it| it.loss = LossPolicy::Available)
+        .await;
     let options = FailoverOptions::default()
         .with_to(Some(node(others[1])))
         .with_accept_loss(true);
@@ -118,22 +134,22 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     assert_eq!(moved.expect("moved").node.0, others[1]);
     let resumed = ops.resume(&scope, Some(paused.revision)).await;
     resumed.expect("resumed");
-    let (_, next) = site.serves_after(epoch).await;
+    let (_, next) = deployment.serves_after(epoch).await;
     assert_eq!(next, Epoch(epoch.0 + 1));
-    let receipt = site.receipt(next).await;
+    let receipt = deployment.receipt(next).await;
     assert_eq!(receipt.account.completeness, Completeness::Unknown);
     assert!(
-        site.assignment().await.loss > unmoved,
+        deployment.assignment().await.loss > unmoved,
         "the loss is counted"
     );
     load.acknowledged(200).await;
-    site.policy(|it| it.loss = LossPolicy::Never).await;
-    site.start_store(primary);
-    site.whole().await;
-    let said = site.returned(next).await;
+    deployment.policy(|it| it.loss = LossPolicy::Never).await;
+    deployment.start_store(primary);
+    deployment.whole().await;
+    let said = deployment.returned(next).await;
     println!("{said}");
     assert!(said.starts_with("diverged: all its data"), "{said}");
     load.acknowledged(200).await;
     load.rest().await;
-    site.stop().await;
+    deployment.stop().await;
 }

@@ -6,23 +6,23 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use tenure_core::Note;
+use testkit::deployment::config::proxy;
 use testkit::failover::follower::Follower;
 use testkit::failover::network::Host;
 use testkit::failover::writer::Protocol as _;
 use testkit::failover::writers::Writers;
 use testkit::redis::link;
 use testkit::redis::writer::Set;
-use testkit::site::config::proxy;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::site::{Site, ask, eventually, service};
+use super::deployment::{Deployment, ask, eventually, service};
 
 const BOUND: Duration = Duration::from_secs(30);
 /// The node of the application.
 const APP: u64 = 4;
 
-impl Site {
+impl Deployment {
     /// Starts a proxy to the primary at `address`, and one to a replica at a Unix socket.
     async fn start_proxies(&mut self, address: SocketAddr) {
         let socket = self.directory.path().join("replica.sock");
@@ -56,47 +56,47 @@ impl Site {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_plain_client_sees_no_refusal_and_loses_nothing() {
-    let mut site = Site::with_production_timing().await;
+    let mut deployment = Deployment::with_production_timing().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
-    site.start_proxies(address).await;
+    deployment.start_proxies(address).await;
     let (wait_ms, timeout, pace) = (None, BOUND, Duration::from_millis(1));
     let protocol = Set { wait_ms, timeout };
     let mut writers = Writers::start(protocol, Follower::fixed(address), ["plain"], pace).resting();
     writers.acknowledged(100, BOUND).await.expect("writes");
     for fault in ["switched", "killed", "stopped"] {
-        let (old, epoch) = site.primary().await;
-        site.whole().await;
+        let (old, epoch) = deployment.primary().await;
+        deployment.whole().await;
         match fault {
-            "killed" => site.kill(old),
-            "stopped" => site.freeze(old),
+            "killed" => deployment.kill(old),
+            "stopped" => deployment.freeze(old),
             _ => {
-                let admin = site.client.admin();
+                let admin = deployment.client.admin();
                 admin
                     .switchover(&service(), None, Note::default())
                     .await
                     .expect("moved");
             }
         }
-        site.serves_after(epoch).await;
+        deployment.serves_after(epoch).await;
         writers.acknowledged(100, BOUND).await.expect(fault);
-        site.start_store(old);
+        deployment.start_store(old);
     }
     let (name, trace) = writers.stop().await.remove(0);
     assert_eq!(trace.refused, []);
     let lost = Set::missing(address, &name, &trace.numbers()).await;
     assert_eq!(lost.expect("read back"), [].into());
-    site.stop().await;
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_proxy_serves_without_servers_and_reads_outlive_the_replicas() {
-    let mut site = Site::with_production_timing().await;
+    let mut deployment = Deployment::with_production_timing().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
-    site.start_proxies(address).await;
-    site.socket_leads_to("role:slave").await;
+    deployment.start_proxies(address).await;
+    deployment.socket_leads_to("role:slave").await;
     let mut open = eventually("a connection", async || link::patient(address).await.ok()).await;
-    site.servers.stop_all().await;
+    deployment.servers.stop_all().await;
     // Redis answers after two leases.
     let waited = redis::cmd("BLPOP")
         .arg("nothing")
@@ -105,17 +105,17 @@ async fn a_proxy_serves_without_servers_and_reads_outlive_the_replicas() {
         .await;
     waited.expect("the connection stays");
 
-    site.stop_agent(APP).await;
-    site.start_proxies(address).await;
+    deployment.stop_agent(APP).await;
+    deployment.start_proxies(address).await;
     let write = async || link::ask::<String>(address, &["SET", "a", "1"]).await.ok();
     eventually("a write by the saved route", write).await;
-    site.socket_leads_to("role:slave").await;
+    deployment.socket_leads_to("role:slave").await;
 
-    site.servers.start_all().await;
-    site.kill(2);
-    site.kill(3);
-    site.socket_leads_to("role:master").await;
-    site.stop().await;
+    deployment.servers.start_all().await;
+    deployment.kill(2);
+    deployment.kill(3);
+    deployment.socket_leads_to("role:master").await;
+    deployment.stop().await;
 }
 
 /// Increments a key until `is_over`, and connects again after each error. Returns the number of answers.
@@ -137,9 +137,9 @@ async fn count(address: SocketAddr, key: String, is_over: Arc<AtomicBool>) -> u6
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_switchover_answers_each_command_that_has_run() {
-    let mut site = Site::start().await;
+    let mut deployment = Deployment::start().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
-    site.start_proxies(address).await;
+    deployment.start_proxies(address).await;
     let is_over = Arc::<AtomicBool>::default();
     let keys = Vec::from_iter((0..24).map(|it| format!("count-{it}")));
     let clients = keys
@@ -155,9 +155,9 @@ async fn a_switchover_answers_each_command_that_has_run() {
                 (now.iter().zip(&before).all(|it| *it.0 > it.1 + 20)).then_some(())
             };
             eventually("more answers", all_grow).await;
-            site.switchover(None).await.expect("moved");
-            site.whole().await;
-            site.guarded().await;
+            deployment.switchover(None).await.expect("moved");
+            deployment.whole().await;
+            deployment.guarded().await;
         }
         is_over.store(true, Relaxed);
     };
@@ -166,19 +166,19 @@ async fn a_switchover_answers_each_command_that_has_run() {
         eventually("counts", async || counted().await.ok()).await,
         answers
     );
-    site.stop().await;
+    deployment.stop().await;
 }
 
 /// Tools that migrate or capture data attach as replicas. No failover can promote them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_replica_that_is_no_instance_confirms_nothing() {
-    let mut site = Site::with_production_timing().await;
+    let mut deployment = Deployment::with_production_timing().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
-    site.start_proxies(address).await;
+    deployment.start_proxies(address).await;
     let write = async || link::ask::<String>(address, &["SET", "a", "1"]).await.ok();
     eventually("a write", write).await;
-    let primary = site.address(1);
+    let primary = deployment.address(1);
     // The agent detaches the tool again and again.
     let attach = async || {
         let info = link::Info::of(primary, "replication").await.ok()?;
@@ -191,23 +191,23 @@ async fn a_replica_that_is_no_instance_confirms_nothing() {
         }
         None::<()>
     };
-    site.freeze(2);
-    site.freeze(3);
+    deployment.freeze(2);
+    deployment.freeze(3);
     tokio::select! {
         answer = write() => assert_eq!(answer, None, "only the primary and the tool have the write"),
         _ = eventually("the end of the write", attach) => {}
     }
-    site.thaw(2);
-    site.thaw(3);
-    site.stop().await;
+    deployment.thaw(2);
+    deployment.thaw(3);
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn clients_past_the_durable_proxy_are_named() {
-    let mut site = Site::start().await;
+    let mut deployment = Deployment::start().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
-    site.start_proxies(address).await;
+    deployment.start_proxies(address).await;
     eventually("a write", async || {
         ask(address.port(), &["INCR", "a"]).await.ok()
     })
@@ -215,24 +215,27 @@ async fn clients_past_the_durable_proxy_are_named() {
     let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
     let elsewhere = SocketAddr::from(([127, 0, 0, 9], 0));
     socket.bind(elsewhere).expect("bound");
-    let mut direct = socket.connect(site.address(1)).await.expect("connected");
+    let mut direct = socket
+        .connect(deployment.address(1))
+        .await
+        .expect("connected");
     direct.write_all(b"INCR a\r\n").await.expect("sent");
-    site.warns_of("127.0.0.9").await;
-    site.stop().await;
+    deployment.warns_of("127.0.0.9").await;
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_proxy_that_cannot_log_in_is_named() {
-    let mut site = Site::start().await;
+    let mut deployment = Deployment::start().await;
     let address = Host::LOOPBACK.free_address().expect("a port");
     let table = proxy(address, service().as_str(), "primary");
-    site.plan.agent = table + "settings = { username = 'nobody', password = 'wrong' }\n";
-    site.restart_agents(&[2]).await;
+    deployment.plan.agent = table + "settings = { username = 'nobody', password = 'wrong' }\n";
+    deployment.restart_agents(&[2]).await;
     let _waits = eventually("a connection", async || {
         TcpStream::connect(address).await.ok()
     })
     .await;
-    site.warns_of("answers nobody").await;
-    site.stop().await;
+    deployment.warns_of("answers nobody").await;
+    deployment.stop().await;
 }

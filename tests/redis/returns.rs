@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use tenure_core::Note;
 
-use super::site::{Plan, Site, eventually, service};
-use super::site::{ask, ask_all, node};
+use super::deployment::{Deployment, Plan, eventually, service};
+use super::deployment::{ask, ask_all, node};
 
 /// The writes that only the isolated primary has.
 const ALONE: [(&str, &str); 3] = [("cut:1", "one"), ("cut:2", "two"), ("cut:3", "three")];
 
-impl Site {
+impl Deployment {
     /// Freezes the replicas, and makes the primary acknowledge writes that no replica gets.
     async fn write_alone(&self, primary: u64, replicas: &[u64]) {
         // A new primary pauses its writers for a moment. During that pause, its agent could restore the setting between the
@@ -78,118 +78,118 @@ async fn all_there(port: u16) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut_off() {
-    let mut site = Site::with_production_timing().await;
-    let mut load = site.busy().await;
-    let (first, _) = site.primary().await;
+    let mut deployment = Deployment::with_production_timing().await;
+    let mut load = deployment.busy().await;
+    let (first, _) = deployment.primary().await;
     let (second, third) = (first % 3 + 1, (first + 1) % 3 + 1);
-    site.kill(third);
-    site.in_sync(&[first, second]).await;
+    deployment.kill(third);
+    deployment.in_sync(&[first, second]).await;
     load.acknowledged(100).await;
     load.rest().await;
 
-    let admin = site.client.admin();
+    let admin = deployment.client.admin();
     let to = Some(node(second));
     let moved = admin.switchover(&service(), to, Note::default()).await;
     let epoch = moved.expect("moved").epoch;
-    let said = site.returned(epoch).await;
+    let said = deployment.returned(epoch).await;
     assert_eq!(said, "identical: it has no extra writes");
-    assert_eq!(site.saved(first), Vec::<PathBuf>::new());
-    site.in_sync(&[first, second]).await;
+    assert_eq!(deployment.saved(first), Vec::<PathBuf>::new());
+    deployment.in_sync(&[first, second]).await;
 
-    site.write_alone(second, &[first]).await;
-    site.freeze(second);
-    site.thaw_all(&[first]);
-    let (successor, next) = site.serves_after(epoch).await;
+    deployment.write_alone(second, &[first]).await;
+    deployment.freeze(second);
+    deployment.thaw_all(&[first]);
+    let (successor, next) = deployment.serves_after(epoch).await;
     assert_eq!(successor, first);
-    site.thaw_all(&[second]);
-    let said = site.returned(next).await;
+    deployment.thaw_all(&[second]);
+    let said = deployment.returned(next).await;
     println!("{said}");
     assert!(said.starts_with("ahead: 3 changes"), "{said}");
-    site.in_sync(&[first, second]).await;
+    deployment.in_sync(&[first, second]).await;
     assert!(
-        !all_there(site.port(first)).await,
+        !all_there(deployment.port(first)).await,
         "only the old primary has the writes"
     );
-    let tail = site.one_saved(second, "resp");
+    let tail = deployment.one_saved(second, "resp");
     assert!(said.contains(&tail.display().to_string()), "{said}");
     // Redis counts a replica only a moment after the link is up.
     eventually("a write taken", || async {
-        ask(site.port(first), &["SET", "a", "1"]).await.ok()
+        ask(deployment.port(first), &["SET", "a", "1"]).await.ok()
     })
     .await;
-    replay(&tail, site.port(first));
+    replay(&tail, deployment.port(first));
     assert!(
-        all_there(site.port(first)).await,
+        all_there(deployment.port(first)).await,
         "the saved writes can be restored"
     );
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_was_cut_off() {
-    let mut site = Site::with_production_timing().await;
-    let load = site.busy().await;
-    let (first, epoch) = site.primary().await;
-    site.kill(first);
-    let (_, next) = site.serves_after(epoch).await;
-    site.start_store(first);
-    let said = site.returned(next).await;
+    let mut deployment = Deployment::with_production_timing().await;
+    let load = deployment.busy().await;
+    let (first, epoch) = deployment.primary().await;
+    deployment.kill(first);
+    let (_, next) = deployment.serves_after(epoch).await;
+    deployment.start_store(first);
+    let said = deployment.returned(next).await;
     assert_eq!(said, "behind: it has no data");
-    assert_eq!(site.saved(first), Vec::<PathBuf>::new());
-    site.whole().await;
+    assert_eq!(deployment.saved(first), Vec::<PathBuf>::new());
+    deployment.whole().await;
 
-    let (primary, epoch) = site.primary().await;
+    let (primary, epoch) = deployment.primary().await;
     let others = [primary % 3 + 1, (primary + 1) % 3 + 1];
-    site.write_alone(primary, &others).await;
-    site.freeze(primary);
-    site.thaw_all(&others);
-    let (_, next) = site.serves_after(epoch).await;
+    deployment.write_alone(primary, &others).await;
+    deployment.freeze(primary);
+    deployment.thaw_all(&others);
+    let (_, next) = deployment.serves_after(epoch).await;
     load.acknowledged(200).await;
-    site.thaw_all(&[primary]);
-    let said = site.returned(next).await;
+    deployment.thaw_all(&[primary]);
+    let said = deployment.returned(next).await;
     println!("{said}");
     assert!(said.starts_with("diverged: "), "{said}");
-    site.whole().await;
-    let tail = site.one_saved(primary, "resp");
+    deployment.whole().await;
+    let tail = deployment.one_saved(primary, "resp");
     assert!(said.contains(&tail.display().to_string()), "{said}");
-    let copy = site.spare_store(None).await;
+    let copy = deployment.spare_store(None).await;
     replay(&tail, copy.port());
     assert!(
         all_there(copy.port()).await,
         "the saved writes can be restored"
     );
     load.acknowledged(200).await;
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }
 
 /// A killed Redis forgets its history, so the agent saves all its data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn an_old_primary_that_was_killed_and_kept_its_data_has_all_of_it_saved() {
-    let mut site = Site::of(Plan::with("appendonly yes")).await;
-    let load = site.busy().await;
-    let (primary, epoch) = site.primary().await;
+    let mut deployment = Deployment::of(Plan::with("appendonly yes")).await;
+    let load = deployment.busy().await;
+    let (primary, epoch) = deployment.primary().await;
     let others = [primary % 3 + 1, (primary + 1) % 3 + 1];
-    site.write_alone(primary, &others).await;
-    site.kill(primary);
-    site.thaw_all(&others);
-    let (_, next) = site.serves_after(epoch).await;
+    deployment.write_alone(primary, &others).await;
+    deployment.kill(primary);
+    deployment.thaw_all(&others);
+    let (_, next) = deployment.serves_after(epoch).await;
     load.acknowledged(200).await;
-    site.start_store(primary);
-    let said = site.returned(next).await;
+    deployment.start_store(primary);
+    let said = deployment.returned(next).await;
     println!("{said}");
     assert!(said.starts_with("diverged: all its data"), "{said}");
-    site.whole().await;
-    let tail = site.one_saved(primary, "rdb");
+    deployment.whole().await;
+    let tail = deployment.one_saved(primary, "rdb");
     assert!(said.contains(&tail.display().to_string()), "{said}");
-    let copy = site.spare_store(Some(&tail)).await;
+    let copy = deployment.spare_store(Some(&tail)).await;
     assert!(
         all_there(copy.port()).await,
         "the saved data can be restored"
     );
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }

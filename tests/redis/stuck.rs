@@ -4,22 +4,23 @@ use tenure_core::Cause;
 use testkit::redis::Redis;
 use tokio::sync::oneshot;
 
-use super::site::{DURABLE, Plan, Site, ask};
+use super::deployment::{DURABLE, Deployment, Plan, ask};
 use crate::stores::scenarios::{hangs, the_disk_fills};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_primary_that_sleeps_is_replaced_and_acknowledges_nothing_when_it_wakes() {
-    let mut site = Site::of(Plan::with("enable-debug-command local").production_timing()).await;
-    let (load, port) = (site.busy().await, site.port(1));
+    let mut deployment =
+        Deployment::of(Plan::with("enable-debug-command local").production_timing()).await;
+    let (load, port) = (deployment.busy().await, deployment.port(1));
     let (wakes, mut woke) = oneshot::channel();
     let sleep = async move { wakes.send(ask(port, &["DEBUG", "SLEEP", "9"]).await) };
-    let wake = async |_: &Site| {
+    let wake = async |_: &Deployment| {
         assert!(woke.try_recv().is_err(), "it moved while the primary slept");
         woke.await.expect("asked").expect("it woke");
     };
-    hangs(&mut site, &load, |_| drop(tokio::spawn(sleep)), wake).await;
-    site.finish(load).await;
+    hangs(&mut deployment, &load, |_| drop(tokio::spawn(sleep)), wake).await;
+    deployment.finish(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,21 +3,21 @@
 use tenure_core::Note;
 use tenure_core::controller::HoldCode;
 
-use super::site::node;
-use super::site::{Site, ask, service};
-use crate::stores::site::rounds;
+use super::deployment::node;
+use super::deployment::{Deployment, ask, service};
+use crate::stores::deployment::rounds;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags() {
-    let mut site = Site::with_production_timing().await;
-    let load = site.busy().await;
-    let (primary, epoch) = site.primary().await;
+    let mut deployment = Deployment::with_production_timing().await;
+    let load = deployment.busy().await;
+    let (primary, epoch) = deployment.primary().await;
     let candidate = primary % 3 + 1;
     let name = format!("db-{candidate}");
     // The agent has not noticed the freeze yet, and reports its last observation.
-    site.freeze(candidate);
-    let (code, why) = site.switchover_refused(candidate).await;
+    deployment.freeze(candidate);
+    let (code, why) = deployment.switchover_refused(candidate).await;
     println!("{why}");
     assert_eq!(code, HoldCode::Aborted, "{why}");
     assert!(why.contains(&format!("{name} did not catch up")), "{why}");
@@ -26,30 +26,30 @@ async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags(
         "{why}"
     );
     load.acknowledged(200).await;
-    assert_eq!(site.primary().await, (primary, epoch));
+    assert_eq!(deployment.primary().await, (primary, epoch));
 
     // Now the candidate does not follow. After its grace it leaves the in-sync set.
-    let (code, why) = site.switchover_refused(candidate).await;
+    let (code, why) = deployment.switchover_refused(candidate).await;
     println!("{why}");
     assert_eq!(code, HoldCode::NotThatOne, "{why}");
     assert!(why.contains(&name), "{why}");
     let other = 6 - primary - candidate;
-    site.in_sync(&[primary, other]).await;
-    let (code, why) = site.switchover_refused(candidate).await;
+    deployment.in_sync(&[primary, other]).await;
+    let (code, why) = deployment.switchover_refused(candidate).await;
     println!("{why}");
     assert_eq!(code, HoldCode::NotThatOne, "{why}");
     load.acknowledged(200).await;
-    assert_eq!(site.primary().await, (primary, epoch));
+    assert_eq!(deployment.primary().await, (primary, epoch));
 
-    site.thaw(candidate);
-    site.whole().await;
-    let admin = site.client.admin();
+    deployment.thaw(candidate);
+    deployment.whole().await;
+    let admin = deployment.client.admin();
     let to = Some(node(candidate));
     let moved = admin.switchover(&service(), to, Note::default()).await;
     assert_eq!(moved.expect("moved").node.0, candidate);
     load.acknowledged(200).await;
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }
 
 /// Increments until the connection fails. Returns how often that was answered, and the failure.
@@ -74,22 +74,22 @@ async fn count_up(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn plain_clients_see_only_a_close_and_no_write_is_left_in_doubt() {
-    let mut site = Site::start().await;
+    let mut deployment = Deployment::start().await;
     let mut answered = 0;
     for _ in 0..rounds(3) {
-        let (primary, epoch) = site.primary().await;
+        let (primary, epoch) = deployment.primary().await;
         let mut writers = Vec::new();
         // The slow ones send their write only after the fence.
         for pace_ms in [1, 10, 20, 40] {
-            let connection = testkit::redis::link::patient(site.address(primary)).await;
+            let connection = testkit::redis::link::patient(deployment.address(primary)).await;
             writers.push(tokio::spawn(count_up(
                 connection.expect("a connection"),
                 pace_ms,
             )));
         }
-        site.settled().await;
+        deployment.settled().await;
         let began = std::time::Instant::now();
-        site.switchover(None).await.expect("moved");
+        deployment.switchover(None).await.expect("moved");
         for writer in writers {
             let (count, error) = writer.await.expect("a writer");
             // After a second without a successor, the agent lets Redis refuse writes.
@@ -99,10 +99,10 @@ async fn plain_clients_see_only_a_close_and_no_write_is_left_in_doubt() {
             );
             answered += count;
         }
-        let (next, _) = site.serves_after(epoch).await;
-        site.whole().await;
-        let found = ask(site.port(next), &["INCRBY", "n", "0"]).await;
+        let (next, _) = deployment.serves_after(epoch).await;
+        deployment.whole().await;
+        let found = ask(deployment.port(next), &["INCRBY", "n", "0"]).await;
         assert_eq!(found.expect("a number"), redis::Value::Int(answered));
     }
-    site.stop().await;
+    deployment.stop().await;
 }

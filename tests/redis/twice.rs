@@ -3,42 +3,42 @@
 use tenure_core::controller::HoldCode;
 use tenure_core::{Cause, Completeness, NodeId};
 
-use super::site::ask;
-use super::site::{DURABLE, Plan, Site, eventually};
+use super::deployment::ask;
+use super::deployment::{DURABLE, Deployment, Plan, eventually};
 
 /// The third instance provably has every write, and takes over. It acknowledges nothing until a
 /// replica follows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn the_last_of_three_takes_over_when_it_was_in_sync_and_waits_for_another() {
-    let mut site = Site::of(Plan::with(DURABLE)).await;
-    let load = site.busy().await;
-    let (first, epoch) = site.primary().await;
-    site.kill(first);
-    let (second, next) = site.serves_after(epoch).await;
+    let mut deployment = Deployment::of(Plan::with(DURABLE)).await;
+    let load = deployment.busy().await;
+    let (first, epoch) = deployment.primary().await;
+    deployment.kill(first);
+    let (second, next) = deployment.serves_after(epoch).await;
     let third = 6 - first - second;
-    site.in_sync_at_least(&[second, third]).await;
+    deployment.in_sync_at_least(&[second, third]).await;
     load.acknowledged(50).await;
-    site.kill(second);
-    let (last, latest) = site.serves_after(next).await;
+    deployment.kill(second);
+    let (last, latest) = deployment.serves_after(next).await;
     assert_eq!(last, third);
-    let receipt = site.receipt(latest).await;
+    let receipt = deployment.receipt(latest).await;
     assert_eq!(receipt.account.cause, Cause::Exited);
     let Completeness::Proven { heard } = &receipt.account.completeness else {
         panic!("{receipt:?}");
     };
     assert!(heard.contains(&NodeId(third)), "{heard:?}");
     // Without a replica, Redis itself refuses the write.
-    let refused = ask(site.port(third), &["SET", "alone", "1"]).await;
+    let refused = ask(deployment.port(third), &["SET", "alone", "1"]).await;
     let refused = refused.expect_err("a write without a replica");
     assert_eq!(refused.code(), Some("NOREPLICAS"), "{refused}");
-    site.start_store(first);
-    site.in_sync_at_least(&[first, third]).await;
+    deployment.start_store(first);
+    deployment.in_sync_at_least(&[first, third]).await;
     load.acknowledged(200).await;
-    site.start_store(second);
-    site.whole().await;
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.start_store(second);
+    deployment.whole().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }
 
 /// The second primary is killed as soon as it serves. The third instance may take over if it had
@@ -46,38 +46,42 @@ async fn the_last_of_three_takes_over_when_it_was_in_sync_and_waits_for_another(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_loss_or_held() {
-    let mut site = Site::of(Plan::with(DURABLE)).await;
-    let load = site.busy().await;
-    let (first, epoch) = site.primary().await;
-    site.kill(first);
-    let (second, next) = site.serves_after(epoch).await;
-    site.kill(second);
+    let mut deployment = Deployment::of(Plan::with(DURABLE)).await;
+    let load = deployment.busy().await;
+    let (first, epoch) = deployment.primary().await;
+    deployment.kill(first);
+    let (second, next) = deployment.serves_after(epoch).await;
+    deployment.kill(second);
     let third = 6 - first - second;
-    let at_kill = site.assignment().await;
+    let at_kill = deployment.assignment().await;
     let moved = eventually("a move or a hold", || async {
-        let held = site.explained().await.decision.err();
+        let held = deployment.explained().await.decision.err();
         let held = held.is_some_and(|hold| hold.kind() == HoldCode::NotProven);
-        let moved = site.assignment().await.epoch > next;
+        let moved = deployment.assignment().await.epoch > next;
         (held || moved).then_some(moved)
     })
     .await;
     let in_sync = at_kill.in_sync.contains(&NodeId(third));
     println!("the third one was in sync: {in_sync}; it took over: {moved}");
-    assert!(moved || !in_sync, "{:?}", site.explained().await);
+    assert!(moved || !in_sync, "{:?}", deployment.explained().await);
     if moved {
-        let (last, latest) = site.serves_after(next).await;
+        let (last, latest) = deployment.serves_after(next).await;
         assert_eq!(last, third);
-        let receipt = site.receipt(latest).await;
+        let receipt = deployment.receipt(latest).await;
         assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
-        site.start_store(first);
-        site.start_store(second);
-        site.whole().await;
+        deployment.start_store(first);
+        deployment.start_store(second);
+        deployment.whole().await;
         load.acknowledged(200).await;
-        site.nothing_lost(load).await;
+        deployment.nothing_lost(load).await;
     } else {
-        assert_eq!(site.assignment().await.epoch, next, "nobody was promoted");
+        assert_eq!(
+            deployment.assignment().await.epoch,
+            next,
+            "nobody was promoted"
+        );
     }
-    site.stop().await;
+    deployment.stop().await;
 }
 
 /// An answer from one of two acknowledging replicas is not enough: either may have writes that the
@@ -85,30 +89,36 @@ async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_los
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_failover_waits_for_both_acknowledging_replicas() {
-    let mut site = Site::start().await;
-    let load = site.busy().await;
-    let (first, epoch) = site.primary().await;
+    let mut deployment = Deployment::start().await;
+    let load = deployment.busy().await;
+    let (first, epoch) = deployment.primary().await;
     let away = first % 3 + 1;
-    site.freeze(away);
+    deployment.freeze(away);
     load.acknowledged(50).await;
-    site.kill(first);
-    let hold = site.held(|hold| hold.kind() == HoldCode::NotProven).await;
+    deployment.kill(first);
+    let hold = deployment
+        .held(|hold| hold.kind() == HoldCode::NotProven)
+        .await;
     println!("{hold}");
     assert!(
         hold.why().contains("1 of 2") && hold.why().contains(&format!("missing: db-{away}")),
         "{hold}"
     );
-    assert_eq!(site.assignment().await.epoch, epoch, "nobody was promoted");
-    site.thaw(away);
-    let (_, next) = site.serves_after(epoch).await;
-    let receipt = site.receipt(next).await;
+    assert_eq!(
+        deployment.assignment().await.epoch,
+        epoch,
+        "nobody was promoted"
+    );
+    deployment.thaw(away);
+    let (_, next) = deployment.serves_after(epoch).await;
+    let receipt = deployment.receipt(next).await;
     assert_eq!(receipt.account.cause, Cause::Exited);
     assert!(receipt.account.completeness.is_lossless(), "{receipt:?}");
-    site.start_store(first);
-    site.whole().await;
+    deployment.start_store(first);
+    deployment.whole().await;
     load.acknowledged(200).await;
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }
 
 /// The first primary is back in sync before the second dies. So either remaining instance may take
@@ -116,25 +126,25 @@ async fn a_failover_waits_for_both_acknowledging_replicas() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn an_old_primary_that_returned_in_time_counts_again() {
-    let mut site = Site::start().await;
-    let load = site.busy().await;
+    let mut deployment = Deployment::start().await;
+    let load = deployment.busy().await;
     for _ in 0..2 {
-        let (first, epoch) = site.primary().await;
-        site.kill(first);
-        let (second, next) = site.serves_after(epoch).await;
-        site.start_store(first);
-        site.whole().await;
-        site.kill(second);
-        let (_, latest) = site.serves_after(next).await;
-        let receipt = site.receipt(latest).await;
+        let (first, epoch) = deployment.primary().await;
+        deployment.kill(first);
+        let (second, next) = deployment.serves_after(epoch).await;
+        deployment.start_store(first);
+        deployment.whole().await;
+        deployment.kill(second);
+        let (_, latest) = deployment.serves_after(next).await;
+        let receipt = deployment.receipt(latest).await;
         let Completeness::Proven { heard } = &receipt.account.completeness else {
             panic!("{receipt:?}");
         };
         assert!(heard.contains(&NodeId(first)), "{heard:?}");
         load.acknowledged(200).await;
-        site.start_store(second);
-        site.whole().await;
+        deployment.start_store(second);
+        deployment.whole().await;
     }
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }

@@ -3,13 +3,13 @@
 use tenure_core::Severity::{self, Critical, Warning};
 use tenure_core::{Cause, Epoch};
 
-use super::site::{Site, ask};
+use super::deployment::{Deployment, ask};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_setting_that_stops_writes_or_a_failover_is_named() {
-    let site = Site::with_production_timing().await;
-    let load = site.busy().await;
+    let deployment = Deployment::with_production_timing().await;
+    let load = deployment.busy().await;
     let table: [(&[u64], _, _, _, _); 3] = [
         (
             &[1],
@@ -37,32 +37,32 @@ async fn a_setting_that_stops_writes_or_a_failover_is_named() {
         let tell = async |line: &str| {
             for node in nodes {
                 let words = Vec::from_iter(line.split(' '));
-                ask(site.port(*node), &words).await.expect("done");
+                ask(deployment.port(*node), &words).await.expect("done");
             }
         };
-        site.judged(Severity::Ok).await;
+        deployment.judged(Severity::Ok).await;
         tell(slip).await;
-        let said = site.judged(severity).await;
+        let said = deployment.judged(severity).await;
         assert!(said.contains(words), "{said}");
         tell(remedy).await;
     }
-    site.judged(Severity::Ok).await;
-    site.finish(load).await;
+    deployment.judged(Severity::Ok).await;
+    deployment.finish(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_primary_that_somebody_made_a_replica_is_replaced() {
-    let mut site = Site::with_production_timing().await;
-    let load = site.busy().await;
-    let empty = site.spare_store(None).await;
+    let mut deployment = Deployment::with_production_timing().await;
+    let load = deployment.busy().await;
+    let empty = deployment.spare_store(None).await;
     let port = empty.port().to_string();
-    ask(site.port(1), &["REPLICAOF", "127.0.0.1", &port])
+    ask(deployment.port(1), &["REPLICAOF", "127.0.0.1", &port])
         .await
         .expect("done");
-    site.moved(Epoch(1), Cause::Stuck).await;
+    deployment.moved(Epoch(1), Cause::Stuck).await;
     load.acknowledged(50).await;
-    site.whole().await;
-    site.nothing_lost(load).await;
-    site.stop().await;
+    deployment.whole().await;
+    deployment.nothing_lost(load).await;
+    deployment.stop().await;
 }

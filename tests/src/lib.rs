@@ -3,12 +3,12 @@
 //! | harness | runs |
 //! |---|---|
 //! | [`cluster::Cluster`] | servers as processes; it also starts agents and commands, and hands out their logins |
-//! | [`site::processes::Site`] | a cluster, and three nodes with an agent and a store each, on loopback or in namespaces |
-//! | [`site::holders::Site`] | a cluster, and storage nodes for files and repositories |
-//! | [`cluster::in_process::Servers`] | servers inside the test's process; `tests/stores/site.rs` adds agents and stores |
+//! | [`deployment::processes::Deployment`] | a cluster, and three nodes with an agent and a store each, on loopback or in namespaces |
+//! | [`deployment::holders::Deployment`] | a cluster, and storage nodes for files and repositories |
+//! | [`cluster::in_process::Servers`] | servers inside the test's process; `tests/stores/deployment.rs` adds agents and stores |
 //!
 //! All four take [`cluster::Options`], so they are secure and have relaxed timing unless a test asks otherwise.
-//! [`site::example`] fills a site with the records of `examples/topology.toml`. [`redis`] and [`mariadb`] start one
+//! [`deployment::example`] fills a deployment with the records of `examples/topology.toml`. [`redis`] and [`mariadb`] start one
 //! store, [`failover::writers`] write during a failover, and [`tools`] finds outside programs.
 
 pub mod chaos;
@@ -25,9 +25,9 @@ pub mod power_loss;
 pub mod process;
 pub mod redis;
 
+pub mod deployment;
 pub mod seeded;
 pub mod shapes;
-pub mod site;
 pub mod small_disk;
 pub mod store;
 pub mod tools;

@@ -1,4 +1,4 @@
-//! The interface between a site and its stores.
+//! The interface between a deployment and its stores.
 
 use std::net::SocketAddr;
 

@@ -11,13 +11,13 @@ use tempfile::TempDir;
 use tenure_agent::driver::{self, Driver, InstanceAt};
 use tenure_core::agent::{Action, ActionResult, Observed};
 use tenure_core::{Endpoint, Epoch, Millis, NodeId, ServiceName};
+use testkit::deployment::config::STORES;
 use testkit::failover::trace::Outcome;
 use testkit::failover::writer::Protocol;
 use testkit::faulty_proxy::{Fault, FaultyProxy};
-use testkit::site::config::STORES;
 use tokio::time::timeout;
 
-use super::site::{Kind, Plan};
+use super::deployment::{Kind, Plan};
 
 /// The full tier tries every so many k.
 const SAMPLE_EVERY: usize = 9;
@@ -113,7 +113,7 @@ fn driver_of<S: Kind>(store: &S, proxy: &FaultyProxy, directory: &TempDir) -> Bo
 
 impl<S: Conforms> Trio<S> {
     async fn start(plan: Plan) -> Self {
-        super::site::log();
+        super::deployment::log();
         let directory = tempfile::tempdir().expect("a directory");
         let mut nodes = Vec::new();
         for node in 1..=3 {

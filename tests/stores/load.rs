@@ -15,7 +15,7 @@ use testkit::failover::writer::Protocol as _;
 use testkit::failover::writers::Writers;
 use testkit::oracle::Oracle;
 
-use super::site::{Kind, rounds};
+use super::deployment::{Kind, rounds};
 
 const PACE: Duration = Duration::from_millis(1);
 

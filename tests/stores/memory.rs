@@ -10,12 +10,12 @@ use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, Pr
 use tenure_agent::{AgentConfig, Launch};
 use tenure_core::agent::{Action, ActionResult, Observation, Observed};
 use tenure_core::{Endpoint, Health, Millis, Note, Position, Presence, Rejoin, Writes};
+use testkit::deployment::config;
 use testkit::failover::{network::Host, trace::Outcome, writer::Protocol};
 use testkit::process::ProcessError;
-use testkit::site::config;
 use testkit::store::Store;
 
-use super::site::{Kind, Plan};
+use super::deployment::{Kind, Plan};
 
 /// What one running store holds and does.
 #[derive(Debug, Default)]

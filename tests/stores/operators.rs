@@ -10,7 +10,7 @@ use tenure_core::{Command, Note, Policy, PrimaryPolicy, Scope, ServerId, Severit
 use testkit::power_loss::chance::Chance;
 use testkit::seeded::Seeded;
 
-use super::site::{ALL, Kind, Site, node};
+use super::deployment::{ALL, Deployment, Kind, node};
 
 /// What an operator does to one kind of store.
 pub trait Act<S: Kind>: Debug + Copy + 'static {
@@ -21,10 +21,10 @@ pub trait Act<S: Kind>: Debug + Copy + 'static {
         false
     }
 
-    async fn carry_out(self, site: &mut Site<S>, primary: u64, replica: u64);
+    async fn carry_out(self, deployment: &mut Deployment<S>, primary: u64, replica: u64);
 
     /// Waits until the stores themselves say that they replicate.
-    async fn replicates(site: &Site<S>, primary: u64);
+    async fn replicates(deployment: &Deployment<S>, primary: u64);
 }
 
 /// What an operator does to any store.
@@ -69,9 +69,14 @@ impl Slip {
         Self::RemoveServer,
     ];
 
-    async fn is_refused<S: Kind>(self, site: &Site<S>, primary: u64, replica: u64) -> bool {
-        let now = site
-            .until("the service", async || site.resolved().await)
+    async fn is_refused<S: Kind>(
+        self,
+        deployment: &Deployment<S>,
+        primary: u64,
+        replica: u64,
+    ) -> bool {
+        let now = deployment
+            .until("the service", async || deployment.resolved().await)
             .await;
         let instance = |of| {
             now.instances
@@ -80,12 +85,14 @@ impl Slip {
                 .expect("an instance")
         };
         let (name, expected, admin) = (
-            site.service.clone(),
+            deployment.service.clone(),
             now.service.modified,
-            site.client.admin(),
+            deployment.client.admin(),
         );
         let command = match (self, now.service.policy) {
-            (Self::SwitchoverToItself, _) => return site.switchover(Some(primary)).await.is_err(),
+            (Self::SwitchoverToItself, _) => {
+                return deployment.switchover(Some(primary)).await.is_err();
+            }
             (Self::RemoveServer, _) => return admin.remove_server(ServerId(1)).await.is_err(),
             (Self::PastedEndpoint, _) => Command::UpdateInstance {
                 service: name,
@@ -119,7 +126,7 @@ impl Slip {
     }
 }
 
-async fn kill_while_paused<S: Kind>(site: &mut Site<S>, primary: u64) {
+async fn kill_while_paused<S: Kind>(deployment: &mut Deployment<S>, primary: u64) {
     let (scope, reason) = (Scope::Cluster, Note::default());
     let pause = Command::SetPause {
         scope: scope.clone(),
@@ -127,21 +134,27 @@ async fn kill_while_paused<S: Kind>(site: &mut Site<S>, primary: u64) {
         until: None,
         reason,
     };
-    let expected = site
+    let expected = deployment
         .client
         .admin()
         .execute(pause)
         .await
         .expect("paused")
         .revision;
-    site.restart_store(primary);
-    site.judged(Severity::Critical).await;
-    site.execute(Command::RemovePause { scope, expected }).await;
+    deployment.restart_store(primary);
+    deployment.judged(Severity::Critical).await;
+    deployment
+        .execute(Command::RemovePause { scope, expected })
+        .await;
 }
 
 /// Carries out `by_default` actions, or as many as the environment says. `repeat` is the command that repeats a run.
 #[expect(clippy::print_stdout, reason = "a failure needs the steps before it")]
-pub async fn run<S: Kind, A: Act<S>>(mut site: Site<S>, by_default: u32, repeat: &'static str) {
+pub async fn run<S: Kind, A: Act<S>>(
+    mut deployment: Deployment<S>,
+    by_default: u32,
+    repeat: &'static str,
+) {
     use Any::*;
     let run = Seeded::from_env("TENURE_OPERATORS", by_default, repeat);
     let mut chance = Chance::new(run.seed);
@@ -155,49 +168,52 @@ pub async fn run<S: Kind, A: Act<S>>(mut site: Site<S>, by_default: u32, repeat:
     ]);
     acts.extend(self::Slip::ALL.map(Slip));
     acts.extend(A::ALL.iter().copied().map(Own));
-    let load = site.busy().await;
+    let load = deployment.busy().await;
     for step in 1..=run.steps {
         let act = acts[chance.up_to(acts.len() - 1)];
-        let (primary, epoch) = site.primary().await;
+        let (primary, epoch) = deployment.primary().await;
         let replica = (primary + chance.below(2)) % 3 + 1;
         println!("step {step}: {act:?}, primary db-{primary}, epoch {epoch}");
         match act {
-            RestartReplica => site.restart_store(replica),
-            RestartAgent => site.restart_agents(&[primary]).await,
-            RestartAgents => site.restart_agents(&ALL).await,
+            RestartReplica => deployment.restart_store(replica),
+            RestartAgent => deployment.restart_agents(&[primary]).await,
+            RestartAgents => deployment.restart_agents(&ALL).await,
             RestartServers => {
-                site.servers.stop_all().await;
-                site.servers.start_all().await;
+                deployment.servers.stop_all().await;
+                deployment.servers.start_all().await;
             }
             ShortFreeze => {
-                site.freeze(primary);
+                deployment.freeze(primary);
                 tokio::time::sleep(Duration::from_millis(300)).await;
-                site.thaw(primary);
+                deployment.thaw(primary);
             }
-            Switchover => assert!(site.switchover(None).await.expect("moved") > epoch),
-            KillPrimary => site.restart_store(primary),
+            Switchover => assert!(deployment.switchover(None).await.expect("moved") > epoch),
+            KillPrimary => deployment.restart_store(primary),
             FreezeReplicas => {
                 let replicas = || ALL.into_iter().filter(|it| *it != primary);
-                replicas().for_each(|it| site.freeze(it));
-                site.judged(Severity::Critical).await;
-                replicas().for_each(|it| site.thaw(it));
+                replicas().for_each(|it| deployment.freeze(it));
+                deployment.judged(Severity::Critical).await;
+                replicas().for_each(|it| deployment.thaw(it));
             }
-            KillWhilePaused => kill_while_paused(&mut site, primary).await,
-            Slip(slip) => assert!(slip.is_refused(&site, primary, replica).await, "{slip:?}"),
-            Own(own) => own.carry_out(&mut site, primary, replica).await,
+            KillWhilePaused => kill_while_paused(&mut deployment, primary).await,
+            Slip(slip) => assert!(
+                slip.is_refused(&deployment, primary, replica).await,
+                "{slip:?}"
+            ),
+            Own(own) => own.carry_out(&mut deployment, primary, replica).await,
         }
         load.acknowledged(100).await;
-        site.whole().await;
-        let (primary, now) = site.primary().await;
+        deployment.whole().await;
+        let (primary, now) = deployment.primary().await;
         let may_move = matches!(act, Switchover | KillPrimary | KillWhilePaused)
             || matches!(act, Own(it) if it.may_move());
         assert!(
             may_move || now == epoch,
             "{act:?} moved the primary: {:?}",
-            site.receipt(now).await
+            deployment.receipt(now).await
         );
-        A::replicates(&site, primary).await;
-        site.settled().await;
+        A::replicates(&deployment, primary).await;
+        deployment.settled().await;
     }
-    site.finish(load).await;
+    deployment.finish(load).await;
 }

@@ -48,7 +48,7 @@ const run = (...words) => new Promise((done) => {
 
 async function example() {
   const dir = process.env.TENURE_EXAMPLE;
-  const read = () => JSON.parse(fs.readFileSync(path.join(dir, 'site.json')));
+  const read = () => JSON.parse(fs.readFileSync(path.join(dir, 'deployment.json')));
   const { servers, login } = read();
   const ask = (...words) => run('--server', servers.join(), ...words);
   // The process of a server, by its number, or of a store, by its node.

@@ -1,6 +1,6 @@
 // What an operator can do. Each action first shows what would happen, and its command.
 import { html, useLayoutEffect, useRef, useState } from './vendor/preact.js';
-import { all, get, isStale, post, redraw, site, useRead } from './live.js';
+import { all, get, isStale, post, redraw, deployment, useRead } from './live.js';
 import { Answer, Command, Mark, Trouble, pauses, sentence, standing } from './parts.js';
 import * as say from './words.js';
 
@@ -43,7 +43,7 @@ function Dialog({ title, verb, path, body, line, obstacle, effects, told = (it) 
   const [number] = useState(shown);
   const closed = () => number === shown && show(null);
   useLayoutEffect(() => dialog.current.showModal(), []);
-  const blocked = !site.caller.may_act ? 'You may only read here. An operator can run the command.'
+  const blocked = !deployment.caller.may_act ? 'You may only read here. An operator can run the command.'
     : isStale() ? 'This page is not live, so it cannot say what would happen.' : obstacle;
   const submit = (event) => {
     event.preventDefault();

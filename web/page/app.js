@@ -1,7 +1,7 @@
 // The frame of the page: addresses, navigation, and the sign that the page is live.
 import { html, render } from './vendor/preact.js';
 import { Action, show } from './actions.js';
-import { age, all, follow, get, isStale, redraw, site, status } from './live.js';
+import { age, all, follow, get, isStale, redraw, deployment, status } from './live.js';
 import { Head, Mark, Trouble } from './parts.js';
 import { length, local } from './words.js';
 import { Change } from './views/change.js';
@@ -16,36 +16,36 @@ const VIEWS = { '': Now, service: Service, change: Change, nodes: Nodes, servers
 const TABS = { '': 'Now', nodes: 'Nodes', servers: 'Servers', copies: 'Copies', history: 'History' };
 
 function CutOff() {
-  const others = all('server').filter((it) => site.caller.is_server && site.error && it.status === 'admitted' && it.api !== location.host);
+  const others = all('server').filter((it) => deployment.caller.is_server && deployment.error && it.status === 'admitted' && it.api !== location.host);
   const link = ({ id, api }) => html` <a href="//${api}${location.pathname}${location.search}">Try server ${id}.</a>`;
   return html`
     <p class="notice warning cut" role="alert">
       <${Mark} level="warning">
-        <b>This page is not live.</b> ${site.currentAt ? `It shows the state of ${local(site.currentAt)}.` : 'The age of its data is unknown.'}
-        <small>${site.error?.message ?? 'No server with a quorum has confirmed it'}. The page keeps trying.${others.map(link)}</small>
+        <b>This page is not live.</b> ${deployment.currentAt ? `It shows the state of ${local(deployment.currentAt)}.` : 'The age of its data is unknown.'}
+        <small>${deployment.error?.message ?? 'No server with a quorum has confirmed it'}. The page keeps trying.${others.map(link)}</small>
       <//>
     </p>`;
 }
 
 function App() {
   const [, view, name, epoch] = location.pathname.split('/');
-  const isOld = site.loaded && isStale();
+  const isOld = deployment.loaded && isStale();
   const failed = !isOld && (get('failed', 'status') ?? get('failed', 'overview'));
-  const pulse = isOld ? (site.currentAt ? `${length(age())} old` : 'Not live') : site.currentAt ? 'Live' : 'Connecting';
+  const pulse = isOld ? (deployment.currentAt ? `${length(age())} old` : 'Not live') : deployment.currentAt ? 'Live' : 'Connecting';
   document.title = [name ?? TABS[view], status()?.cluster, 'Tenure'].filter(Boolean).join(' · ');
   return html`
     <a class="skip" href="#main">Skip to the content</a>
     <header>
       <a class="brand" href="/"><img src="/page/icon.svg" alt="" />Tenure<span class="dim">${status()?.cluster}</span></a>
       <nav>${Object.entries(TABS).map(([path, label]) => html`<a href="/${path}" aria-current=${path === view ? 'page' : null}>${label}</a>`)}</nav>
-      <span class="who dim">${site.caller.name}</span>
+      <span class="who dim">${deployment.caller.name}</span>
       <span class="pulse ${pulse === 'Live' ? 'ok' : ''}" title="The data is at most ${length(age())} old">${pulse}</span>
     </header>
     ${isOld && html`<${CutOff} />`}
     <main id="main" tabindex="-1" class=${isOld ? 'old' : ''}>
       <${Trouble} error=${failed && { message: `Findings and forecasts may be missing: ${failed}` }} />
-      ${site.loaded ? html`<${VIEWS[view] ?? Now} key=${location.pathname} name=${name} epoch=${Number(epoch)} />`
-        : html`<${Head} title="Connecting…" /><${Trouble} error=${site.error} />`}
+      ${deployment.loaded ? html`<${VIEWS[view] ?? Now} key=${location.pathname} name=${name} epoch=${Number(epoch)} />`
+        : html`<${Head} title="Connecting…" /><${Trouble} error=${deployment.error} />`}
     </main>
     <${Action} />`;
 }

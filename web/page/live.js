@@ -6,11 +6,11 @@ const STALE_MS = 3000;
 // A stream sends an event every second. After a longer silence the page opens another one.
 const SILENCE_MS = 8000;
 
-export const site = { kinds: new Map(), changes: 0, caller: {}, loaded: false, currentAt: null, openedAt: Date.now(), error: null };
-export const get = (kind, key) => site.kinds.get(kind)?.get(key);
-export const all = (kind) => [...(site.kinds.get(kind)?.values() ?? [])];
-export const status = () => get('site', 'status');
-export const age = () => Date.now() - (site.currentAt ?? site.openedAt);
+export const deployment = { kinds: new Map(), changes: 0, caller: {}, loaded: false, currentAt: null, openedAt: Date.now(), error: null };
+export const get = (kind, key) => deployment.kinds.get(kind)?.get(key);
+export const all = (kind) => [...(deployment.kinds.get(kind)?.values() ?? [])];
+export const status = () => get('deployment', 'status');
+export const age = () => Date.now() - (deployment.currentAt ?? deployment.openedAt);
 export const isStale = () => age() > STALE_MS;
 export const redraw = () => dispatchEvent(new Event('redraw'));
 const sleep = (ms) => new Promise((wake) => setTimeout(wake, ms));
@@ -68,13 +68,13 @@ function collector() {
   return (event, data) => {
     if (event === 'reset') return ([kinds, names] = [new Map(), new Map()]);
     if (event === 'progress') {
-      if (!site.loaded) site.openedAt = Date.now();
-      Object.assign(site, { kinds, loaded: true, error: null });
-      if (data.age_ms !== null) site.currentAt = Date.now() - data.age_ms;
+      if (!deployment.loaded) deployment.openedAt = Date.now();
+      Object.assign(deployment, { kinds, loaded: true, error: null });
+      if (data.age_ms !== null) deployment.currentAt = Date.now() - data.age_ms;
       return redraw();
     }
     const { kind, key, record } = data;
-    site.changes++;
+    deployment.changes++;
     if (!kinds.has(kind)) kinds.set(kind, new Map());
     if (record && KEYS[kind]) names.set(key, KEYS[kind](record));
     if (record && record.lifecycle !== 'removed') kinds.get(kind).set(names.get(key) ?? key, record);
@@ -87,7 +87,7 @@ async function listen() {
   const stop = new AbortController();
   let timer = setTimeout(() => stop.abort(), 4 * SILENCE_MS);
   try {
-    site.caller = await read('/page/caller');
+    deployment.caller = await read('/page/caller');
     const answer = await request('/page/live', { signal: stop.signal });
     const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
     const take = collector();
@@ -109,11 +109,11 @@ async function listen() {
 
 export async function follow() {
   for (;;) {
-    await listen().catch((error) => (site.error = error));
+    await listen().catch((error) => (deployment.error = error));
     redraw();
     if (document.hidden) await new Promise((wake) => document.addEventListener('visibilitychange', wake, { once: true }));
     // The servers log each denied request. Fast retries would flood their logs.
-    else if (site.error?.error === 'denied') await sleep(30e3);
+    else if (deployment.error?.error === 'denied') await sleep(30e3);
     else await sleep(500 + 500 * Math.random());
   }
 }

@@ -1,6 +1,6 @@
 // The parts that several views share.
 import { html, useRef, useState } from './vendor/preact.js';
-import { all, get, redraw, site, status } from './live.js';
+import { all, get, redraw, deployment, status } from './live.js';
 import * as say from './words.js';
 
 // Each level has its own shape, so that colour is never the only sign.
@@ -94,7 +94,7 @@ export function filtered(items, textOf) {
 function serverOption() {
   const servers = status()?.servers ?? [];
   const named = servers.find((it) => it.reachable);
-  return site.caller.name || !named || servers.some((it) => it.api === '127.0.0.1:7410') ? '' : ` --server ${say.quoted(named.api)}`;
+  return deployment.caller.name || !named || servers.some((it) => it.api === '127.0.0.1:7410') ? '' : ` --server ${say.quoted(named.api)}`;
 }
 
 // A line must not break at the hyphen of a name or an option.

@@ -45,7 +45,7 @@ pub(super) async fn keep(ops: &Ops, rows: &watch::Sender<Rows>, news: &watch::Se
                 // The page has the primaries from its watch.
                 let mut status = status;
                 status.primaries.clear();
-                overview.tell("site", "status", &json!(status));
+                overview.tell("deployment", "status", &json!(status));
             }
         }
     };
@@ -104,11 +104,11 @@ impl Overview<'_> {
             .into_iter()
             .map(|it| ReceiptView::new(&state, it))
             .collect();
-        self.tell("site", "recent", &json!(recent));
+        self.tell("deployment", "recent", &json!(recent));
         let instances = state.services().keys().flat_map(|it| state.instances(it));
         let failing = instances.filter(|it| state.health(it) == Health::Failing);
         let failing = failing.map(|it| json!([node_name(&state, it.node), it.service]));
-        self.tell("site", "failing", &failing.collect());
+        self.tell("deployment", "failing", &failing.collect());
         for (gone, _) in began.extract_if(.., |name, _| !state.services().contains_key(name)) {
             self.tell("overview", gone.as_str(), &Value::Null);
         }

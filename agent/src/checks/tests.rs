@@ -94,7 +94,7 @@ fn context(shared: Option<Arc<SharedState>>) -> Arc<CheckContext> {
         assert!(joined.set(known).is_ok());
     }
     Arc::new(CheckContext {
-        cluster: "site-1".to_owned(),
+        cluster: "prod-1".to_owned(),
         node: "db-1".to_owned(),
         strangers_may_see: Vec::new(),
         proxies: Vec::new(),

@@ -143,7 +143,7 @@ impl std::fmt::Debug for ServiceConfig {
 ///
 /// ```
 /// # let text = r#"
-/// cluster = "site-1"
+/// cluster = "prod-1"
 /// servers = ["10.0.0.1:7400", "10.0.0.2:7400", "10.0.0.3:7400"]
 /// node = "db-1"
 /// state_dir = "/var/lib/tenure-agent"

@@ -15,7 +15,7 @@ use super::{Directory, Identity, StateError, StateFile};
 
 fn identity() -> Identity {
     Identity {
-        cluster: "site-1".to_owned(),
+        cluster: "prod-1".to_owned(),
         node: "db-1".to_owned(),
         id: NodeId(3),
         incarnation: Incarnation(2),
@@ -147,7 +147,7 @@ fn an_identity_is_the_one_that_was_written_or_refused() {
         let place = tempfile::tempdir().expect("the setup works");
         let directory = Directory::open(place.path()).expect("the setup works");
         fs::write(directory.file("identity"), &bytes).expect("the setup works");
-        match Identity::read(&directory, "site-1", "db-1") {
+        match Identity::read(&directory, "prod-1", "db-1") {
             Ok(found) => prop_assert_eq!(found, Some(identity())),
             Err(refused) => prop_assert!(refused.to_string().contains("identity"), "{}", refused),
         }

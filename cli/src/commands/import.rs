@@ -32,7 +32,7 @@ Example:
         #[arg(long)]
         host: Option<String>,
         /// The name of the cluster
-        #[arg(long, value_name = "NAME", default_value = "site-1", value_parser = NodeName::new)]
+        #[arg(long, value_name = "NAME", default_value = "prod-1", value_parser = NodeName::new)]
         cluster: NodeName,
     },
 }

@@ -30,7 +30,7 @@ This makes the cluster's authority, and writes server.toml. Root's files go to /
 /var/lib/tenure, those of other users below their home. TENURE_DIR names another directory for both.
 
 Example:
-  tenure init site-1 --address 10.0.0.1")]
+  tenure init prod-1 --address 10.0.0.1")]
 pub struct InitArgs {
     /// Name of the cluster
     cluster: NodeName,

@@ -9,7 +9,7 @@ use clap::Args;
 use tenure_client::ops::{FindingView, StatusView};
 use tenure_core::Severity;
 
-/// A larger site would push its problems off the screen.
+/// A larger deployment would push its problems off the screen.
 const PRIMARIES_SHOWN: usize = 20;
 
 /// The options of `status`.

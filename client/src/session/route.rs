@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenure_core::{Grant, Heartbeat, Millis, ServerId};
 use tokio::time::Instant;
 
-/// A heartbeat interval counts as long above this limit. The leader of a large site asks for long intervals.
+/// A heartbeat interval counts as long above this limit. The leader of a large deployment asks for long intervals.
 const USUAL_INTERVAL: Millis = Millis(1_000);
 /// A follower ends a silent session after three minutes. So all servers get a heartbeat this often.
 const TO_ALL_EVERY: Duration = Duration::from_secs(60);

@@ -14,7 +14,7 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A sweep over all nodes and services at each tick would keep a large site's leader busy. So the interval between
+/// A sweep over all nodes and services at each tick would keep a large deployment's leader busy. So the interval between
 /// sweeps grows by one tick for every this many nodes and services.
 const SWEPT_PER_TICK: usize = 200;
 /// The most ticks between two sweeps.
@@ -101,7 +101,9 @@ impl LeaderState {
 
     /// Runs the state machines. Other commands may have changed a service, and some conditions change only with time.
     fn on_tick(&mut self, ctx: Context<'_>) {
-        self.cluster.lease.relay_alive(ctx.site.server, ctx.now);
+        self.cluster
+            .lease
+            .relay_alive(ctx.deployment.server, ctx.now);
         if ctx.now.since(self.ticked_at) < TICK && self.ticked_at <= ctx.now {
             return;
         }
@@ -343,7 +345,7 @@ impl LeaderState {
     ) -> Grant {
         let (automation, node) = (ctx.automation(), ctx.state.nodes().get(&member.node));
         Grant {
-            server: ctx.site.server,
+            server: ctx.deployment.server,
             horizon: ctx.horizon(self.cluster.term),
             number: self.effects.next_number(),
             member,

@@ -48,7 +48,7 @@ const TICK: Millis = Millis(20);
 /// The leader's half of the failover protocol.
 #[derive(Debug, Clone)]
 pub struct Controller {
-    site: ServerContext,
+    deployment: ServerContext,
     voters: BTreeSet<ServerId>,
     leader: Option<LeaderState>,
 }
@@ -56,9 +56,9 @@ pub struct Controller {
 impl Controller {
     /// A controller that does not lead.
     #[must_use]
-    pub fn new(site: ServerContext) -> Self {
+    pub fn new(deployment: ServerContext) -> Self {
         Self {
-            site,
+            deployment,
             voters: BTreeSet::new(),
             leader: None,
         }
@@ -92,10 +92,10 @@ impl Controller {
             self.take(now, wall, state, input, out);
         }
         if let Some(leader) = &mut self.leader {
-            let (site, voters) = (self.site, &self.voters);
+            let (deployment, voters) = (self.deployment, &self.voters);
             leader.grant_changes(
                 Context {
-                    site,
+                    deployment,
                     now,
                     wall,
                     state,
@@ -144,7 +144,7 @@ impl Controller {
             | ControllerInput::Tick) => other,
         };
         let ctx = Context {
-            site: self.site,
+            deployment: self.deployment,
             now,
             wall,
             state,
@@ -270,7 +270,7 @@ impl Controller {
         command: &Command,
     ) -> Option<Result<(), Reject>> {
         let ctx = Context {
-            site: self.site,
+            deployment: self.deployment,
             now,
             wall,
             state,
@@ -325,7 +325,7 @@ impl Controller {
 
     fn context<'a>(&'a self, now: Moment, wall: Timestamp, state: &'a State) -> Context<'a> {
         Context {
-            site: self.site,
+            deployment: self.deployment,
             now,
             wall,
             state,

@@ -7,7 +7,7 @@ use super::*;
 
 fn signer() -> Signer {
     Signer {
-        cluster: "site-1".to_owned(),
+        cluster: "prod-1".to_owned(),
         key: PrivateKey::generate().unwrap(),
     }
 }
@@ -72,7 +72,7 @@ fn a_node_cannot_sign_certificates() {
         .push(rcgen::DnType::CommonName, "node/17");
     let issuer = rcgen::Issuer::new(params.clone(), &*LOGIN.key.0);
     params.subject_alt_names = vec![rcgen::SanType::URI(
-        "spiffe://site-1/server/1".try_into().unwrap(),
+        "spiffe://prod-1/server/1".try_into().unwrap(),
     )];
     let forged = params.signed_by(&signer().key.public(), &issuer).unwrap();
     let chain = [forged.der().to_vec(), LOGIN.chain[0].clone()];

@@ -48,7 +48,7 @@ pub(super) struct Server {
     pub(super) api: String,
 }
 
-/// The defaults suit servers at one site that share busy machines.
+/// The defaults suit servers in one data centre that share busy machines.
 ///
 /// A follower calls an election 230 to 260 ms after the leader's last message. That is `election_max`
 /// plus a random time between the two bounds. So a lost leader is replaced in well under 350 ms. An election

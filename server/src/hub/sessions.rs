@@ -71,7 +71,7 @@ impl SessionHandle {
         let (at, gap) = *lock(&self.heard);
         let ago = at.elapsed();
         let ended = self.waiting.borrow().ended.is_some();
-        // Peers of a large site send heartbeats less often. So the limit grows with the member's last gap.
+        // Peers of a large deployment send heartbeats less often. So the limit grows with the member's last gap.
         (!ended && ago < SILENT.max(3 * gap)).then_some(ago)
     }
 

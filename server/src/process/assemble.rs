@@ -205,7 +205,7 @@ pub(super) async fn serve_api(
     };
     let served = tonic::transport::Server::builder()
         .accept_http1(true)
-        // Pings only free the connections of lost machines. More of them would cost a large site half a core.
+        // Pings only free the connections of lost machines. More of them would cost a large deployment half a core.
         .http2_keepalive_interval(Some(Duration::from_secs(90)))
         .http2_keepalive_timeout(Some(Duration::from_secs(10)))
         .add_routes(routes)

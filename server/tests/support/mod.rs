@@ -13,8 +13,8 @@ use tenure_server::{Consensus, Peer, Running, Server, ServerConfig};
 use tenure_storage::format::encode_command;
 use tenure_storage::types::Payload;
 
+pub mod deployment;
 pub mod member;
-pub mod site;
 
 /// How long a condition may take on a busy machine.
 pub const BOUND: Duration = Duration::from_secs(30);

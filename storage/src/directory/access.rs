@@ -82,7 +82,7 @@ mod tests {
         let temp = tempfile::tempdir().expect("temp");
         let path = temp.path().join("data");
         let identity = DirectoryOwner {
-            cluster: "site-1".into(),
+            cluster: "prod-1".into(),
             server: 3,
         };
         drop(DataDirectory::open(&path, identity.clone()).expect("create"));

@@ -45,7 +45,7 @@ fn wrote(of: u64, replaces: u64, holders: Vec<NodeId>) -> Reported {
 }
 
 /// Five nodes that have joined, and items that are written to three of them each.
-fn site() -> Vec<Command> {
+fn deployment() -> Vec<Command> {
     let mut all = vec![Command::AddService {
         name: service(),
         policy: Policy::Copies(CopiesPolicy::default()),
@@ -128,7 +128,7 @@ fn summary(state: &State) -> String {
 #[tokio::test]
 async fn items_and_their_counts_survive_a_restart() {
     let mut fixture = Fixture::new();
-    fixture.apply(site()).await;
+    fixture.apply(deployment()).await;
     fixture.checkpoint().await;
     let state = fixture.state();
     fixture.reopen();
@@ -165,7 +165,7 @@ async fn items_and_their_counts_survive_a_restart() {
 #[tokio::test]
 async fn a_follower_is_sent_the_items_too() {
     let (mut leader, mut follower) = (Fixture::new(), Fixture::new());
-    leader.apply(site()).await;
+    leader.apply(deployment()).await;
     let changes = changes(&leader.state());
     leader.apply(changes).await;
     leader.checkpoint().await;

@@ -12,7 +12,7 @@ use tenure_proto::net::{Security, TlsIdentity};
 
 use super::{Access, Options, Timing};
 use crate::Error;
-use crate::site::config::AgentFile;
+use crate::deployment::config::AgentFile;
 use crate::wait::Wait;
 
 const WAIT: Wait = Wait::seconds(60).every_ms(5);

@@ -8,8 +8,8 @@ use tenure_core::Period;
 
 use super::{Access, Options};
 use crate::Error;
+use crate::deployment::config::CLUSTER;
 use crate::failover::network::Host;
-use crate::site::config::CLUSTER;
 
 /// The timing of consensus.
 #[derive(Clone, Copy, Debug, Serialize)]

@@ -35,10 +35,10 @@ pub use config::{Keeping, Listed};
 pub use options::{Access, Options, Timing};
 pub use server::{Doing, Server};
 
+use crate::deployment::config::AgentFile;
 use crate::failover::network::Host;
 use crate::launcher::Launcher;
 use crate::process::Process;
-use crate::site::config::AgentFile;
 use config::Layout;
 
 /// How long a group may take to elect a leader, or a server to come back, on a machine that is busy.

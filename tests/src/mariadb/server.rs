@@ -14,8 +14,8 @@ use super::dialect::Dialect;
 pub use super::dialect::program;
 use super::link;
 use super::template::{Template, TemplateError};
+use crate::deployment::config;
 use crate::process::{Process, ProcessError};
-use crate::site::config;
 use crate::store::Store;
 
 /// The poll interval for start requests.

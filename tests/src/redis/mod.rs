@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use crate::Error;
+use crate::deployment::{NODES, config};
 use crate::failover::network::Host;
 use crate::launcher::Launcher;
 use crate::process::{Process, ProcessError};
-use crate::site::{NODES, config};
 use crate::store::Store;
 use crate::wait::Wait;
 use link::Info;

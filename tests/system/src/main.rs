@@ -8,6 +8,7 @@
     reason = "a command-line tool: its output is what it is for"
 )]
 
+mod deployment;
 mod faults;
 mod hosts;
 mod kernel;
@@ -21,7 +22,6 @@ mod place;
 mod run;
 mod seeds;
 mod servers;
-mod site;
 mod tally;
 
 use std::process::ExitCode;

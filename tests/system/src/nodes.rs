@@ -9,10 +9,10 @@ use tenure_agent::{AgentConfig, Launch};
 use tenure_core::agent::{Action, ActionResult, Observation};
 use tenure_core::{LossPolicy, Millis, Policy, Presence, PrimaryPolicy, ServiceName};
 
+use crate::deployment::Deployment;
 pub use crate::hosts::{NODES, host};
 use crate::hosts::{PLEDGES, STORE};
 use crate::servers::{SERVERS, api};
-use crate::site::Site;
 
 /// How long a store takes for an action.
 const ACTS_WITHIN: Duration = Duration::from_millis(2);
@@ -35,10 +35,10 @@ pub fn policy() -> Policy {
 }
 
 /// The stores of all nodes.
-pub type Stores = Arc<Mutex<Site>>;
+pub type Stores = Arc<Mutex<Deployment>>;
 
 /// Locks the stores.
-pub fn lock(stores: &Stores) -> MutexGuard<'_, Site> {
+pub fn lock(stores: &Stores) -> MutexGuard<'_, Deployment> {
     stores.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

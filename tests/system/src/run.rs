@@ -10,6 +10,7 @@ use testkit::power_loss::chance::Chance;
 use testkit::watches::picture::Records;
 use turmoil::Sim;
 
+use crate::deployment::Deployment;
 use crate::faults::{self, Fault};
 use crate::kernel;
 use crate::library::{self, Told};
@@ -19,7 +20,6 @@ use crate::network;
 use crate::nodes::{self, NODES, Stores};
 use crate::place::Place;
 use crate::servers::{self, Elections, Keeping, Probe, SERVERS, host};
-use crate::site::Site;
 use crate::tally::Tally;
 
 mod inflict;
@@ -120,7 +120,7 @@ impl<'a> Run<'a> {
             shared: Arc::default(),
             told: Arc::default(),
             nodes: Rc::default(),
-            stores: Stores::new(Site::new().into()),
+            stores: Stores::new(Deployment::new().into()),
             going_on: Vec::new(),
             backups: Vec::new(),
             wanted: Rc::default(),

@@ -83,7 +83,7 @@ function Receipt({ it, epochs }) {
 }
 
 export function Change({ name, epoch }) {
-  const receipts = useRead(`/v1/receipts?service=${encodeURIComponent(name)}&limit=32`, 5000, get('site', 'recent'));
+  const receipts = useRead(`/v1/receipts?service=${encodeURIComponent(name)}&limit=32`, 5000, get('deployment', 'recent'));
   return html`
     <${Answer} of=${receipts}>${(list) => {
       const it = list.find((receipt) => receipt.epoch === epoch);

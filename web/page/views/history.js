@@ -20,7 +20,7 @@ function cells(entry) {
 }
 
 export function History() {
-  const history = useRead(`/v1/history?limit=${LIMIT}`, 5000, get('site', 'recent'));
+  const history = useRead(`/v1/history?limit=${LIMIT}`, 5000, get('deployment', 'recent'));
   const [from, to, oldest] = [bound('from'), bound('to'), history.data?.at(-1)];
   const within = (it) => !(it.stamp_ms < from || it.stamp_ms >= to + 60e3);
   return html`

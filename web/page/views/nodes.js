@@ -1,7 +1,7 @@
 // The nodes by zone, and one node with the effects of its loss.
 import { html, useMemo } from '../vendor/preact.js';
 import { pauseOrResume } from '../actions.js';
-import { all, get, site, status, useRead } from '../live.js';
+import { all, get, deployment, status, useRead } from '../live.js';
 import { Answer, Commands, Filter, Findings, Head, Mark, Section, Table, Tile } from '../parts.js';
 import { filtered, findingsBy, grouped, readiness, service, standing, useFirst } from '../parts.js';
 import * as say from '../words.js';
@@ -23,7 +23,7 @@ function allCells() {
   const of = findingsBy('node');
   const primaries = grouped(all('assignment'), (it) => it.primary?.node);
   const replicas = grouped(all('assignment').flatMap((it) => it.in_sync.filter((name) => name !== it.primary?.node)), (name) => name);
-  const failing = grouped(get('site', 'failing') ?? [], ([name]) => name);
+  const failing = grouped(get('deployment', 'failing') ?? [], ([name]) => name);
   const cells = all('node').map(({ name, zone, lifecycle, labels }) => {
     const [leads, follows, pin] = [primaries.get(name), replicas.get(name), get('pin', name)];
     const notes = [
@@ -43,7 +43,7 @@ function allCells() {
 
 function Zones() {
   // Thousands of cells take too long to rebuild at each keystroke.
-  const cells = useMemo(allCells, [site.kinds, site.changes]);
+  const cells = useMemo(allCells, [deployment.kinds, deployment.changes]);
   const shown = filtered(cells, (it) => it.words);
   const byZone = [...grouped(shown, (it) => it.zone)].sort(([a, [one]], [b, [other]]) => one.rank - other.rank || say.byName(a, b));
   const [zones, more] = useFirst(byZone, 12);
@@ -79,7 +79,7 @@ function effect(instance) {
 
 function Node({ name }) {
   const { lifecycle, reason, incarnation, zone, weight, labels, modified } = get('node', name);
-  const shown = useRead(`/v1/nodes/${name}`, 3000, get('site', 'recent'));
+  const shown = useRead(`/v1/nodes/${name}`, 3000, get('deployment', 'recent'));
   const obstacles = useRead(`/v1/copies/obstacles/${name}?limit=3`, 30e3, modified);
   const [pin, found, silent] = [get('pin', name), findingsBy('node')(name), shown.data?.node.silent_ms];
   const stuck = all('assignment').filter((it) => it.primary?.node === name).map((it) => [it.service, standing(it.service)])

@@ -84,7 +84,7 @@ const otherCells = (it) => [
 ];
 
 export function Now() {
-  const [found, of, recent] = [findings(), findingsBy('service'), get('site', 'recent')];
+  const [found, of, recent] = [findings(), findingsBy('service'), get('deployment', 'recent')];
   const services = all('service').map(({ name, policy }) => {
     const it = { name, policy, kind: policy.kind, ...standing(name) };
     const own = it.kind === 'primary' ? it.state[0] : it.overview ? 'ok' : 'neutral';

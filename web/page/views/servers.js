@@ -1,6 +1,6 @@
 // Tenure's own servers: who leads, how many may fail, and whether their states agree.
 import { html, useState } from '../vendor/preact.js';
-import { read, site, status } from '../live.js';
+import { read, deployment, status } from '../live.js';
 import { Answer, Commands, Findings, Head, Mark, Section, Table, findings, grouped } from '../parts.js';
 import * as say from '../words.js';
 
@@ -32,7 +32,7 @@ function Digests() {
   };
   const verdict = ([level, text]) => html`<p class="notice ${level}" role="status"><${Mark} level=${level}>${text}<//></p>`;
   return html`
-    <${Section} title="Do their states agree?" aside=${site.caller.may_act && html`<button onClick=${compare}>Compare now</button>`}>
+    <${Section} title="Do their states agree?" aside=${deployment.caller.may_act && html`<button onClick=${compare}>Compare now</button>`}>
       ${digests ? html`<${Answer} of=${digests}>${(list) => verdict(agreement(list))}<//>` : html`<p class="empty">An operator can compare them. Each server reads its whole state for this.</p>`}
     <//>`;
 }

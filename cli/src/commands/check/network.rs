@@ -203,7 +203,9 @@ async fn port(subject: String, address: &str) -> Checked {
         true => Checked::new(
             Warning,
             subject,
-            format!("{took}: keep all machines at one site, or raise the timing (docs/servers.md)"),
+            format!(
+                "{took}: keep all machines in one data centre, or raise the timing (docs/servers.md)"
+            ),
         ),
         false => Checked::new(Severity::Ok, subject, took),
     }

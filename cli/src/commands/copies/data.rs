@@ -33,7 +33,7 @@ Exit code 0 means that enough holders have the file on their disks, and that the
 
 Example:
   tenure copies put photos/cat.jpg cat.jpg
-  tenure copies put site.tar - --new")]
+  tenure copies put deployment.tar - --new")]
     Put {
         /// Name of the item
         item: String,

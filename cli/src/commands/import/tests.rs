@@ -19,7 +19,7 @@ sentinel known-sentinel my.master 10.0.0.2 26380 aaaa
 
 #[test]
 fn the_files_match_the_sentinel_configuration_and_hold_no_password() {
-    let imported = files::of(&parse(CONF, None).unwrap(), "site-1");
+    let imported = files::of(&parse(CONF, None).unwrap(), "prod-1");
     let all: String = imported.files.iter().map(|it| it.text.as_str()).collect();
     for wanted in [
         r#"names = { "My_Master" = "my-master", "my.master" = "my-master-2" }"#,
@@ -51,7 +51,7 @@ fn the_files_match_the_sentinel_configuration_and_hold_no_password() {
 fn tenure_accepts_every_file() {
     let server = "cluster = 'c'\nserver = 1\ndata_dir = '/d'\nraft.listen = '127.0.0.1:1'\napi.listen = '127.0.0.1:2'\n";
     let setup = parse(&CONF.replace("auth-pass", "parallel-syncs"), None).unwrap();
-    for files::File { name, text } in files::of(&setup, "site-1").files {
+    for files::File { name, text } in files::of(&setup, "prod-1").files {
         if name.starts_with("agent") {
             tenure_agent::AgentConfig::parse(Path::new(&name), &text)
                 .and_then(|it| it.with_stores(&crate::agent::STORES))
@@ -76,7 +76,7 @@ fn the_live_sentinels_decide_which_instances_exist() {
     let mut setup = parse(CONF, None).unwrap();
     let notes = super::live::apply(&mut setup, 0, &[view.clone()]).unwrap();
     assert_eq!(notes.len(), 2, "{notes:?}");
-    let imported = files::of(&setup, "site-1");
+    let imported = files::of(&setup, "prod-1");
     let notes = imported.notes.concat();
     assert!(notes.contains("my-master --on node-10-0-0-11"), "{notes}");
     assert!(notes.contains("My_Master has one replica"), "{notes}");
@@ -91,7 +91,7 @@ proptest! {
     #[test]
     fn garbage_is_refused_or_becomes_toml(text in garbled_text(Just(CONF.to_owned()).boxed())) {
         if let Ok(setup) = parse(&text, None) {
-            for file in files::of(&setup, "site-1").files {
+            for file in files::of(&setup, "prod-1").files {
                 prop_assert!(file.text.parse::<toml::Table>().is_ok(), "{}", file.text);
             }
         }

@@ -144,7 +144,7 @@ fn stored(dice: &mut Dice, nodes: u64) -> CopiesPolicy {
     }
 }
 
-/// Random valid settings, close to those of a real site.
+/// Random valid settings, close to those of a real deployment.
 fn automation(dice: &mut Dice) -> Automation {
     let lease = dice.pick([300, 500, 1_000, 1_000, 1_000, 2_500]);
     let lease = lease.expect("not empty");

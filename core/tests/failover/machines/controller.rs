@@ -49,12 +49,12 @@ impl Bench {
 
     /// A controller that does not lead yet.
     pub fn of(setup: &Setup, raft_lease: Millis) -> Self {
-        let site = ServerContext {
+        let deployment = ServerContext {
             server: ServerId(1),
             raft_lease,
         };
         Self {
-            controller: Controller::new(site),
+            controller: Controller::new(deployment),
             state: World::new(setup),
             now: Moment(50_000_000),
             wall: Timestamp(50_000),

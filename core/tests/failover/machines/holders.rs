@@ -59,7 +59,7 @@ pub struct Bench {
 impl Bench {
     pub fn new(items: u64, grace: u64) -> Self {
         let mut bench = Self {
-            controller: Controller::new(site()),
+            controller: Controller::new(deployment()),
             state: State::default(),
             now: Moment(50_000_000),
             sequence: 0,
@@ -211,7 +211,7 @@ impl Bench {
     }
 
     pub fn lead(&mut self, term: u64) {
-        self.controller = Controller::new(site());
+        self.controller = Controller::new(deployment());
         self.tell(ControllerInput::Lead { term });
         self.tell(ControllerInput::Voters([1, 2, 3].map(ServerId).into()));
     }
@@ -382,7 +382,7 @@ fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
     }
 }
 
-fn site() -> ServerContext {
+fn deployment() -> ServerContext {
     ServerContext {
         server: ServerId(1),
         raft_lease: Millis(140),

@@ -1,4 +1,4 @@
-//! The leader of a large site.
+//! The leader of a large deployment.
 
 use super::controller::{Bench, beat, granted, member, position, serving};
 use super::scene::{Scene, exited, following, strict};

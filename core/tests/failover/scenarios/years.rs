@@ -1,4 +1,4 @@
-//! What a site needs over the years: nodes that stay away, and primaries that crowd.
+//! What a deployment needs over the years: nodes that stay away, and primaries that crowd.
 
 use super::begun;
 use crate::failover::world::{Setup, World, policy};

@@ -35,12 +35,12 @@ pub struct Server {
 
 impl Server {
     pub fn new(id: u64) -> Self {
-        let site = ServerContext {
+        let deployment = ServerContext {
             server: ServerId(id),
             raft_lease: RAFT_LEASE,
         };
         Self {
-            controller: Controller::new(site),
+            controller: Controller::new(deployment),
             up: true,
             stalled_until: Moment(0),
             drift: 0,

@@ -3,7 +3,7 @@ use super::*;
 
 fn directory(path: &Path) -> DataDirectory {
     let identity = DirectoryOwner {
-        cluster: "site-1".into(),
+        cluster: "prod-1".into(),
         server: 3,
     };
     DataDirectory::open(path, identity).expect("opens")

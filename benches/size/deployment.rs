@@ -13,9 +13,9 @@ use tenure_core::{
 };
 use testkit::Error;
 use testkit::cluster::{self, Cluster, Server};
+use testkit::deployment::config::node_name;
 use testkit::launcher::Launcher;
 use testkit::process::Process;
-use testkit::site::config::node_name;
 use testkit::wait::Wait;
 
 use crate::say;
@@ -26,7 +26,7 @@ const PER_CALL: usize = 1_000;
 /// The unit of times in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-pub struct Site {
+pub struct Deployment {
     pub client: Client,
     pub apis: Vec<SocketAddr>,
     cluster: Cluster,
@@ -57,7 +57,7 @@ pub fn client(apis: &[SocketAddr], base: Options) -> Result<Client, Error> {
         .map_err(Error::failed("making a client"))
 }
 
-impl Site {
+impl Deployment {
     pub async fn start(
         launcher: &Launcher,
         tenure: &Path,
@@ -88,7 +88,7 @@ impl Site {
                 .admin()
                 .execute(Command::Batch(part.to_vec()))
                 .await;
-            done.map_err(Error::failed("building the site"))?;
+            done.map_err(Error::failed("building the deployment"))?;
         }
         Ok(())
     }

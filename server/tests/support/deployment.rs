@@ -42,7 +42,7 @@ pub fn policy(copies: u32, grace: u64) -> Policy {
 }
 
 /// Creates members whose nodes each have an instance of the service. Each member has a session with every server.
-pub async fn site(cluster: &Cluster, nodes: u64, policy: Policy) -> Vec<Member> {
+pub async fn deployment(cluster: &Cluster, nodes: u64, policy: Policy) -> Vec<Member> {
     let name = service();
     commit(cluster, Command::AddService { name, policy }).await;
     let servers: Vec<u64> = cluster.running.keys().copied().collect();

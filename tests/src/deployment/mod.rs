@@ -1,4 +1,4 @@
-//! A site: a [cluster](crate::cluster), and nodes with an agent each.
+//! A deployment: a [cluster](crate::cluster), and nodes with an agent each.
 
 pub mod config;
 pub mod example;

@@ -1,4 +1,4 @@
-//! The operator's steps that every site needs. Each step retries, because a busy machine may have no leader for a while.
+//! The operator's steps that every deployment needs. Each step retries, because a busy machine may have no leader for a while.
 
 use tenure_client::{Client, Consistency, FailoverOptions, Resolved};
 use tenure_core::{

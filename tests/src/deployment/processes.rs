@@ -25,9 +25,9 @@ pub struct Node<S> {
     pub agent: Process,
 }
 
-/// A cluster and its nodes. Dropping the site kills all their processes.
+/// A cluster and its nodes. Dropping the deployment kills all their processes.
 #[derive(Debug)]
-pub struct Site<S> {
+pub struct Deployment<S> {
     /// The administrator's client of all servers.
     pub client: Client,
     /// One node on each host.
@@ -39,7 +39,7 @@ pub struct Site<S> {
     wait: Wait,
 }
 
-impl Site<Redis> {
+impl Deployment<Redis> {
     /// Starts three nodes on loopback with one Redis each, and makes the first one primary.
     pub async fn with_redis(cluster: Cluster, wait: Wait) -> Result<Self, Error> {
         let hosts = [Host::LOOPBACK; NODES];
@@ -50,7 +50,7 @@ impl Site<Redis> {
     }
 }
 
-impl<S: Store> Site<S> {
+impl<S: Store> Deployment<S> {
     /// Adds the services, starts an agent on each host, and makes the first node primary.
     ///
     /// Each entry of `stores` is one service: its running instances, in the order of `hosts`.
@@ -109,7 +109,7 @@ impl<S: Store> Site<S> {
     #[must_use]
     pub fn address(&self, node: usize, service: &ServiceName) -> SocketAddr {
         let at = self.services.iter().position(|it| it == service);
-        self.nodes[node].stores[at.expect("a service of this site")].address()
+        self.nodes[node].stores[at.expect("a service of this deployment")].address()
     }
 
     /// The primary's node and epoch, if the primary has confirmed its role and all instances are in sync.

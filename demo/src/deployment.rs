@@ -1,4 +1,4 @@
-//! The site of the demo: its ports, its files and its processes.
+//! The deployment of the demo: its ports, its files and its processes.
 //!
 //! It has three servers, the nodes db-1 to db-3 with a store each, the nodes storage-1 to storage-3 with files and
 //! repositories, and the node app-1 with a proxy.
@@ -79,8 +79,8 @@ fn loopback(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
-/// The site, before or after its start.
-pub struct Site {
+/// The deployment, before or after its start.
+pub struct Deployment {
     /// The path of the running program.
     pub tenure: PathBuf,
     /// The path of `redis-server`. None if the stand-in takes its place.
@@ -93,7 +93,7 @@ pub struct Site {
     pub processes: Processes,
 }
 
-impl Site {
+impl Deployment {
     /// Chooses the store and the ports, and makes the directory.
     pub async fn prepare(options: &DemoOptions) -> Result<Self, Error> {
         let tenure = std::env::current_exe().map_err(Error::system("find this program"))?;
@@ -229,13 +229,13 @@ impl Site {
         self.write(&format!("agent-{node}.toml"), &text)
     }
 
-    /// The path of a name in the site's directory, as TOML.
+    /// The path of a name in the deployment's directory, as TOML.
     fn path(&self, name: &str) -> toml::Value {
         let path = self.processes.directory().join(name);
         path.to_string_lossy().as_ref().into()
     }
 
-    /// Writes a file of the site's directory, and returns its path.
+    /// Writes a file of the deployment's directory, and returns its path.
     pub fn write(&self, name: &str, text: &str) -> Result<String, Error> {
         let path = self.processes.directory().join(name).display().to_string();
         fs::write(&path, text).map_err(Error::system(format!("write {path}")))?;

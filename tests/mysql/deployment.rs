@@ -1,8 +1,9 @@
-//! MariaDB and MySQL as the stores of a site.
+//! MariaDB and MySQL as the stores of a deployment.
 
 use std::path::{Path, PathBuf};
 
 use tenure_core::ServiceName;
+pub use testkit::deployment::config::node_name as name;
 use testkit::failover::network::Host;
 use testkit::mariadb::config::{Files, OPERATOR, SERVICE};
 use testkit::mariadb::dialect::Dialect;
@@ -10,14 +11,13 @@ use testkit::mariadb::link;
 use testkit::mariadb::server::Mariadb;
 use testkit::mariadb::template::Template;
 use testkit::mariadb::writer::{Insert, prepare};
-pub use testkit::site::config::node_name as name;
 use testkit::wait::Wait;
 
 use crate::stores::conformance::{Conforms, Truth};
-use crate::stores::site::Kind;
-pub use crate::stores::site::{ALL, Plan, rounds};
+use crate::stores::deployment::Kind;
+pub use crate::stores::deployment::{ALL, Plan, rounds};
 
-pub type Site = crate::stores::site::Site<Mariadb>;
+pub type Deployment = crate::stores::deployment::Deployment<Mariadb>;
 pub type Load = crate::stores::load::Load<Mariadb>;
 
 /// Longer than the default, because these stores restart and copy data slowly.
@@ -122,8 +122,8 @@ impl Conforms for Mariadb {
     }
 }
 
-impl Site {
-    pub async fn of_store(dialect: Dialect) -> Site {
+impl Deployment {
+    pub async fn of_store(dialect: Dialect) -> Deployment {
         Self::of(Plan::on(dialect)).await
     }
 }

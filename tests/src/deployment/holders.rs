@@ -29,10 +29,10 @@ pub const FILES: &str = "files";
 pub const GIT: &str = "git";
 /// The time limit for all repairs, on a busy machine.
 pub const WAIT: Wait = Wait::seconds(240).every_ms(50);
-/// The name of the applications' login. It has the role `service`, with rights for the site's services.
+/// The name of the applications' login. It has the role `service`, with rights for the deployment's services.
 const APPLICATION: &str = "application";
 
-/// What a site is like.
+/// What a deployment is like.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
     /// The zone of each node.
@@ -128,9 +128,9 @@ impl Store {
     }
 }
 
-/// The running site. Dropping it kills its processes and removes its directory.
+/// The running deployment. Dropping it kills its processes and removes its directory.
 #[derive(Debug)]
-pub struct Site {
+pub struct Deployment {
     /// The nodes.
     pub stores: Vec<Store>,
     /// The administrator's client.
@@ -144,7 +144,7 @@ pub struct Site {
     wanted: Wanted,
 }
 
-impl Site {
+impl Deployment {
     /// Starts the processes on loopback, adds the services, and waits until all holders serve.
     pub async fn start(options: Options, wanted: Wanted) -> Self {
         // One more host, for a node that joins later.
@@ -165,7 +165,7 @@ impl Site {
         });
         quick.await.expect("the settings are taken");
         let login = admin.login_for(AccessRole::Service, APPLICATION, wanted.services);
-        let mut site = Self {
+        let mut deployment = Self {
             stores: Vec::new(),
             client: cluster.client().clone(),
             application: Application(login.await.expect("a login")),
@@ -178,15 +178,15 @@ impl Site {
                 repair_grace_ms: Millis(500),
                 ..CopiesPolicy::default()
             });
-            operator::add_service(&site.client, &name(service), policy, WAIT)
+            operator::add_service(&deployment.client, &name(service), policy, WAIT)
                 .await
                 .expect("the service is added");
         }
         for zone in wanted.zones {
-            site.add_store(zone).await;
+            deployment.add_store(zone).await;
         }
-        site.joined(wanted.zones.len()).await;
-        site
+        deployment.joined(wanted.zones.len()).await;
+        deployment
     }
 
     /// The items of a service.
@@ -195,7 +195,7 @@ impl Site {
         self.client.copies(name(service))
     }
 
-    /// The directory that holds all files of the site.
+    /// The directory that holds all files of the deployment.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.cluster.dir()
@@ -332,7 +332,7 @@ impl Site {
         .await;
     }
 
-    /// A command of `tenure` that runs in the site's directory, as an admin.
+    /// A command of `tenure` that runs in the deployment's directory, as an admin.
     #[must_use]
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = self.program(self.cluster.program());
@@ -340,7 +340,7 @@ impl Site {
         command
     }
 
-    /// A program that runs in the site's directory, without the settings of this machine. `tenure` finds the site from there.
+    /// A program that runs in the deployment's directory, without the settings of this machine. `tenure` finds the deployment from there.
     #[must_use]
     pub fn program(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = self.application.program_in(self.dir(), program);

@@ -1,4 +1,4 @@
-//! Redis as the store of a site, and commands for it.
+//! Redis as the store of a deployment, and commands for it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,10 +14,10 @@ use testkit::wait::Wait;
 pub use testkit::wait::eventually;
 
 use crate::stores::conformance::{Conforms, Truth};
-use crate::stores::site::Kind;
-pub use crate::stores::site::{Plan, node};
+use crate::stores::deployment::Kind;
+pub use crate::stores::deployment::{Plan, node};
 
-pub type Site = crate::stores::site::Site<Redis>;
+pub type Deployment = crate::stores::deployment::Deployment<Redis>;
 pub type Load = crate::stores::load::Load<Redis>;
 
 /// The data survive a restart.
@@ -84,7 +84,7 @@ impl Conforms for Redis {
     }
 }
 
-impl Site {
+impl Deployment {
     /// Starts a store without an agent, empty or from a snapshot.
     pub async fn spare_store(&self, snapshot: Option<&Path>) -> Redis {
         let data = self.directory.path().join("spare");

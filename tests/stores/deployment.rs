@@ -1,4 +1,4 @@
-//! A site whose servers and agents run inside the test's process. Every failure panics.
+//! A deployment whose servers and agents run inside the test's process. Every failure panics.
 //!
 //! A node's number is also its id in the cluster.
 
@@ -19,11 +19,11 @@ use tenure_core::{Assignment, Cause, InstanceRole, Note, Policy, PrimaryPolicy, 
 use tenure_core::{Attributes, Automation, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
 use testkit::cluster::in_process::Servers;
 use testkit::cluster::{Access, Options, Timing};
+use testkit::deployment::config::{AgentFile, node_name};
+use testkit::deployment::operator;
 use testkit::failover::writer::Protocol;
 use testkit::mariadb::{dialect::Dialect, server::Mariadb};
 use testkit::redis::Redis;
-use testkit::site::config::{AgentFile, node_name};
-use testkit::site::operator;
 use testkit::store::Store;
 use testkit::wait::Wait;
 use tokio::time::timeout;
@@ -81,7 +81,7 @@ pub fn log() {
         .try_init();
 }
 
-/// The settings of a site.
+/// The settings of a deployment.
 #[derive(Default)]
 pub struct Plan {
     /// More lines for each store's configuration file.
@@ -124,7 +124,7 @@ impl Plan {
     }
 }
 
-/// What a site and its scenarios must know of a kind of store.
+/// What a deployment and its scenarios must know of a kind of store.
 pub trait Kind: Store + Sized {
     type Protocol: Protocol;
     /// How writers write.
@@ -155,10 +155,10 @@ pub trait Kind: Store + Sized {
 
 /// A server, three agents and the stores of one service.
 ///
-/// Most tests of such a site are about the stores. Three servers would only double their processor time.
-pub struct Site<S> {
+/// Most tests of such a deployment are about the stores. Three servers would only double their processor time.
+pub struct Deployment<S> {
     agents: BTreeMap<u64, Handle>,
-    /// The site's servers, which run in this process.
+    /// The deployment's servers, which run in this process.
     pub servers: Servers,
     /// The store of each node.
     pub stores: BTreeMap<u64, S>,
@@ -173,7 +173,7 @@ pub struct Site<S> {
     pub directory: TempDir,
 }
 
-impl<S: Kind> Site<S> {
+impl<S: Kind> Deployment<S> {
     pub async fn start() -> Self {
         Self::of(Plan::default()).await
     }
@@ -183,18 +183,18 @@ impl<S: Kind> Site<S> {
         Self::of(Plan::default().production_timing()).await
     }
 
-    /// Starts a site that is [serving](Self::serving).
+    /// Starts a deployment that is [serving](Self::serving).
     pub async fn of(plan: Plan) -> Self {
-        let site = Self::empty(plan).await;
-        site.serving().await;
-        site
+        let deployment = Self::empty(plan).await;
+        deployment.serving().await;
+        deployment
     }
 
-    /// Starts a site without a primary.
+    /// Starts a deployment without a primary.
     pub async fn empty(plan: Plan) -> Self {
-        let mut site = Self::unattended(plan).await;
-        site.restart_agents(&ALL).await;
-        site
+        let mut deployment = Self::unattended(plan).await;
+        deployment.restart_agents(&ALL).await;
+        deployment
     }
 
     /// Makes node 1 the first primary, and waits until a replica could take over.
@@ -233,7 +233,7 @@ impl<S: Kind> Site<S> {
         let client = servers.admin.client().clone();
         let service = ServiceName::new(S::SERVICE).expect("a valid name");
         let follow = client.follow(service.clone()).await.expect("a watch");
-        let site = Self {
+        let deployment = Self {
             agents: BTreeMap::new(),
             servers,
             stores,
@@ -243,8 +243,8 @@ impl<S: Kind> Site<S> {
             plan,
             directory,
         };
-        site.declare().await;
-        site
+        deployment.declare().await;
+        deployment
     }
 
     /// Changes the automation settings, such as a grace that the test would wait for.
@@ -620,7 +620,7 @@ impl<S: Kind> Site<S> {
         .await;
     }
 
-    /// Checks that no acknowledged write is lost and that all stores agree. Then stops the site.
+    /// Checks that no acknowledged write is lost and that all stores agree. Then stops the deployment.
     pub async fn finish(mut self, load: Load<S>) {
         self.nothing_lost(load).await;
         self.all_alike().await;

@@ -10,7 +10,7 @@ use tenure_core::{
     Command, Filter, Health, Incarnation, NodeName, NodeRef, Report, ServiceName, State,
 };
 
-use super::processes::Site;
+use super::processes::Deployment;
 use crate::cluster::{Cluster, Options};
 use crate::redis::Redis;
 use crate::store::Store;
@@ -20,7 +20,7 @@ use crate::{Error, tools};
 /// The service, the start of its items' names, and their number.
 const ITEMS: [(&str, &str, u64); 3] = [
     ("git-server", "repository", 240),
-    ("pages-server", "site", 36),
+    ("pages-server", "deployment", 36),
     ("storage-server", "upload", 120),
 ];
 
@@ -37,7 +37,7 @@ pub enum Stores {
 #[derive(Debug)]
 pub struct Example {
     /// The cluster, and the nodes that are real.
-    pub site: Site<Redis>,
+    pub deployment: Deployment<Redis>,
     /// The login with which [`ask`](Self::ask) runs commands. At first it is the administrator's.
     pub login: Option<Login>,
 }
@@ -50,19 +50,19 @@ impl Example {
         let (client, login) = (cluster.client().clone(), cluster.admin().login());
         let file = tools::in_repository("examples/topology.toml");
         let mut text = std::fs::read_to_string(&file).map_err(Error::file("read", &file))?;
-        let site = match stores {
-            Stores::Records => Site::start(cluster, &[], Vec::new(), wait).await?,
+        let deployment = match stores {
+            Stores::Records => Deployment::start(cluster, &[], Vec::new(), wait).await?,
             Stores::Redis => {
-                let mut site = Site::with_redis(cluster, wait).await?;
-                site.replicating().await?;
-                site
+                let mut deployment = Deployment::with_redis(cluster, wait).await?;
+                deployment.replicating().await?;
+                deployment
             }
         };
-        for (number, node) in (1..).zip(&site.nodes) {
+        for (number, node) in (1..).zip(&deployment.nodes) {
             let address = node.stores[0].address().to_string();
             text = text.replace(&format!("10.0.2.{number}:6379"), &address);
         }
-        let example = Self { site, login };
+        let example = Self { deployment, login };
         wait.until("the example's nodes", async || join(&client, &text).await)
             .await?;
         example.apply(&text)?;
@@ -79,7 +79,7 @@ impl Example {
     /// Runs a command of `tenure`.
     #[must_use]
     pub fn ask(&self, words: &[&str]) -> Output {
-        self.site
+        self.deployment
             .cluster
             .command(self.login.as_ref())
             .args(words)
@@ -88,7 +88,7 @@ impl Example {
     }
 
     fn apply(&self, text: &str) -> Result<(), Error> {
-        let file = self.site.cluster.dir().join("topology.toml");
+        let file = self.deployment.cluster.dir().join("topology.toml");
         std::fs::write(&file, text).map_err(Error::file("write", &file))?;
         let applied = self.ask(&["cluster", "apply", &file.to_string_lossy(), "--yes"]);
         match applied.status.success() {

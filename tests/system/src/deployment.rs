@@ -28,7 +28,7 @@ struct Ack {
 }
 
 /// The stores, and their history.
-pub struct Site {
+pub struct Deployment {
     stores: Vec<Store>,
     tellers: Vec<Option<PresenceSender>>,
     apart: Apart,
@@ -56,7 +56,7 @@ fn id(node: usize) -> NodeId {
     NodeId(node as u64 + 1)
 }
 
-impl Site {
+impl Deployment {
     /// Stores that are empty.
     pub fn new() -> Self {
         Self {
