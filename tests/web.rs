@@ -1,4 +1,4 @@
-//! The HTTP API, and the page in a real browser. The checks are scripts for Node, in `tests/web`.
+//! The HTTP API, and the web UI in a real browser. The checks are scripts for Node, in `tests/web`.
 
 use serde_json::json;
 use testkit::cluster::{Options, binary};

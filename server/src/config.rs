@@ -100,7 +100,7 @@ pub struct ServerConfig {
     pub(crate) cluster: String,
     pub(crate) server: ServerId,
     pub(crate) data_dir: PathBuf,
-    pub(crate) page_hosts: Vec<String>,
+    pub(crate) ui_hosts: Vec<String>,
     pub(crate) raft: Address,
     pub(crate) api: Address,
     pub(crate) servers: Vec<Peer>,
@@ -185,14 +185,14 @@ impl ServerConfig {
         &self.cluster
     }
 
-    /// The host names under which the server serves the page: its own ones, and the key `page_hosts`.
+    /// The host names under which the server serves the web UI: its own ones, and the key `ui_hosts`.
     #[must_use]
-    pub fn page_hosts(&self) -> Vec<String> {
+    pub fn ui_hosts(&self) -> Vec<String> {
         let listed = self.servers.iter().map(|server| &server.api);
         let addresses = listed.chain(&self.api.advertise);
         let own = addresses.filter_map(|it| Some(it.rsplit_once(':')?.0.to_owned()));
         let own = own.chain([format!("{}.tenure", self.cluster)]);
-        own.chain(self.page_hosts.iter().cloned()).collect()
+        own.chain(self.ui_hosts.iter().cloned()).collect()
     }
 
     /// The file that shows that this server's keys have belonged to a cluster. None for an open server.

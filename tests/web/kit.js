@@ -78,7 +78,7 @@ async function request(address, options) {
 const post = (address, body, { headers, ...options } = {}) =>
   request(address, { method: 'POST', body: JSON.stringify(body), headers: { 'content-type': 'application/json', ...headers }, ...options });
 
-// `errors` collects what the page's console shows as an error or a warning.
+// `errors` collects what the web UI's console shows as an error or a warning.
 async function browser() {
   const executablePath = process.env.PATH.split(':').map((it) => path.join(it, 'chromium')).find(fs.existsSync);
   const chromium = await require('playwright-core').chromium.launch({ executablePath, args: ['--disable-gpu'] });

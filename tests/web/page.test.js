@@ -1,4 +1,4 @@
-// The page in Chromium. The checks read words and never colours. Each test continues where the one before ended.
+// The web UI in Chromium. The checks read words and never colours. Each test continues where the one before ended.
 const assert = require('node:assert/strict');
 const { createHash } = require('node:crypto');
 const { after, before, test } = require('node:test');
@@ -181,6 +181,6 @@ test('a page that is cut off goes grey, says its age, and recovers', async () =>
 });
 
 test('the vendored library is the one that its page names', () => {
-  const read = (name) => require('node:fs').readFileSync(`${__dirname}/../../web/page/vendor/${name}`, 'utf8');
+  const read = (name) => require('node:fs').readFileSync(`${__dirname}/../../web/ui/vendor/${name}`, 'utf8');
   assert.ok(read('README.md').includes(createHash('sha256').update(read('preact.js')).digest('hex')));
 });

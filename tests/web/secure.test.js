@@ -75,7 +75,7 @@ test('tenure ui has the rights of its login', async (t) => {
   const options = { headers: { authorization: `Bearer ${key}` } };
   assert.equal((await kit.request(`${door}/v1/history`, options)).code, 200);
   assert.equal((await kit.post(`${door}/v1/pause`, PAUSE, options)).json.error, 'denied');
-  await kit.until('the page hides its actions', async () => (await kit.request(`${door}/page/caller`, options)).json.may_act === false);
+  await kit.until('the web UI hides its actions', async () => (await kit.request(`${door}/page/caller`, options)).json.may_act === false);
 });
 
 test('a revocation ends an open stream', async () => {
@@ -87,10 +87,10 @@ test('a revocation ends an open stream', async () => {
   assert.equal((await kit.request(`${base}/v1/cluster`, as('reader'))).code, 403);
 });
 
-test('a stranger who may see the page may not act', async () => {
+test('a stranger who may see the web UI may not act', async () => {
   await admin('pause', '--cluster', '--reason', 'there must be a pause to end');
   const config = `${dev.dir}/server-3.toml`;
-  fs.writeFileSync(config, fs.readFileSync(config, 'utf8').replace('strangers_may_see = []', 'strangers_may_see = ["page"]'));
+  fs.writeFileSync(config, fs.readFileSync(config, 'utf8').replace('strangers_may_see = []', 'strangers_may_see = ["ui"]'));
   process.kill(dev.pidOf('server', 3), 'SIGKILL');
   const plain = `http://${dev.servers[2]}`;
   await kit.until('server 3 is back', async () => (await kit.request(`${plain}/ready`).catch(() => ({}))).code === 200);

@@ -161,7 +161,7 @@ impl Caller {
         Ok(feeds.entry(key).or_insert_with(start).clone())
     }
 
-    /// Tells the page which buttons to show. The servers check each action anyway.
+    /// Tells the web UI which buttons to show. The servers check each action anyway.
     pub(crate) async fn about(&self) -> Result<Value, OpsError> {
         let client = self.client().await?;
         let name = match &self.sender {
@@ -171,7 +171,7 @@ impl Caller {
                 .map(|it| it.principal().to_string().replace('/', " ")),
         };
         let may_act = match name {
-            // The page must also open while no leader answers.
+            // The web UI must also open while no leader answers.
             Some(_) => timeout(PATIENCE / 2, client.access().may_operate()).await != Ok(Ok(false)),
             None => client.login().is_none(),
         };

@@ -37,7 +37,7 @@ const REVISION_WITHIN: Duration = Duration::from_secs(2);
 pub(crate) enum Content {
     /// Every record, for `/v1/watch`.
     Records,
-    /// The records that every view of the page needs. Instances change most often, so the overview summarises them.
+    /// The records that every view of the web UI needs. Instances change most often, so the overview summarises them.
     Page,
 }
 

@@ -1,4 +1,4 @@
-//! The files of the page. They are part of the program, and need no build step.
+//! The files of the web UI. They are part of the program, and need no build step.
 
 use axum::{
     http::header::CONTENT_TYPE,
@@ -7,7 +7,7 @@ use axum::{
 
 macro_rules! embedded {
     ($($name:literal),* $(,)?) => {
-        &[$(($name, include_str!(concat!("../page/", $name)))),*]
+        &[$(($name, include_str!(concat!("../ui/", $name)))),*]
     };
 }
 

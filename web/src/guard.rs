@@ -6,7 +6,7 @@ use axum::{
 };
 use std::net::IpAddr;
 
-/// The page loads nothing from elsewhere, and no other site may frame or embed an answer.
+/// The web UI loads nothing from elsewhere, and no other site may frame or embed an answer.
 const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
@@ -32,14 +32,14 @@ impl Guard {
         Self { hosts, key }
     }
 
-    /// Says why a request is refused. The files of the page hold no data, so any site may link to them.
+    /// Says why a request is refused. The files of the web UI hold no data, so any site may link to them.
     pub(super) fn check(&self, head: &Parts, is_file: bool) -> Result<(), String> {
         let header = |name: &str| head.headers.get(name).map(|it| it.to_str().unwrap_or("?"));
         let host = head.uri.authority().map(Authority::as_str);
         let host = host.or_else(|| header("host")).unwrap_or_default();
         if !self.is_own(host) {
             return Err(format!(
-                "the host {host:?} is unknown here: use an IP address, or add the name to the server's `page_hosts`"
+                "the host {host:?} is unknown here: use an IP address, or add the name to the server's `ui_hosts`"
             ));
         }
         if is_file {
@@ -49,7 +49,7 @@ impl Guard {
         let is_embedded = matches!(header("sec-fetch-site"), Some("cross-site" | "same-site"))
             && header("sec-fetch-dest") != Some("document");
         if is_embedded || header("origin").is_some_and(is_foreign) {
-            return Err("another web site made this request: open the page itself".to_owned());
+            return Err("another web site made this request: open the web UI itself".to_owned());
         }
         // A form of another site cannot send this type.
         let kind = header("content-type").and_then(|it| it.split(';').next());

@@ -1,4 +1,4 @@
-//! The page and the JSON API. A server serves them on its API port, `tenure ui` on a loopback port.
+//! The web UI and the JSON API. A server serves them on its API port, `tenure ui` on a loopback port.
 //!
 //! A route of `/v1` calls one function of [`tenure_client::ops`], and serialises its result. All routes run on one thread
 //! of their own. Otherwise many open pages could delay the agents' heartbeats.
@@ -48,7 +48,7 @@ const WAITING_MAX: usize = 512;
 const BODY_BYTES_MAX: usize = 1 << 20;
 const BODY_WITHIN: Duration = Duration::from_secs(10);
 
-/// Checks requests, serves the files of the page, and hands all else to the thread of the routes.
+/// Checks requests, serves the files of the web UI, and hands all else to the thread of the routes.
 #[derive(Clone)]
 pub struct HttpHandler(Arc<Inner>);
 
@@ -71,7 +71,7 @@ impl HttpHandler {
     /// When the system starts no thread.
     pub fn of_server(config: &ServerConfig) -> io::Result<Self> {
         let callers = Callers::of_server(config.login_file());
-        Self::start(Guard::new(config.page_hosts(), None), callers)
+        Self::start(Guard::new(config.ui_hosts(), None), callers)
     }
 
     /// The front end of `tenure ui`. It asks `servers` with the login in `options`, for whoever knows `key`.

@@ -8,10 +8,10 @@ use axum::{
     response::Response,
 };
 
-const PAGE: &str = include_str!("../page/login.html");
-/// The server would refuse a second request for the style, so the page contains it.
-const STYLE: &str = include_str!("../page/style.css");
-/// The page runs no script, and loads nothing.
+const PAGE: &str = include_str!("../ui/login.html");
+/// The server would refuse a second request for the style, so the web UI contains it.
+const STYLE: &str = include_str!("../ui/style.css");
+/// The web UI runs no script, and loads nothing.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -24,7 +24,7 @@ pub(super) fn is_wanted(request: &Request) -> bool {
         && accepted.is_some_and(|it| it.contains("text/html"))
 }
 
-/// Replaces the JSON of a refusal with the page. The status stays.
+/// Replaces the JSON of a refusal with the web UI. The status stays.
 pub(super) fn page(refusal: Response, why: &str, for_now: bool) -> Response {
     let title = match for_now {
         true => "This server cannot check your login now",

@@ -1,4 +1,4 @@
-//! The overview: the verdict, forecasts and receipts that the page shows. No watch carries these. So one task polls them
+//! The overview: the verdict, forecasts and receipts that the web UI shows. No watch carries these. So one task polls them
 //! for all open pages of a caller.
 
 use crate::rows::{Audience, Row, Rows};
@@ -42,7 +42,7 @@ pub(super) async fn keep(ops: &Ops, rows: &watch::Sender<Rows>, news: &watch::Se
             let failed = status.as_ref().err().map(ToString::to_string);
             overview.tell("failed", "status", &json!(failed));
             if let Ok(status) = status {
-                // The page has the primaries from its watch.
+                // The web UI has the primaries from its watch.
                 let mut status = status;
                 status.primaries.clear();
                 overview.tell("deployment", "status", &json!(status));

@@ -1,4 +1,4 @@
-//! `ui`: serves the page on loopback, with the login of the person who runs it.
+//! `ui`: serves the web UI on loopback, with the login of the person who runs it.
 
 use crate::{
     context::Context,
@@ -11,11 +11,11 @@ use serde_json::json;
 use std::net::Ipv4Addr;
 use tenure_web::HttpHandler;
 
-/// Where to serve the page.
+/// Where to serve the web UI.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The page acts with your login, so your browser needs no certificate. The printed address contains a key that
-keeps other users of this machine out. The key expires when this command exits. The page stays live when a server fails.
+The web UI acts with your login, so your browser needs no certificate. The printed address contains a key that
+keeps other users of this machine out. The key expires when this command exits. The web UI stays live when a server fails.
 
 Example:
   tenure ui

@@ -71,7 +71,7 @@ impl Gate {
         let (ask, what) = match surface {
             Surface::Metrics => (Ask::Inspect, "the metrics"),
             Surface::Endpoints => (Ask::Read, "the endpoints"),
-            Surface::Page => (Ask::Read, "the page"),
+            Surface::Ui => (Ask::Read, "the web UI"),
         };
         self.check(caller, Some(ask), what).await?;
         Ok(caller.clone())

@@ -1,4 +1,4 @@
-//! HTTP without gRPC on the API port: health checks, the page and the JSON API.
+//! HTTP without gRPC on the API port: health checks, the web UI and the JSON API.
 
 use super::{
     gate::{Gate, impersonation},
@@ -92,7 +92,7 @@ async fn other(consensus: Consensus, gate: Gate, web: Mounted, request: Request)
         return StatusCode::NOT_FOUND.into_response();
     };
     let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
-    let caller = match gate.surface(&caller, Surface::Page).await {
+    let caller = match gate.surface(&caller, Surface::Ui).await {
         Ok(caller) => caller,
         Err(why) => return web.refuse(&request, why.message(), why.code() == Code::Unavailable),
     };

@@ -14,7 +14,7 @@ pub(crate) enum Surface {
     /// Envoy's discovery of endpoints.
     Endpoints,
     /// The web page and `/v1`, with the rights of a reader.
-    Page,
+    Ui,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]

@@ -39,13 +39,9 @@ pub(super) fn check(path: &Path, file: File) -> Checked<ServerConfig> {
     let checker = Checker { path };
     checker.identity(&file)?;
     checker.servers(&file)?;
-    if let Some(host) = file
-        .page_hosts
-        .iter()
-        .find(|it| it.contains([':', '/', '*']))
-    {
+    if let Some(host) = file.ui_hosts.iter().find(|it| it.contains([':', '/', '*'])) {
         let why = "use a full host name, without a scheme, port or wildcard";
-        return checker.wrong("page_hosts", format!("{host:?}"), why);
+        return checker.wrong("ui_hosts", format!("{host:?}"), why);
     }
     let own = file.servers.iter().find(|server| server.id == file.server);
     let raft = checker.address("raft", &file.raft, own.map(|own| own.raft.as_str()))?;
@@ -80,7 +76,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<ServerConfig> {
         cluster: file.cluster,
         server: ServerId(file.server),
         data_dir: file.data_dir,
-        page_hosts: file.page_hosts,
+        ui_hosts: file.ui_hosts,
         raft,
         api,
         servers: servers.collect(),

@@ -14,7 +14,7 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) join: bool,
     #[serde(default)]
-    pub(super) page_hosts: Vec<String>,
+    pub(super) ui_hosts: Vec<String>,
     pub(super) raft: Address,
     pub(super) api: Address,
     #[serde(default)]

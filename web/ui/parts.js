@@ -48,7 +48,7 @@ export const Answer = ({ of, children }) => html`
   <${Trouble} error=${of.error} />
   ${of.data ? html`<div class=${of.error ? 'old' : ''}>${children(of.data)}</div>` : !of.error && html`<p class="empty" aria-busy="true">Loading…</p>`}`;
 
-// Shows the first items of a long list, and a button for more. A full list would slow the page down.
+// Shows the first items of a long list, and a button for more. A full list would slow the web UI down.
 export function useFirst(items, step) {
   const [limit, setLimit] = useState(step);
   const more = items.length > limit && html`

@@ -1,9 +1,9 @@
-// The page's data, and how the page fetches it. One stream brings what all views need. Views ask /v1 for details.
+// The web UI's data, and how the web UI fetches it. One stream brings what all views need. Views ask /v1 for details.
 import { useEffect, useState } from './vendor/preact.js';
 
 // Older data is shown in grey.
 const STALE_MS = 3000;
-// A stream sends an event every second. After a longer silence the page opens another one.
+// A stream sends an event every second. After a longer silence the web UI opens another one.
 const SILENCE_MS = 8000;
 
 export const deployment = { kinds: new Map(), changes: 0, caller: {}, loaded: false, currentAt: null, openedAt: Date.now(), error: null };
@@ -46,7 +46,7 @@ export function useRead(path, ms, news) {
         const began = Date.now();
         const next = document.hidden ? null : await read(path).then((data) => ({ data, error: null }), (error) => ({ error }));
         if (runs && next) setKnown((old) => ({ ...(old.path === path && old), ...next, path }));
-        // A slow answer means a large or a busy cluster, so the page waits longer before the next request.
+        // A slow answer means a large or a busy cluster, so the web UI waits longer before the next request.
         await sleep(next?.data ? ms + 4 * (Date.now() - began) : next?.error.error === 'denied' ? 30e3 : 1000);
       }
     })();

@@ -1,4 +1,4 @@
-// The frame of the page: addresses, navigation, and the sign that the page is live.
+// The frame of the web UI: addresses, navigation, and the sign that the web UI is live.
 import { html, render } from './vendor/preact.js';
 import { Action, show } from './actions.js';
 import { age, all, follow, get, isStale, redraw, deployment, status } from './live.js';
@@ -22,7 +22,7 @@ function CutOff() {
     <p class="notice warning cut" role="alert">
       <${Mark} level="warning">
         <b>This page is not live.</b> ${deployment.currentAt ? `It shows the state of ${local(deployment.currentAt)}.` : 'The age of its data is unknown.'}
-        <small>${deployment.error?.message ?? 'No server with a quorum has confirmed it'}. The page keeps trying.${others.map(link)}</small>
+        <small>${deployment.error?.message ?? 'No server with a quorum has confirmed it'}. The web UI keeps trying.${others.map(link)}</small>
       <//>
     </p>`;
 }
