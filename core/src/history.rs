@@ -72,11 +72,11 @@ pub enum HistoryEvent {
     #[n(14)] Emptied { #[n(0)] holder: Subject, #[n(1)] accept_loss: bool },
     /// An operator entered what the disks have of this many items into a ledger.
     #[n(26)] Accepted { #[n(0)] service: ServiceName, #[n(1)] items: u64, #[n(2)] first: Note },
-    /// An admin made an invite.
+    /// An admin made a join token.
     #[n(15)] Invited { #[n(0)] role: AccessRole, #[n(1)] name: Option<LoginName>, #[n(2)] uses: u32 },
     /// A server, node or login got its identity.
     #[n(16)] Enrolled(#[n(0)] Subject),
-    /// An admin revoked an identity or an invite.
+    /// An admin revoked an identity or a join token.
     #[n(17)] Revoked(#[n(0)] Subject),
     /// An admin changed the rights of an identity. The values are its new role and its first few services.
     #[n(18)] RightsSet { #[n(0)] of: Subject, #[n(1)] role: AccessRole, #[n(2)] services: Vec<ServiceName> },

@@ -1,7 +1,7 @@
 //! The replicated state: all records, and what is derived from them.
 
 use crate::access::{
-    DAY, Denied, Fingerprint, INVITE_LASTS_MAX, Identity, JoinTokenRecord, Principal, Registry,
+    DAY, Denied, Fingerprint, Identity, JOIN_TOKEN_LASTS_MAX, JoinTokenRecord, Principal, Registry,
 };
 use crate::copies::{HolderRecord, ItemName, ItemRecord, Ledger, Rebalance, TooFew};
 use crate::rules::{Ask, require};
@@ -638,7 +638,7 @@ impl State {
         known.map_or(NodeRef::Id(node), |it| NodeRef::Name(it.name.clone()))
     }
 
-    /// Authorities, identities and invites.
+    /// Authorities, identities and join tokens.
     #[must_use]
     pub fn access(&self) -> &Registry {
         &self.access
@@ -685,22 +685,26 @@ impl State {
         self.identity(who, now)
     }
 
-    /// The invite of this id, if it has not expired and its author may still invite. It may be used up.
+    /// The join token of this id, if it has not expired and its author may still invite. It may be used up.
     ///
     /// # Errors
-    /// The invite is unknown or expired, or its author may no longer invite.
+    /// The join token is unknown or expired, or its author may no longer invite.
     pub fn invite(&self, id: &Fingerprint, now: Timestamp) -> Result<&JoinTokenRecord, Denied> {
-        let invite = self.access.invites.get(id).ok_or(Denied::UnknownInvite)?;
+        let invite = self
+            .access
+            .invites
+            .get(id)
+            .ok_or(Denied::UnknownJoinToken)?;
         let until = invite.until;
-        // A leader whose clock was far ahead could leave an invite that is valid for years. So refuse such an invite.
+        // A leader whose clock was far ahead could leave a join token that is valid for years. So refuse such a join token.
         require(
-            until.0.saturating_sub(now.0) <= INVITE_LASTS_MAX.plus(DAY).0,
-            Denied::UnknownInvite,
+            until.0.saturating_sub(now.0) <= JOIN_TOKEN_LASTS_MAX.plus(DAY).0,
+            Denied::UnknownJoinToken,
         )?;
         require(now < until, Denied::Ended { until, now })?;
         require(
             self.may(&invite.by, Ask::Administer, now).is_ok(),
-            Denied::UnknownInvite,
+            Denied::UnknownJoinToken,
         )?;
         Ok(invite)
     }

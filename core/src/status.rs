@@ -142,7 +142,7 @@ pub enum Problem {
     InstanceWarns { node: NodeName, warning: String },
     /// The node drains or is under maintenance, for the operator's reason.
     NotActive { lifecycle: Lifecycle, reason: Note },
-    /// An identity, an invite or the authority needs an admin.
+    /// An identity, a join token or the authority needs an admin.
     Access(AccessProblem),
     /// No quorum has confirmed the state of the server that answers.
     NoQuorum,
@@ -447,7 +447,7 @@ impl State {
         for invite in self.access.invites.values() {
             if invite.uses > 1 && self.invite(&invite.id, now).is_ok() {
                 let (id, uses) = (invite.id.to_string(), invite.uses);
-                found.push(AccessProblem::InviteForMany { id, uses }.about(Subject::Cluster));
+                found.push(AccessProblem::JoinTokenForMany { id, uses }.about(Subject::Cluster));
             }
         }
         if self

@@ -73,7 +73,7 @@ pub enum Subject {
     #[n(28)] Candidates,
     /// A person or a program.
     #[n(29)] Login(#[n(0)] LoginName),
-    /// An invite.
+    /// A join token.
     #[n(30)] Invite,
     /// The cluster's certificate authority.
     #[n(31)] Authority,

@@ -1,24 +1,24 @@
-//! Keys, certificates and invites. This module does the cryptography; the core decides who may do what.
+//! Keys, certificates and join tokens. This module does the cryptography; the core decides who may do what.
 //!
 //! Nothing here reads a clock. Certificates are valid from 1970 to 9999, and are verified at a fixed date.
 
 mod certificate;
 mod file;
 mod key;
-mod line;
 mod sealed;
 mod signer;
 #[cfg(test)]
 mod tests;
+mod token;
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 pub use certificate::Presented;
 pub use file::LoginFile;
 pub use key::{PrivateKey, PublicKey, fingerprint};
-pub use line::InviteLine;
 pub use sealed::{seal, unseal};
 pub use signer::Signer;
+pub use token::JoinToken;
 
 pub(crate) use certificate::key_of;
 

@@ -204,7 +204,7 @@ async fn an_operator_ends_a_roll_call_whose_primary_is_gone() {
 #[ignore = "needs redis-server"]
 async fn a_node_that_joined_after_the_backup_comes_back_without_an_alarm() {
     let mut deployment = deployment().await;
-    let config = "export TENURE_DIR=~/late; tenure join LINE --address 10.0.0.2 --port 7521";
+    let config = "export TENURE_DIR=~/late; tenure join TOKEN --address 10.0.0.2 --port 7521";
     deployment.paste([1], "tenure invite node late").await;
     deployment.paste([2], &format!("{config}; tenure agent > late.log 2>&1 &\nuntil grep joined late.log; do sleep 0.1; done")).await;
     deployment.paste([2], "export TENURE_DIR=~/tenure").await;
@@ -212,7 +212,7 @@ async fn a_node_that_joined_after_the_backup_comes_back_without_an_alarm() {
     deployment.follow(section("All servers are lost")).await;
     deployment.paste([1], "tenure invite node late").await;
     deployment
-        .paste([2], "TENURE_DIR=~/late tenure join LINE --again")
+        .paste([2], "TENURE_DIR=~/late tenure join TOKEN --again")
         .await;
     deployment.follow(section("Add two servers")).await;
     deployment
@@ -276,7 +276,7 @@ async fn a_topology_file_is_enough() {
         .await;
     let began = Instant::now();
     // The operator takes longer than a lease between the first node and the others.
-    let slowly = "# On machine 1\ntenure join LINE --again; sleep 3\n# On machines 2 and 3";
+    let slowly = "# On machine 1\ntenure join TOKEN --again; sleep 3\n# On machines 2 and 3";
     deployment
         .follow(&section("There is no backup").replace("# On each machine", slowly))
         .await;

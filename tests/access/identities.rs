@@ -51,7 +51,7 @@ impl Identities for Cluster {
             .access()
             .invite(&terms)
             .await
-            .expect("an invite")
+            .expect("a join token")
     }
 
     async fn join(&self, line: &str, place: JoinDetails, file: &str) -> Result<Enrolled, Error> {

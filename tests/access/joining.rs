@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_client::access::{Invitation, JoinDetails, TokenOptions};
 use tenure_client::{Client, Consistency, Login, Target};
 use tenure_core::access::AccessRole;
-use tenure_proto::identity::{InviteLine, LoginFile};
+use tenure_proto::identity::{JoinToken, LoginFile};
 use tenure_proto::secret;
 use testkit::cluster::Options;
 
@@ -20,7 +20,7 @@ async fn an_invite_admits_one_key() {
     let line = cluster
         .invite(TokenOptions::new(AccessRole::Reader, "ann"))
         .await;
-    let parsed = InviteLine::parse(&line).expect("a line");
+    let parsed = JoinToken::parse(&line).expect("a line");
     let join = async |line: &str, file: &str| cluster.join(line, JoinDetails::Invited, file).await;
     let applied = async || {
         let status = cluster
@@ -35,7 +35,7 @@ async fn an_invite_admits_one_key() {
     refused(join(&line[..line.len() - 4], "x").await, "miscopied");
     refused(
         join(
-            &InviteLine {
+            &JoinToken {
                 secret: [7; 16],
                 ..parsed.clone()
             }
@@ -46,7 +46,7 @@ async fn an_invite_admits_one_key() {
         "unknown, withdrawn or expired",
     );
     let elsewhere = Invitation::parse(
-        &InviteLine {
+        &JoinToken {
             pin: [7; 16],
             ..parsed.clone()
         }
@@ -62,9 +62,9 @@ async fn an_invite_admits_one_key() {
     );
     assert_eq!(applied().await, before, "a stranger has written to the log");
 
-    // The role in the invite line is only a hint for `tenure join`. Editing the role gives no more rights.
+    // The role in the join token is only a hint for `tenure join`. Editing the role gives no more rights.
     let ann = join(
-        &InviteLine {
+        &JoinToken {
             role: AccessRole::Admin,
             ..parsed
         }

@@ -27,14 +27,14 @@ tenure init prod-1 --address 10.0.0.1
 tenure server > server.log 2>&1 & SERVER=$!
 tenure invite server --uses 2
 # On machines 2 and 3
-tenure join LINE --address 10.0.0.$N
+tenure join TOKEN --address 10.0.0.$N
 tenure server > server.log 2>&1 & SERVER=$!
 # On machine 1
 tenure service add cache kind=primary replicas=2
 tenure service add sessions kind=primary replicas=2
 tenure invite node --uses 3 --services cache,sessions
 # On each machine
-tenure join LINE --name db-$N --address 10.0.0.$N
+tenure join TOKEN --name db-$N --address 10.0.0.$N
 "#;
 
 const ADOPT: &str = r#"

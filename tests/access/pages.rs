@@ -94,7 +94,7 @@ impl Deployment {
         }
     }
 
-    /// Pastes each part that begins with `# On`. `LINE` stands for the latest invite. Returns the number of lines.
+    /// Pastes each part that begins with `# On`. `TOKEN` stands for the latest invite. Returns the number of lines.
     pub async fn follow(&mut self, page: &str) -> usize {
         let mut lines = 0;
         for part in page.split("\n# On ").skip(1) {
@@ -117,7 +117,7 @@ impl Deployment {
         let line = screen.lines().rfind(|it| it.starts_with("tenure1-"));
         let commands = commands
             .replace("10.0.0.", &self.network)
-            .replace("LINE", line.unwrap_or_default());
+            .replace("TOKEN", line.unwrap_or_default());
         for machine in machines {
             self.shells[machine - 1].paste(&commands).await;
         }

@@ -28,14 +28,14 @@ timing="timing = { heartbeat = '300ms', election_min = '1s', election_max = '130
 tenure init prod-1 --address 10.0.0.1; echo "$timing" >> server.toml; start_server
 tenure invite server --uses 2
 # On machines 2 and 3
-tenure join LINE --address 10.0.0.$N; echo "$timing" >> server.toml; start_server
+tenure join TOKEN --address 10.0.0.$N; echo "$timing" >> server.toml; start_server
 # On machine 1
 until [ $(tenure status --json | grep -c '"voter": true') = 3 ]; do sleep 0.05; done
 tenure cluster set fast_lease=10s agent_grace=60s replica_grace=60s switchover=10s
 tenure service add cache kind=primary replicas=2 write_acks=1 loss=never
 tenure invite node --uses 3 --services cache
 # On each machine
-tenure join LINE --name db-$N --address 10.0.0.$N
+tenure join TOKEN --name db-$N --address 10.0.0.$N
 preference=100
 echo "services = [{ name = 'cache', driver = 'redis', endpoint = '10.0.0.$N:6379', preference = $preference }]" >> agent.toml
 start_agent

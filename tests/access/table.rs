@@ -12,7 +12,7 @@ use tenure_core::{
     Command, Epoch, Filter, Incarnation, Member, Millis, NodeId, Note, PledgeRequest, Record,
     ServerId,
 };
-use tenure_proto::identity::{InviteLine, LoginFile, Signer};
+use tenure_proto::identity::{JoinToken, LoginFile, Signer};
 use tenure_proto::net::{Security, TlsIdentity};
 use tenure_proto::{raft, v1};
 use testkit::cluster::{Cluster, Options};
@@ -303,7 +303,7 @@ async fn outcome(channel: tonic::transport::Channel, method: &str) -> char {
 async fn every_call_with_every_identity() {
     let cluster = start(Options::servers(1)).await;
     let logins = identities(&cluster).await;
-    let line = InviteLine::parse(
+    let line = JoinToken::parse(
         &cluster
             .invite(TokenOptions::new(AccessRole::Reader, "x"))
             .await,

@@ -32,7 +32,7 @@ test('a browser without a login gets a page with the way in', async () => {
   for (const server of [base, dev.follower]) {
     const answer = await kit.open(`${server}/service/redis-server`, { ca, headers: { accept: 'text/html' } });
     assert.deepEqual([answer.statusCode, answer.headers['content-type']], [403, 'text/html; charset=utf-8']);
-    assert.match(Buffer.concat(await answer.toArray()).toString(), /tenure invite login.*tenure join LINE.*tenure ui.*it has no login/s);
+    assert.match(Buffer.concat(await answer.toArray()).toString(), /tenure invite login.*tenure join TOKEN.*tenure ui.*it has no login/s);
     assert.equal((await kit.request(`${server}/v1/status`, { ca, headers: { accept: 'text/html' } })).json.error, 'denied');
   }
 });

@@ -17,12 +17,12 @@ use tenure_client::{
 use tenure_core::access::AccessRole;
 use tenure_core::{LoginName, NodeName, ServiceName};
 
-/// An invite to make.
+/// A join token to make.
 #[derive(Debug, Args)]
 pub struct InviteArgs {
     #[command(subcommand)]
     whom: Invitee,
-    /// How long the invite is valid, at most 168h
+    /// How long the join token is valid, at most 168h
     #[arg(long = "for", global = true, value_name = "TIME", default_value = "1h", value_parser = args::duration)]
     valid: Duration,
 }
@@ -32,11 +32,11 @@ enum Invitee {
     /// Invite servers; each becomes a voter once it runs
     #[command(after_help = "Example:\n  tenure invite server --uses 2")]
     Server {
-        /// How many servers may join with this invite
+        /// How many servers may join with this join token
         #[arg(long, value_name = "N", default_value_t = 1)]
         uses: u32,
     },
-    /// Invite nodes: one invite for each name, or one invite for nodes that name themselves
+    /// Invite nodes: one join token for each name, or one join token for nodes that name themselves
     #[command(after_help = "\
 A line with a name replaces the key of that node. A line without one only lets new nodes in.
 
@@ -49,7 +49,7 @@ Example:
         /// Services that the nodes may run, besides those that an operator places on them
         #[arg(long, value_name = "SERVICE,..", value_delimiter = ',')]
         services: Vec<ServiceName>,
-        /// How many nodes may join with this invite
+        /// How many nodes may join with this join token
         #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "names")]
         uses: u32,
     },
@@ -76,10 +76,10 @@ Example:
 /// The commands of `access`.
 #[derive(Debug, Subcommand)]
 pub enum AccessSubcommand {
-    /// List servers, nodes, logins and open invites
+    /// List servers, nodes, logins and open join tokens
     #[command(after_help = "Example:\n  tenure access who")]
     Who,
-    /// Revoke a node's identity, a login or an invite, and close its connections
+    /// Revoke a node's identity, a login or a join token, and close its connections
     #[command(
         after_help = "Example:\n  tenure access revoke login ann\n  tenure access revoke node db-1 --now"
     )]
@@ -87,7 +87,7 @@ pub enum AccessSubcommand {
         /// What to revoke; for a server, use `raft remove`
         #[arg(value_parser = ["node", "login", "invite"])]
         kind: String,
-        /// Name or id of the node, login or invite, as `access who` shows it
+        /// Name or id of the node, login or join token, as `access who` shows it
         name: String,
         /// Revoke a node even if it is a primary
         #[arg(long)]

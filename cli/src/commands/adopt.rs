@@ -74,7 +74,7 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Comm
     if !home.agent().exists() {
         let file = home.agent();
         return Err(CommandError::invalid(format!(
-            "{} does not exist: run `tenure join` with an invite for a node first",
+            "{} does not exist: run `tenure join` with a join token for a node first",
             file.display()
         )));
     }

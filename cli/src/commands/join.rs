@@ -42,19 +42,19 @@ pub struct InitArgs {
     port: u16,
 }
 
-/// An invite to use.
+/// A join token to use.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The line says whether this makes a server, a node or a login. A server gets its server.toml. A node gets an
+The join token says whether this makes a server, a node or a login. A server gets its server.toml. A node gets an
 agent.toml, unless it has one. If the identity exists already, nothing changes and the exit code is 0. Other
-users can see arguments, so scripts should pass the line in TENURE_INVITE.
+users can see arguments, so scripts should pass the join token in TENURE_JOIN_TOKEN.
 
 Example:
   tenure join tenure1-AwGx
   tenure join tenure1-AQFk --out shop.pem")]
 pub struct JoinArgs {
-    /// The line that `tenure invite` has printed
-    #[arg(env = "TENURE_INVITE", hide_env_values = true)]
+    /// The join token that `tenure invite` has printed
+    #[arg(env = "TENURE_JOIN_TOKEN", hide_env_values = true)]
     line: String,
     /// IP address at which other machines reach this one [default: the one that leads to the servers]
     #[arg(long, value_name = "IP")]
@@ -62,7 +62,7 @@ pub struct JoinArgs {
     /// Port of a server for clients [default: 7400], or of a node for pledges [default: 7421]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..65_535))]
     port: Option<u16>,
-    /// Name of the node, if neither the invite nor agent.toml has one [default: the host's name]
+    /// Name of the node, if neither the join token nor agent.toml has one [default: the host's name]
     #[arg(long)]
     name: Option<NodeName>,
     /// Write the identity of a login or node to this file, and no configuration
@@ -90,7 +90,7 @@ pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandEr
     }
     create(&home.server(), &text)?;
     let next = &format!(
-        "start it: {}\nthen get a line for two more: tenure invite server --uses 2",
+        "start it: {}\nthen get a join token for two more: tenure invite server --uses 2",
         home.start("server")
     );
     tell(
@@ -312,12 +312,12 @@ fn tell(
     let shape = json!({ "identity": who, "file": file, "changed": next.is_some() });
     context.out.show(&shape, || match next {
         Some(next) => format!("this is {who} now ({file})\n{next}"),
-        None => format!("this is {who} already ({file}); the invite was not used, see --again"),
+        None => format!("this is {who} already ({file}); the join token was not used, see --again"),
     })?;
     Ok(Exit::Ok)
 }
 
-/// Refuses an address at which this machine cannot listen. The cluster would record it, and use up the invite.
+/// Refuses an address at which this machine cannot listen. The cluster would record it, and use up the join token.
 pub(super) fn check_free(addresses: &[SocketAddr]) -> Result<(), CommandError> {
     addresses.iter().try_for_each(|address| {
         TcpListener::bind(address).map(drop).map_err(|why| {

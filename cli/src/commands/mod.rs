@@ -141,7 +141,7 @@ enum Command {
     Init(join::InitArgs),
     /// Print a line that lets a server, node, person or program join
     Invite(access::InviteArgs),
-    /// Join a cluster with the line of an invite
+    /// Join a cluster with the line of a join token
     Join(join::JoinArgs),
     /// Find the Redis or MySQL that runs on this node, and prepare its agent
     Adopt(adopt::AdoptArgs),

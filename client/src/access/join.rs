@@ -1,4 +1,4 @@
-//! Turns an invite line into a login.
+//! Turns a join token into a login.
 
 use std::io;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tenure_core::access::AccessRole;
 use tenure_core::{Endpoint, NodeId, NodeName};
-use tenure_proto::identity::{InviteLine, LoginFile, PrivateKey};
+use tenure_proto::identity::{JoinToken, LoginFile, PrivateKey};
 use tenure_proto::net::Security;
 use tenure_proto::{secret, v1};
 
@@ -16,15 +16,15 @@ use crate::login::{local, on_disk};
 use crate::shared::Shared;
 use crate::{Error, Login, Options};
 
-/// The line that `tenure invite` has printed. It is a secret, so it has no `Debug`.
+/// The join token that `tenure invite` has printed. It is a secret, so it has no `Debug`.
 #[derive(Clone)]
-pub struct Invitation(InviteLine);
+pub struct Invitation(JoinToken);
 
 /// The details that the cluster needs about the joining server, node or login.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JoinDetails {
-    /// No details are needed, because the invite names the node or login.
+    /// No details are needed, because the join token names the node or login.
     Invited,
     /// The name of a node.
     Node(NodeName),
@@ -50,12 +50,12 @@ pub struct Enrolled {
 }
 
 impl Invitation {
-    /// Parses an invite line.
+    /// Parses a join token.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the text is not an invite line, or was miscopied.
-    pub fn parse(line: &str) -> Result<Self, Error> {
-        InviteLine::parse(line).map(Self).map_err(local)
+    /// [`Error::Invalid`] if the text is not a join token, or was miscopied.
+    pub fn parse(token: &str) -> Result<Self, Error> {
+        JoinToken::parse(token).map(Self).map_err(local)
     }
 
     /// The role of the new identity.
@@ -64,23 +64,23 @@ impl Invitation {
         self.0.role
     }
 
-    /// Whether the invite names its node or login.
+    /// Whether the join token names its node or login.
     #[must_use]
     pub fn is_named(&self) -> bool {
         self.0.named
     }
 
-    /// The servers that the invite names.
+    /// The servers that the join token names.
     #[must_use]
     pub fn servers(&self) -> &[Endpoint] {
         &self.0.servers
     }
 
-    /// Makes a key, registers it with the cluster, and writes the login to `path`. Only a server of the invite's
+    /// Makes a key, registers it with the cluster, and writes the login to `path`. Only a server of the join token's
     /// authority gets the secret.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the invite is used up or has expired. A retry is safe, also after a crash. The key is
+    /// [`Error::Refused`] if the join token is used up or has expired. A retry is safe, also after a crash. The key is
     /// saved beside `path`, and the cluster accepts the same key again.
     pub async fn join(
         &self,
@@ -125,7 +125,7 @@ impl Invitation {
     }
 }
 
-/// Loads the key of an earlier attempt, or saves a new key. An unwritable directory fails before the invite is used up.
+/// Loads the key of an earlier attempt, or saves a new key. An unwritable directory fails before the join token is used up.
 fn waiting_key(path: &Path) -> io::Result<PrivateKey> {
     if !path.exists() {
         secret::write(path, PrivateKey::generate()?.pem().as_bytes())?;

@@ -31,7 +31,7 @@ pub struct Access {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// What an invite allows.
+/// What a join token allows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TokenOptions {
@@ -41,9 +41,9 @@ pub struct TokenOptions {
     pub name: String,
     /// The services that a node may run, or whose items a service may write.
     pub services: Vec<ServiceName>,
-    /// How many times the invite may be used. Must be 1 with a name.
+    /// How many times the join token may be used. Must be 1 with a name.
     pub uses: u32,
-    /// How long the invite is valid, at most a week.
+    /// How long the join token is valid, at most a week.
     pub valid: Duration,
     /// How long a login lasts. None means for ever.
     pub lasts: Option<Duration>,
@@ -64,15 +64,15 @@ impl TokenOptions {
     }
 }
 
-/// An identity or an open invite.
+/// An identity or an open join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Entry {
     /// `server`, `node`, `login` or `invite`.
     pub kind: String,
-    /// The name of a node or login; the id of a server or invite.
+    /// The name of a node or login; the id of a server or join token.
     pub name: String,
-    /// The role of the identity, or the role that the invite gives.
+    /// The role of the identity, or the role that the join token gives.
     pub role: String,
     /// The services that the node may run, or whose items the login may write.
     pub services: Vec<String>,
@@ -80,7 +80,7 @@ pub struct Entry {
     pub standing: String,
     /// When the cluster accepted the identity's key, in milliseconds since 1970.
     pub key_since_ms: Option<Timestamp>,
-    /// When the login or invite expires, in milliseconds since 1970.
+    /// When the login or join token expires, in milliseconds since 1970.
     pub until_ms: Option<Timestamp>,
     /// The source addresses of the identity's connections to the answering server.
     pub connected_from: Vec<String>,
@@ -98,10 +98,10 @@ impl Access {
             .may_operate)
     }
 
-    /// Makes an invite, and returns its secret line.
+    /// Makes a join token, and returns its secret line.
     ///
     /// # Errors
-    /// A retry is safe: if the answer was lost, nobody has that invite's secret.
+    /// A retry is safe: if the answer was lost, nobody has that join token's secret.
     pub async fn invite(&self, terms: &TokenOptions) -> Result<String, Error> {
         let ms = |time: Duration| u64::try_from(time.as_millis().max(1)).unwrap_or(u64::MAX);
         let request = v1::InviteRequest {
@@ -148,7 +148,7 @@ impl Access {
         self.ask(Repeat::ById, request).await.map(done)
     }
 
-    /// Lists identities and open invites.
+    /// Lists identities and open join tokens.
     ///
     /// # Errors
     /// A retry is safe.

@@ -60,7 +60,7 @@ impl NodeError {
         let services: Vec<&str> = services.iter().map(ServiceName::as_str).collect();
         Self::NotAllowed(format!(
             "{why}. Each node needs a login of its own: an admin runs `tenure invite node {node} --services {}`, and you \
-             run `tenure join LINE --out FILE` and set TENURE_LOGIN=FILE",
+             run `tenure join TOKEN --out FILE` and set TENURE_LOGIN=FILE",
             services.join(",")
         ))
     }

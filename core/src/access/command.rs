@@ -15,11 +15,11 @@ pub enum AccessCommand {
     #[n(1)] RetireAuthorities { #[n(0)] keep: Fingerprint, #[n(1)] force: bool },
     /// Records the key of a server that started from the authority's file.
     #[n(2)] BindServer { #[n(0)] id: ServerId, #[n(1)] key: KeyEntry },
-    /// Adds an invite.
+    /// Adds a join token.
     #[n(3)] Invite(#[n(0)] JoinTokenRecord),
-    /// Removes an invite.
+    /// Removes a join token.
     #[n(4)] Withdraw(#[n(0)] Fingerprint),
-    /// Creates an identity from an invite. A node may supply its name. A server supplies its Raft and API addresses.
+    /// Creates an identity from a join token. A node may supply its name. A server supplies its Raft and API addresses.
     #[n(5)] Redeem {
         #[n(0)] invite: Fingerprint,
         #[n(1)] key: KeyEntry,

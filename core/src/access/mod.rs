@@ -22,11 +22,11 @@ use crate::Millis;
 
 /// The length of a day.
 pub const DAY: Millis = Millis(86_400_000);
-/// The longest time for which an invite is valid.
-pub const INVITE_LASTS_MAX: Millis = Millis(7 * DAY.0);
+/// The longest time for which a join token is valid.
+pub const JOIN_TOKEN_LASTS_MAX: Millis = Millis(7 * DAY.0);
 /// The maximum number of authorities in the state. A longer chain of endorsements cannot be verified.
 pub const AUTHORITIES_MAX: usize = 6;
-/// The maximum number of invites that have not expired.
+/// The maximum number of join tokens that have not expired.
 pub const INVITES_MAX: usize = 10_000;
 /// The maximum number of identities, revoked ones included.
 pub const IDENTITIES_MAX: usize = 200_000;

@@ -42,7 +42,7 @@ impl fmt::Display for Principal {
     }
 }
 
-/// The SHA-256 of a public key, or of the secret of an invite. People see its first six bytes.
+/// The SHA-256 of a public key, or of the secret of a join token. People see its first six bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Fingerprint(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 32]);

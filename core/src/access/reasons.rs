@@ -23,7 +23,7 @@ pub enum Denied {
     #[n(4)] Revoked,
     /// The node or server was removed.
     #[n(5)] Removed,
-    /// The login or invite has expired by the server's clock.
+    /// The login or join token has expired by the server's clock.
     #[n(6)] Ended { #[n(0)] until: Timestamp, #[n(1)] now: Timestamp },
     /// The caller's role is not enough.
     #[n(7)] NeedsRole { #[n(0)] has: AccessRole, #[n(1)] needs: AccessRole },
@@ -33,11 +33,11 @@ pub enum Denied {
     #[n(9)] OtherService(#[n(0)] ServiceName),
     /// Only the leader itself proposes this command.
     #[n(10)] LeaderOnly,
-    /// The invite never existed, was withdrawn, or has expired.
-    #[n(11)] UnknownInvite,
-    /// The invite has no uses left.
-    #[n(12)] InviteUsed,
-    /// The invite does not cover this name, or this kind of identity.
+    /// The join token never existed, was withdrawn, or has expired.
+    #[n(11)] UnknownJoinToken,
+    /// The join token has no uses left.
+    #[n(12)] JoinTokenUsed,
+    /// The join token does not cover this name, or this kind of identity.
     #[n(13)] NotInvited,
     /// These nodes still have a certificate of an old authority.
     #[n(14)] NotRenewed { #[n(0)] count: u64, #[n(1)] first: Vec<NodeName> },
@@ -54,8 +54,8 @@ pub enum AccessProblem {
     LoginEnds(Millis),
     /// The key should have been replaced long ago.
     OldKey { days: u64 },
-    /// An invite still lets several machines join.
-    InviteForMany { id: String, uses: u32 },
+    /// A join token still lets several machines join.
+    JoinTokenForMany { id: String, uses: u32 },
     /// An old authority is still trusted.
     RotationUnfinished,
     /// The server has refused many calls lately, most of them from this address.

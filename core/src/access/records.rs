@@ -115,7 +115,7 @@ pub struct Identity {
     #[n(4)] pub until: Option<Timestamp>,
     /// The record of a revoked identity stays, so that its owner learns why it is refused.
     #[n(5)] pub revoked: bool,
-    /// The invite with which the identity joined. None for a server that had the authority's file.
+    /// The join token with which the identity joined. None for a server that had the authority's file.
     #[n(6)] pub invite: Option<Fingerprint>,
     /// The revision that last changed the identity.
     #[n(7)] pub modified: Revision,
@@ -133,7 +133,7 @@ impl Identity {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct JoinTokenRecord {
-    /// The hash of the invite's secret.
+    /// The hash of the join token's secret.
     #[n(0)] pub id: Fingerprint,
     /// The name of the login or node. None for servers, and for nodes that name themselves.
     #[n(1)] pub name: Option<LoginName>,
@@ -141,11 +141,11 @@ pub struct JoinTokenRecord {
     #[n(2)] pub rights: Rights,
     /// How long a login lasts after it has joined. None means for ever.
     #[n(3)] pub lasts: Option<Millis>,
-    /// How many more identities may join with this invite.
+    /// How many more identities may join with this join token.
     #[n(4)] pub uses: u32,
-    /// When the invite expires.
+    /// When the join token expires.
     #[n(5)] pub until: Timestamp,
-    /// The author of the invite. The invite becomes invalid when its author loses the right to invite.
+    /// The author of the join token. The join token becomes invalid when its author loses the right to invite.
     #[n(6)] pub by: Principal,
 }
 
@@ -172,7 +172,7 @@ pub enum AccessKey {
     Authorities,
     /// An identity.
     Identity(Principal),
-    /// An invite, by the bytes of its id.
+    /// A join token, by the bytes of its id.
     Invite([u8; 32]),
 }
 
@@ -193,7 +193,7 @@ pub enum AccessRecord {
     Authorities(Arc<Vec<Authority>>),
     /// An identity.
     Identity(Arc<Identity>),
-    /// An invite.
+    /// A join token.
     Invite(Arc<JoinTokenRecord>),
 }
 

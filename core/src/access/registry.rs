@@ -5,19 +5,19 @@ use super::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Authorities, identities and invites. Empty in an open cluster.
+/// Authorities, identities and join tokens. Empty in an open cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Registry {
     /// The authorities, oldest first. The last one signs.
     pub authorities: Arc<Vec<Authority>>,
     /// The identities, revoked ones included.
     pub identities: BTreeMap<Principal, Arc<Identity>>,
-    /// The invites. Each new invite removes the expired ones.
+    /// The join tokens. Each new join token removes the expired ones.
     pub invites: BTreeMap<Fingerprint, Arc<JoinTokenRecord>>,
 }
 
 impl Registry {
-    /// The identity that joined by this invite with this key.
+    /// The identity that joined by this join token with this key.
     #[must_use]
     pub fn redeemed(&self, invite: &Fingerprint, key: &Fingerprint) -> Option<&Arc<Identity>> {
         let mut all = self.identities.values();

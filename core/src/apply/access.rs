@@ -12,7 +12,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-/// The weight of a node that an invite adds.
+/// The weight of a node that a join token adds.
 const USUAL_WEIGHT: u32 = 100;
 
 pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessCommand) -> ApplyResult {
@@ -248,14 +248,14 @@ fn redeem(
 ) -> ApplyResult {
     let refused = |why| Reject::denied(Subject::Invite, why);
     let mut invite = change.state.invite(id, now).map_err(refused)?.clone();
-    // A retry succeeds without another use of the invite. The answer to the first attempt may have been lost.
+    // A retry succeeds without another use of the join token. The answer to the first attempt may have been lost.
     if change.state.access.redeemed(id, &key.key).is_some() {
         return Ok(None);
     }
     invite.uses = invite
         .uses
         .checked_sub(1)
-        .ok_or_else(|| refused(Denied::InviteUsed))?;
+        .ok_or_else(|| refused(Denied::JoinTokenUsed))?;
     let principal = match (invite.rights.role, &invite.name, addresses) {
         (AccessRole::Server, _, Some((raft, api))) => new_server(change, raft, api)?,
         (AccessRole::Node, _, None) => invited_node(change, &invite, node)?,
@@ -358,7 +358,7 @@ fn revoke(change: &mut Change<'_>, of: &Principal, now: bool) -> ApplyResult {
         Principal::Login(name) => name.to_string(),
         Principal::Server(_) => String::new(),
     };
-    // An open invite for the same name would undo the revocation.
+    // An open join token for the same name would undo the revocation.
     let is_login = identity.rights.role.is_of_logins();
     withdraw(change, |it| {
         let is_named = it.name.as_ref().is_some_and(|it| it.as_str() == name);

@@ -27,7 +27,7 @@ pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> Apply
             .saturating_add(change.state.applied.0),
     );
     let (modified, state) = (change.revision, &*change.state);
-    // The lost log may have used up an invite, or answered a client's request.
+    // The lost log may have used up a join token, or answered a client's request.
     let clients = state.clients.keys().map(|it| Key::Client(*it));
     let invites = state.access.invites.keys();
     let invites = invites.map(|it| Key::Access(AccessKey::Invite(it.0)));

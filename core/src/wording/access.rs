@@ -5,7 +5,8 @@ use std::fmt;
 
 impl fmt::Display for Denied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const JOIN: &str = "get an invite from an admin (`tenure invite`), and run `tenure join`";
+        const JOIN: &str =
+            "get a join token from an admin (`tenure invite`), and run `tenure join`";
         match self {
             Self::Stranger => write!(f, "it has no login; {JOIN}"),
             Self::Foreign => write!(
@@ -32,19 +33,19 @@ impl fmt::Display for Denied {
                 "{name} is not one of its services; an admin adds it with `tenure access set`"
             ),
             Self::LeaderOnly => write!(f, "only the leader may do this"),
-            Self::UnknownInvite => {
+            Self::UnknownJoinToken => {
                 write!(
                     f,
-                    "it is unknown, withdrawn or expired; ask for a new invite"
+                    "it is unknown, withdrawn or expired; ask for a new join token"
                 )
             }
-            Self::InviteUsed => write!(
+            Self::JoinTokenUsed => write!(
                 f,
                 "another key has used it; if that was not you, tell an admin: `tenure history` shows who"
             ),
             Self::NotInvited => write!(
                 f,
-                "the invite does not cover it; ask for an invite with its name"
+                "the join token does not cover it; ask for a join token with its name"
             ),
             Self::NotRenewed { count, first } => write!(
                 f,
@@ -68,7 +69,7 @@ impl fmt::Display for AccessProblem {
                 f,
                 "its key is {days} days old; run `tenure access renew` with its file, or revoke it"
             ),
-            Self::InviteForMany { id, uses } => write!(
+            Self::JoinTokenForMany { id, uses } => write!(
                 f,
                 "invite {id} lets {uses} more join; revoke it with `tenure access revoke invite {id}`"
             ),

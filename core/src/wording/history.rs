@@ -55,7 +55,7 @@ impl fmt::Display for HistoryEvent {
                 ..
             } => write!(f, "{name} was invited as {role}"),
             Self::Invited { role, uses, .. } => {
-                write!(f, "an invite was made for {uses} {role}(s)")
+                write!(f, "a join token was made for {uses} {role}(s)")
             }
             Self::Enrolled(subject) => write!(f, "{subject} got its identity"),
             Self::Revoked(subject) => write!(f, "{subject} was revoked"),

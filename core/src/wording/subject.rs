@@ -39,7 +39,7 @@ impl fmt::Display for Subject {
             Self::Evidence => write!(f, "the evidence"),
             Self::Candidates => write!(f, "the candidates"),
             Self::Login(name) => write!(f, "login {name}"),
-            Self::Invite => write!(f, "the invite"),
+            Self::Invite => write!(f, "the join token"),
             Self::Authority => write!(f, "the authority"),
             Self::Caller => write!(f, "the caller"),
         }

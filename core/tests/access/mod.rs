@@ -123,7 +123,7 @@ impl Secure {
         self.send(None, None, Command::Access(Box::new(what)))
     }
 
-    /// Creates an invite and redeems it. The new key gets the same number as the invite.
+    /// Creates a join token and redeems it. The new key gets the same number as the join token.
     fn enrol(&mut self, invite: JoinTokenRecord) -> Done {
         let number = invite.id.0[0];
         self.lead(Access::Invite(invite)).expect("invited");
@@ -192,7 +192,7 @@ fn a_node_that_names_itself_takes_over_nothing() {
     world.lead(redeem(1, 2, Some("newer"))).unwrap();
     assert_eq!(
         denied(world.lead(redeem(1, 3, Some("newest")))),
-        Denied::InviteUsed
+        Denied::JoinTokenUsed
     );
     let expected = world
         .enrol(invite(2, AccessRole::Node, "new", &[]))
@@ -238,7 +238,7 @@ fn invites_are_void_without_their_author_and_must_fit_their_role() {
     for void in [2, 3, 8] {
         assert_eq!(
             denied(world.lead(redeem(void, 9, None))),
-            Denied::UnknownInvite
+            Denied::UnknownJoinToken
         );
     }
     let as_server = |invite, port| Access::Redeem {

@@ -13,7 +13,7 @@ use tenure_core::{
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/access/commands.txt");
 const LEGEND: &str = "\
 + allowed   - rejected
-Commands about a node or service name those of \"node\" and \"service\". The invite names \"server\" as its author.
+Commands about a node or service name those of \"node\" and \"service\". The join token names \"server\" as its author.
 ";
 
 fn none<T: Default>() -> T {

@@ -7393,13 +7393,13 @@ pub mod copies_server {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EnrolRequest {
-    /// The 16 secret bytes of the invite.
+    /// The 16 secret bytes of the join token.
     #[prost(bytes = "bytes", tag = "1")]
     pub secret: ::prost::bytes::Bytes,
     /// The caller's new public key: the 65 bytes of a point on P-256.
     #[prost(bytes = "bytes", tag = "2")]
     pub public_key: ::prost::bytes::Bytes,
-    /// The name of a node. May be empty if the invite has one.
+    /// The name of a node. May be empty if the join token has one.
     #[prost(string, tag = "3")]
     pub node: ::prost::alloc::string::String,
     /// The addresses of a joining server. Empty for a node or a login.
@@ -7482,10 +7482,10 @@ pub struct InviteRequest {
     /// The services that a node may run, or whose items a service may write.
     #[prost(string, repeated, tag = "3")]
     pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// How many times the invite may be used. Must be 1 if `name` is set.
+    /// How many times the join token may be used. Must be 1 if `name` is set.
     #[prost(uint32, tag = "4")]
     pub uses: u32,
-    /// How long the invite is valid, at most a week.
+    /// How long the join token is valid, at most a week.
     #[prost(uint64, tag = "5")]
     pub valid_ms: u64,
     /// How long a login lasts. 0 means for ever.
@@ -7541,7 +7541,7 @@ pub mod who_response {
         /// "server", "node", "login" or "invite".
         #[prost(string, tag = "1")]
         pub kind: ::prost::alloc::string::String,
-        /// The name of a node or login; the id of a server or invite.
+        /// The name of a node or login; the id of a server or join token.
         #[prost(string, tag = "2")]
         pub name: ::prost::alloc::string::String,
         #[prost(string, tag = "3")]
@@ -7551,7 +7551,7 @@ pub mod who_response {
         /// "valid", "old-authority", "revoked" or "ended".
         #[prost(string, tag = "5")]
         pub standing: ::prost::alloc::string::String,
-        /// When the key was accepted, and when a login or invite expires: milliseconds since 1970.
+        /// When the key was accepted, and when a login or join token expires: milliseconds since 1970.
         #[prost(uint64, optional, tag = "6")]
         pub key_since_ms: ::core::option::Option<u64>,
         #[prost(uint64, optional, tag = "7")]
@@ -7663,7 +7663,7 @@ pub mod access_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Turns an invite into an identity. A stranger may call this. A retry with the same key is safe.
+        /// Turns a join token into an identity. A stranger may call this. A retry with the same key is safe.
         pub async fn enrol(
             &mut self,
             request: impl tonic::IntoRequest<super::EnrolRequest>,
@@ -7744,7 +7744,7 @@ pub mod access_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "Confirm"));
             self.inner.unary(req, path, codec).await
         }
-        /// Makes an invite. A retry makes another one.
+        /// Makes a join token. A retry makes another one.
         pub async fn invite(
             &mut self,
             request: impl tonic::IntoRequest<super::InviteRequest>,
@@ -7763,7 +7763,7 @@ pub mod access_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "Invite"));
             self.inner.unary(req, path, codec).await
         }
-        /// Revokes an identity or an invite. A retry is safe.
+        /// Revokes an identity or a join token. A retry is safe.
         pub async fn revoke(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeRequest>,
@@ -7804,7 +7804,7 @@ pub mod access_client {
                 .insert(GrpcMethod::new("tenure.v1.Access", "SetRights"));
             self.inner.unary(req, path, codec).await
         }
-        /// Lists identities and open invites.
+        /// Lists identities and open join tokens.
         pub async fn who(
             &mut self,
             request: impl tonic::IntoRequest<super::WhoRequest>,
@@ -7860,7 +7860,7 @@ pub mod access_server {
     /// Generated trait containing gRPC methods that should be implemented for use with AccessServer.
     #[async_trait]
     pub trait Access: std::marker::Send + std::marker::Sync + 'static {
-        /// Turns an invite into an identity. A stranger may call this. A retry with the same key is safe.
+        /// Turns a join token into an identity. A stranger may call this. A retry with the same key is safe.
         async fn enrol(
             &self,
             request: tonic::Request<super::EnrolRequest>,
@@ -7883,12 +7883,12 @@ pub mod access_server {
             &self,
             request: tonic::Request<super::ConfirmRequest>,
         ) -> std::result::Result<tonic::Response<super::AccessChanged>, tonic::Status>;
-        /// Makes an invite. A retry makes another one.
+        /// Makes a join token. A retry makes another one.
         async fn invite(
             &self,
             request: tonic::Request<super::InviteRequest>,
         ) -> std::result::Result<tonic::Response<super::InviteResponse>, tonic::Status>;
-        /// Revokes an identity or an invite. A retry is safe.
+        /// Revokes an identity or a join token. A retry is safe.
         async fn revoke(
             &self,
             request: tonic::Request<super::RevokeRequest>,
@@ -7898,7 +7898,7 @@ pub mod access_server {
             &self,
             request: tonic::Request<super::SetRightsRequest>,
         ) -> std::result::Result<tonic::Response<super::AccessChanged>, tonic::Status>;
-        /// Lists identities and open invites.
+        /// Lists identities and open join tokens.
         async fn who(
             &self,
             request: tonic::Request<super::WhoRequest>,

@@ -28,8 +28,8 @@ fn login(by: &Signer) -> LoginFile {
     }
 }
 
-fn line() -> InviteLine {
-    InviteLine::new(
+fn line() -> JoinToken {
+    JoinToken::new(
         AccessRole::Node,
         true,
         fingerprint(b""),
@@ -82,7 +82,7 @@ fn a_node_cannot_sign_certificates() {
 proptest! {
     #[test]
     fn garbage_in_a_line_is_refused(text in garbled_text(Just(line().text()).boxed())) {
-        if let Ok(line) = frugally(text.len(), || InviteLine::parse(&text)) {
+        if let Ok(line) = frugally(text.len(), || JoinToken::parse(&text)) {
             prop_assert_eq!(line.text(), text.trim());
         }
     }

@@ -143,7 +143,7 @@ fn is_server(other: &Presented) -> Result<(), String> {
         (true, _) => Err(format!("{principal} answers there, but is not a server")),
         (false, _) => Err(format!(
             "it claims to be {principal} of cluster {cluster}, but has another authority: check the address, and \
-             which login or invite you use"
+             which login or join token you use"
         )),
     }
 }

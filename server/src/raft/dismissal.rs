@@ -79,7 +79,7 @@ impl Dismissal {
             .unwrap_or_default();
         format!(
             "server {by} was restored at {restored}, and has replaced this server. To use this machine again, remove its \
-             server.toml and its data directory, and join with a new invite"
+             server.toml and its data directory, and join with a new join token"
         )
     }
 }

@@ -189,8 +189,11 @@ impl Admin {
             let line = self.client.access().invite(&terms).await;
             line.map_err(|error| error.to_string())
         };
-        let line = WAIT.until(format!("an invite for {name}"), invite).await?;
-        let invitation = Invitation::parse(&line).map_err(Error::failed("reading the invite"))?;
+        let line = WAIT
+            .until(format!("a join token for {name}"), invite)
+            .await?;
+        let invitation =
+            Invitation::parse(&line).map_err(Error::failed("reading the join token"))?;
         let joined = invitation.join(JoinDetails::Invited, file, Timing::Relaxed.client_options());
         Ok(joined.await.map_err(Error::failed("joining"))?.login)
     }

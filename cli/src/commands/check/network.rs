@@ -22,7 +22,7 @@ use tokio::{
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// A follower calls an election after 100 ms, and a failover takes several round trips.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
-/// No lease depends on a wall clock. But the times in the history do, and so does the end of each invite and key.
+/// No lease depends on a wall clock. But the times in the history do, and so does the end of each join token and key.
 const SKEW_MAX: Duration = Duration::from_secs(2);
 const AT_ONCE: usize = 64;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use tenure_core::access::{
-    AccessCommand, AccessRole, Fingerprint, INVITE_LASTS_MAX, Identity, JoinTokenRecord, Principal,
-    Rights,
+    AccessCommand, AccessRole, Fingerprint, Identity, JOIN_TOKEN_LASTS_MAX, JoinTokenRecord,
+    Principal, Rights,
 };
 use tenure_core::{Endpoint, LoginName, Millis, NodeRef, ServiceName, State, Timestamp};
-use tenure_proto::identity::{InviteLine, PrivateKey, Signer, fingerprint};
+use tenure_proto::identity::{JoinToken, PrivateKey, Signer, fingerprint};
 use tenure_proto::v1;
 use tenure_storage::work;
 use tonic::Status;
@@ -18,7 +18,7 @@ use crate::caller::Author;
 use crate::clock;
 use crate::consensus::MembershipError;
 
-/// Maximum number of server addresses in an invite. The invited caller needs only one server that answers.
+/// Maximum number of server addresses in a join token. The invited caller needs only one server that answers.
 const ADDRESSES: usize = 3;
 
 impl Service {
@@ -31,7 +31,7 @@ impl Service {
         let name = parse::optional(&request.name, |it| {
             LoginName::new(it).map_err(refusal::invalid)
         })?;
-        if !(1..=INVITE_LASTS_MAX.0).contains(&request.valid_ms) {
+        if !(1..=JOIN_TOKEN_LASTS_MAX.0).contains(&request.valid_ms) {
             return Err(refusal::invalid("valid_ms: must be from 1 ms to a week"));
         }
         let authority = self.signer().await?.fingerprint();
@@ -40,7 +40,7 @@ impl Service {
         let servers = group
             .iter()
             .filter_map(|it| Endpoint::new(&it.peer.api).ok());
-        let line = InviteLine::new(
+        let line = JoinToken::new(
             role,
             name.is_some(),
             authority,
@@ -57,7 +57,7 @@ impl Service {
             by: author
                 .by
                 .clone()
-                .ok_or_else(|| failed("the invite has no author"))?,
+                .ok_or_else(|| failed("the join token has no author"))?,
         };
         self.commit(author, AccessCommand::Invite(invite)).await?;
         Ok(line.text())
@@ -165,7 +165,7 @@ fn find<'a>(state: &'a State, target: &str) -> Option<&'a Identity> {
 }
 
 fn missing() -> Status {
-    refusal::not_found("there is no such node, login or invite: `tenure access who` lists them")
+    refusal::not_found("there is no such node, login or join token: `tenure access who` lists them")
 }
 
 fn role(text: &str) -> Result<AccessRole, Status> {

@@ -60,7 +60,7 @@ impl Service {
             )
             .await?;
         let identity = reader.read(|state| state.access().redeemed(&invite, &key.key).cloned());
-        let identity = identity.ok_or_else(|| refuse(Denied::InviteUsed))?;
+        let identity = identity.ok_or_else(|| refuse(Denied::JoinTokenUsed))?;
         self.issue(&signer, &identity.principal, &public, since)
     }
 
@@ -148,11 +148,11 @@ impl Service {
     }
 }
 
-/// Returns the author of the invite. Fails unless this key may use the invite.
+/// Returns the author of the join token. Fails unless this key may use the join token.
 fn inviter(state: &State, id: &Fingerprint, key: &KeyEntry) -> Result<Subject, Denied> {
     let invite = state.invite(id, key.since)?;
     if invite.uses == 0 && state.access().redeemed(id, &key.key).is_none() {
-        return Err(Denied::InviteUsed);
+        return Err(Denied::JoinTokenUsed);
     }
     Ok(state.subject(&invite.by))
 }

@@ -225,7 +225,7 @@ impl Upkeep {
         })
     }
 
-    /// As leader, makes each server that has joined by an invite a voter, once it runs.
+    /// As leader, makes each server that has joined by a join token a voter, once it runs.
     async fn add_servers(&self) {
         loop {
             sleep(ROUND).await;

@@ -1,4 +1,4 @@
-//! The list of identities and open invites.
+//! The list of identities and open join tokens.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The line that `tenure invite` prints and `tenure join` takes.
+//! The join token that `tenure invite` prints and `tenure join` takes.
 
 use std::io;
 
@@ -12,12 +12,12 @@ const START: &str = "tenure1-";
 /// The length of the checksum in bytes. The checksum detects a miscopied line before a server refuses it.
 const SUM: usize = 3;
 
-/// The content of an invite line. It is a secret, so it has no `Debug`.
+/// The content of a join token. It is a secret, so it has no `Debug`.
 #[derive(Clone, PartialEq, Eq)]
-pub struct InviteLine {
+pub struct JoinToken {
     /// The role of the new identity. It tells `tenure join` which files to write; the cluster does not ask for it.
     pub role: AccessRole,
-    /// Whether the invite names its node or login.
+    /// Whether the join token names its node or login.
     pub named: bool,
     /// The random bytes that the joining side presents to the cluster.
     pub secret: [u8; 16],
@@ -27,8 +27,8 @@ pub struct InviteLine {
     pub servers: Vec<Endpoint>,
 }
 
-impl InviteLine {
-    /// Creates an invite line with a new secret.
+impl JoinToken {
+    /// Creates a join token with a new secret.
     ///
     /// # Errors
     /// The system has no random numbers.
@@ -50,7 +50,7 @@ impl InviteLine {
         })
     }
 
-    /// The invite as one line of text, for `tenure join`.
+    /// The join token as one line of text, for `tenure join`.
     #[must_use]
     pub fn text(&self) -> String {
         let servers = tenure_core::wording::join(&self.servers, ",");
@@ -61,18 +61,18 @@ impl InviteLine {
         START.to_owned() + &BASE64_URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// Parses an invite line.
+    /// Parses a join token.
     ///
     /// # Errors
-    /// The text is not an invite, or was miscopied. The error does not quote the text.
+    /// The text is not a join token, or was miscopied. The error does not quote the text.
     pub fn parse(text: &str) -> io::Result<Self> {
         let Some(rest) = text.trim().strip_prefix(START) else {
             return Err(invalid(format!(
-                "an invite begins with {START}: `tenure invite` prints one"
+                "a join token begins with {START}: `tenure invite` prints one"
             )));
         };
         Self::decode(rest).ok_or_else(|| {
-            invalid("the invite was truncated or miscopied: copy the whole line again")
+            invalid("the join token was truncated or miscopied: copy the whole line again")
         })
     }
 
@@ -83,13 +83,13 @@ impl InviteLine {
         let (secret, rest) = rest.split_first_chunk()?;
         let (pin, servers) = rest.split_first_chunk()?;
         let servers = str::from_utf8(servers).ok()?.split(',').map(Endpoint::new);
-        let line = Self {
+        let token = Self {
             role: AccessRole::ALL.into_iter().find(|it| *it as u8 == *role)?,
             named: *named != 0,
             secret: *secret,
             pin: *pin,
             servers: servers.collect::<Result<_, _>>().ok()?,
         };
-        fingerprint(body).0.starts_with(sum).then_some(line)
+        fingerprint(body).0.starts_with(sum).then_some(token)
     }
 }
