@@ -100,7 +100,7 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
         .admin
         .enrol(AccessRole::Operator, "ada", &[])
         .await;
-    let options = Options::default().with_login(Some(ada.expect("a login")));
+    let options = Options::default().with_credentials(Some(ada.expect("a credentials file")));
     let apis = deployment.servers.apis.iter().map(ToString::to_string);
     let admin = tenure_client::Client::new(apis, options)
         .expect("a client")
@@ -121,7 +121,7 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
     let mut by_leader = history
         .iter()
         .filter(|it| it.actor.as_str() == "controller");
-    let is_named = by_leader.any(|it| it.reason.as_str() == "login ada from 127.0.0.1: the first");
+    let is_named = by_leader.any(|it| it.reason.as_str() == "user ada from 127.0.0.1: the first");
     assert!(is_named, "{history:?}");
 
     // The primary has no replica yet.
@@ -183,7 +183,7 @@ async fn a_node_that_leaves_hands_over_first() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
-    // The cluster is open. In a secure one, neither agent would have a login that fits.
+    // The cluster is open. In a secure one, neither agent would have a credentials file that fits.
     let mut deployment = Deployment::of(Plan {
         access: Access::Open,
         ..Plan::default()

@@ -34,7 +34,7 @@ async fn agent(place: &Path, servers: &Servers, node: usize) -> Handle {
         .admin
         .enrol_agent(&config, &services)
         .await
-        .expect("a login");
+        .expect("a credentials file");
     Launch::new(config.parse(&services))
         .start()
         .await

@@ -230,6 +230,6 @@ async fn a_topology_file_is_compared_and_applied() {
 async fn the_secure_cluster_serves_only_logins() {
     let mut dev = example().await;
     text(&dev, 3, &["primary", "redis-server"]);
-    dev.login = None;
-    assert!(text(&dev, 3, &["status"]).contains("it has no login"));
+    dev.credentials = None;
+    assert!(text(&dev, 3, &["status"]).contains("has no client certificate"));
 }

@@ -10,13 +10,13 @@ async fn passes(script: &str, options: Options) {
     let example = Example::start(options, Stores::Redis).await;
     let Example {
         mut deployment,
-        login,
+        credentials,
     } = example.expect("the example starts");
     let (dir, apis) = (
         &deployment.cluster.dir().to_owned(),
         deployment.cluster.apis(),
     );
-    let login = login.as_ref().map(tenure_client::Login::path);
+    let credentials = credentials.as_ref().map(tenure_client::Credentials::path);
     let mut keep_running = || {
         let pid = |process: &mut Process| {
             if process.check().is_err() {
@@ -30,7 +30,7 @@ async fn passes(script: &str, options: Options) {
             .iter_mut()
             .map(|it| &mut it.stores[0].process);
         let pids = json!({"server": servers, "store": stores.map(pid).collect::<Vec<_>>()});
-        let now = json!({"servers": apis, "login": login, "pids": pids});
+        let now = json!({"servers": apis, "credentials": credentials, "pids": pids});
         std::fs::write(dir.join("deployment.new"), now.to_string()).expect("a file");
         std::fs::rename(dir.join("deployment.new"), dir.join("deployment.json")).expect("a file");
     };

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use tenure_client::pledge::{self, PledgeListener};
-use tenure_client::{Client, Login, Options, OrderBook, Sessions};
+use tenure_client::{Client, Credentials, Options, OrderBook, Sessions};
 use tenure_core::agent::{Agent, AgentInput, PersistentState, Start};
 use tenure_core::{Automation, Endpoint, Incarnation, Member, Millis, ServiceName};
 use tokio::net::TcpListener;
@@ -40,11 +40,11 @@ pub(crate) struct Addresses {
     pub(crate) pledges: Option<SocketAddr>,
 }
 
-/// What outlives a reload. The proxies keep their connections, and with them the login that the agent renews.
+/// What outlives a reload. The proxies keep their connections, and with them the credentials file that the agent renews.
 #[derive(Default)]
 pub(crate) struct KeptAcrossReloads {
     pub(crate) counters: Vec<Arc<Counters>>,
-    pub(crate) started: OnceLock<(Option<Login>, Proxies)>,
+    pub(crate) started: OnceLock<(Option<Credentials>, Proxies)>,
 }
 
 /// The configuration, drivers and channels that an agent needs to start.
@@ -109,9 +109,9 @@ impl Startup {
             let proxies = Proxies::start(&self.config, &context.proxies, &client)?;
             self.lasting
                 .started
-                .get_or_init(|| (client.login().cloned(), proxies));
+                .get_or_init(|| (client.credentials().cloned(), proxies));
         }
-        tasks.spawn(client.access().keep_login());
+        tasks.spawn(client.access().keep_credentials());
         let questions = questions(&self.config, &client).await?;
         addresses.pledges = questions.as_ref().map(PledgeListener::address);
 
@@ -126,19 +126,19 @@ impl Startup {
     }
 
     fn client(&self) -> Result<Client, Error> {
-        let login = match self.lasting.started.get() {
-            Some((login, _)) => login.clone(),
-            None => join::login(&self.config)?,
+        let credentials = match self.lasting.started.get() {
+            Some((credentials, _)) => credentials.clone(),
+            None => join::credentials(&self.config)?,
         };
         let mut options = Options::default()
             .with_actor(format!("agent of {}", self.config.node))
-            .with_login(login);
+            .with_credentials(credentials);
         if self.config.services.iter().all(|it| it.driver == "peer") {
             options.keepalive = Options::KEEPALIVE_SLOW;
         }
         // The configuration may list only the servers that existed when the node joined.
         let learnt = options
-            .login
+            .credentials
             .as_ref()
             .map(|it| it.servers())
             .unwrap_or_default();
@@ -234,7 +234,7 @@ impl Startup {
                 proxies: context.proxies.clone(),
                 pledges,
             },
-            effect_runner: EffectRunner::new(effects).asking_as(client.login()),
+            effect_runner: EffectRunner::new(effects).asking_as(client.credentials()),
             told,
             questions,
             answers,
@@ -259,7 +259,7 @@ async fn questions(config: &AgentConfig, client: &Client) -> Result<Option<Pledg
         return Ok(None);
     };
     let address = pledge.listen;
-    let serving = pledge::serve_as(address, client.login()).await;
+    let serving = pledge::serve_as(address, client.credentials()).await;
     let questions = serving.map_err(|why| Error::Listen {
         key: "pledge.listen",
         address,

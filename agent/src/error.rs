@@ -15,8 +15,8 @@ pub enum Error {
     #[error(transparent)]
     State(#[from] StateError),
     /// The node's identity cannot be used.
-    #[error("the login of this node is {0}")]
-    Login(ClientError),
+    #[error("the credentials file of this node is {0}")]
+    Credentials(ClientError),
     /// The agent cannot listen at a configured address.
     #[error("{key} = \"{address}\": cannot listen there: {why}")]
     Listen {

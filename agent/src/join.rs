@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use tenure_client::member::{
     self, InstanceSpec, JoinError, NodeSpec, Registrar, RegistrationProblem,
 };
-use tenure_client::{Client, Error as ClientError, Login, SessionStates};
+use tenure_client::{Client, Credentials, Error as ClientError, SessionStates};
 use tenure_core::{InstanceRole, Member, Millis, access::Principal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -24,23 +24,23 @@ pub(crate) struct Membership {
     pub(crate) joined_now: bool,
 }
 
-/// The node's login. None in an open cluster: the configuration names no file, and the usual one does not exist.
-pub(crate) fn login(config: &AgentConfig) -> Result<Option<Login>, Error> {
-    let file = config.login_file();
-    if config.login.is_none() && !file.exists() {
+/// The node's credentials file. None in an open cluster: the configuration names no file, and the usual one does not exist.
+pub(crate) fn credentials(config: &AgentConfig) -> Result<Option<Credentials>, Error> {
+    let file = config.credentials_file();
+    if config.credentials.is_none() && !file.exists() {
         return Ok(None);
     }
-    let login = Login::load(&file).map_err(Error::Login)?;
-    let (who, cluster) = (login.principal(), login.cluster());
+    let credentials = Credentials::load(&file).map_err(Error::Credentials)?;
+    let (who, cluster) = (credentials.principal(), credentials.cluster());
     if !matches!(who, Principal::Node(_)) || cluster != config.cluster {
         let why = format!(
             "{} belongs to {who} of {cluster}, and not to a node of {}",
             file.display(),
             config.cluster
         );
-        return Err(Error::Login(ClientError::Invalid(why)));
+        return Err(Error::Credentials(ClientError::Invalid(why)));
     }
-    Ok(Some(login))
+    Ok(Some(credentials))
 }
 
 /// Returns the agent's identity.

@@ -63,7 +63,7 @@ impl Deployment {
         tenure: &Path,
         slow_heartbeat_ms: u64,
     ) -> Result<Self, Error> {
-        // Open, because the crowd has no logins.
+        // Open, because the crowd has no credentials files.
         let options = cluster::Options::default().open();
         let cluster = Cluster::start(options.measuring(tenure, launcher)).await?;
         let slow_heartbeat = Millis(slow_heartbeat_ms);

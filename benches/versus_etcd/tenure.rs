@@ -72,10 +72,13 @@ impl Cluster {
         let servers = testkit::cluster::Cluster::start(servers).await?;
         let tls = servers
             .admin()
-            .login()
+            .credentials()
             .map(|it| Tls::of(it.path()))
             .transpose();
-        let tls = tls.map_err(testkit::Error::file("read the login in", servers.dir()))?;
+        let tls = tls.map_err(testkit::Error::file(
+            "read the credentials file in",
+            servers.dir(),
+        ))?;
         let mut members = Vec::new();
         for api in servers.apis() {
             let address = format!("http://{api}");

@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use tenure_core::{Revision, ServerId, access::Principal};
-use tenure_proto::identity::{LoginFile, PrivateKey, Signer};
+use tenure_proto::identity::{CredentialsFile, PrivateKey, Signer};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::{PrivateKeyDer, pem::PemObject};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
@@ -21,9 +21,9 @@ use tonic::codegen::{Service, http::Uri};
 pub struct Tls(Arc<ClientConfig>);
 
 impl Tls {
-    /// Reads the key, the certificate and the authorities from a Tenure login file.
-    pub fn of(login: &Path) -> io::Result<Self> {
-        let file = LoginFile::read(login)?;
+    /// Reads the key, the certificate and the authorities from a Tenure credentials file.
+    pub fn of(credentials: &Path) -> io::Result<Self> {
+        let file = CredentialsFile::read(credentials)?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(file.authorities.into_iter().map(Into::into));
         let key =
@@ -44,7 +44,7 @@ impl Tls {
             key: PrivateKey::generate()?,
         };
         let (key, hosts) = (PrivateKey::generate()?, [Ipv4Addr::LOCALHOST.to_string()]);
-        let file = LoginFile {
+        let file = CredentialsFile {
             chain: vec![signer.issue(
                 &Principal::Server(ServerId(1)),
                 &key.public(),

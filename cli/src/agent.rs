@@ -64,7 +64,7 @@ pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, CommandError> {
     let config = load(&file).map_err(CommandError::invalid)?;
     if args.config.check {
         crate::output::remark(&format!(
-            "{}: keys and values are valid; the login and the data are read only at a start",
+            "{}: keys and values are valid; the credentials file and the data are read only at a start",
             file.display()
         ));
         return Ok(Exit::Ok);

@@ -12,13 +12,13 @@ use tenure_core::{Endpoint, NodeRef, Note, Period, Revision, Timestamp};
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Servers to contact first [default: those of the login, or else those of `tenure dev`]
+    /// Servers to contact first [default: those of the credentials file, or else those of `tenure dev`]
     #[arg(long, global = true, value_name = "HOST:PORT,..", env = "TENURE_SERVERS", value_delimiter = ',', value_parser = Endpoint::new)]
     pub server: Vec<Endpoint>,
 
     /// File with the identity for a secure cluster [default: the one that `tenure join` made here]
-    #[arg(long, global = true, value_name = "FILE", env = "TENURE_LOGIN")]
-    pub login: Option<PathBuf>,
+    #[arg(long, global = true, value_name = "FILE", env = "TENURE_CREDENTIALS")]
+    pub credentials: Option<PathBuf>,
 
     /// Print JSON for programs; errors are JSON too, on stderr
     #[arg(long, global = true)]

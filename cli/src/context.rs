@@ -58,7 +58,7 @@ impl Context {
                     .unwrap_or_default()
                     .to_string(),
             )
-            .with_login(reach.login()?))
+            .with_credentials(reach.credentials()?))
     }
 
     /// Connects to the cluster, once.
@@ -70,10 +70,10 @@ impl Context {
             let reach = Reach::find(&self.global).await?;
             match self.connect(&reach).await? {
                 Ok(client) => Ok((client, reach)),
-                Err(why @ Error::Unreachable { .. }) if reach.login.is_none() && self.global.server.is_empty() => {
+                Err(why @ Error::Unreachable { .. }) if reach.credentials.is_none() && self.global.server.is_empty() => {
                     Err(CommandError::from(why).and(&format!(
-                        "these are the addresses of `tenure dev`, because {} has no login: set TENURE_DIR, or give \
-                         --login or --server",
+                        "these are the addresses of `tenure dev`, because {} has no credentials file: set TENURE_DIR, or give \
+                         --credentials or --server",
                         Home::find().config.display()
                     )))
                 }
@@ -103,10 +103,10 @@ impl Context {
         })
     }
 
-    /// A server writes its login before it answers. A command that follows `tenure server &` would fail in between.
+    /// A server writes its credentials file before it answers. A command that follows `tenure server &` would fail in between.
     async fn connect(&self, reach: &Reach) -> Result<Result<Client, Error>, CommandError> {
-        let is_named = self.global.login.is_some() || !self.global.server.is_empty();
-        let is_own = reach.login.is_some() && !is_named;
+        let is_named = self.global.credentials.is_some() || !self.global.server.is_empty();
+        let is_own = reach.credentials.is_some() && !is_named;
         loop {
             let client = Client::connect(reach.servers.clone(), self.options(reach)?).await;
             let has_time = self.began.elapsed() + LOOK_EVERY < self.global.deadline();
@@ -156,7 +156,7 @@ impl Context {
         has_time
     }
 
-    /// Removes the client's registration, and renews a person's login if it is due.
+    /// Removes the client's registration, and renews a person's credentials file if it is due.
     pub async fn finish(&self) {
         let Some((client, reach)) = self.connected.get() else {
             return;
@@ -169,11 +169,13 @@ impl Context {
         };
         let options = options.with_deadline(TIDY_WITHIN);
         // After a failure the old key is still valid, and the next command tries again.
-        if reach.login == Some(Home::find().login())
+        if reach.credentials == Some(Home::find().credentials())
             && let Ok(client) = Client::new(reach.servers.clone(), options)
             && client.access().renew(false).await == Ok(true)
         {
-            output::remark("the key of your login was due for renewal and has been replaced");
+            output::remark(
+                "the key of your credentials file was due for renewal and has been replaced",
+            );
         }
     }
 }

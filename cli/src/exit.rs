@@ -105,8 +105,8 @@ impl From<ops::OpsError> for CommandError {
 
 impl From<Error> for CommandError {
     fn from(error: Error) -> Self {
-        // A monitoring check without a valid login cannot tell the cluster's health.
-        let has_no_login = matches!(
+        // A monitoring check without a valid credentials file cannot tell the cluster's health.
+        let has_no_credentials = matches!(
             error,
             Error::Refused {
                 reason: Refusal::UnknownCaller,
@@ -114,7 +114,7 @@ impl From<Error> for CommandError {
             }
         );
         let failure = Self::from(ops::OpsError::from(error));
-        if has_no_login {
+        if has_no_credentials {
             failure.with_exit(Exit::Unknown)
         } else {
             failure

@@ -1,14 +1,14 @@
-//! Where this machine keeps the files of Tenure, and which login a command uses.
+//! Where this machine keeps the files of Tenure, and which credentials file a command uses.
 
 use crate::{args::Global, exit::CommandError};
 use std::{os::unix::fs::MetadataExt, path::PathBuf, time::Duration};
-use tenure_client::Login;
+use tenure_client::Credentials;
 use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep};
 
 /// The directories that `init` and `join` write to.
 pub struct Home {
-    /// For `server.toml`, `agent.toml` and `login.pem`.
+    /// For `server.toml`, `agent.toml` and `credentials.pem`.
     pub config: PathBuf,
     /// For the data of the server and the state of the agent.
     pub data: PathBuf,
@@ -37,9 +37,9 @@ impl Home {
         }
     }
 
-    /// The login of a person.
-    pub fn login(&self) -> PathBuf {
-        self.config.join("login.pem")
+    /// The credentials file of a person.
+    pub fn credentials(&self) -> PathBuf {
+        self.config.join("credentials.pem")
     }
 
     /// The configuration of the server.
@@ -70,7 +70,7 @@ impl Home {
         rustix::process::geteuid().is_root() && self.owner().is_some_and(|it| it != 0)
     }
 
-    /// Gives what root has written to [`Self::owner`], so that the units can read it. A person's login stays private.
+    /// Gives what root has written to [`Self::owner`], so that the units can read it. A person's credentials file stays private.
     ///
     /// # Errors
     /// When `chown` fails; a retry is safe.
@@ -101,23 +101,25 @@ impl Home {
         }
     }
 
-    /// The person's login, or else the server's, or else the node's.
-    fn any_login(&self) -> Option<PathBuf> {
+    /// The person's credentials file, or else the server's, or else the node's.
+    fn any_credentials(&self) -> Option<PathBuf> {
         let there = |path: PathBuf| path.exists().then_some(path);
-        // The server's login may not exist before its first start. Name the file anyway, or a command would go to
+        // The server's credentials file may not exist before its first start. Name the file anyway, or a command would go to
         // `tenure dev`.
         let of_server = || {
             let config = tenure_server::ServerConfig::load(&self.server()).ok()?;
-            config.is_secure().then(|| config.login_file())
+            config.is_secure().then(|| config.credentials_file())
         };
         let of_node = || {
             there(
                 tenure_agent::AgentConfig::load(&self.agent())
                     .ok()?
-                    .login_file(),
+                    .credentials_file(),
             )
         };
-        there(self.login()).or_else(of_server).or_else(of_node)
+        there(self.credentials())
+            .or_else(of_server)
+            .or_else(of_node)
     }
 }
 
@@ -126,20 +128,23 @@ pub struct Reach {
     /// The servers to contact first.
     pub servers: Vec<String>,
     /// The file with the identity. None for an open cluster.
-    pub login: Option<PathBuf>,
+    pub credentials: Option<PathBuf>,
 }
 
 impl Reach {
-    /// The options that were given, completed by the login of this machine and that login's servers. A server writes
-    /// its login when it first starts, so this waits for that file.
+    /// The options that were given, completed by the credentials file of this machine and that credentials file's servers. A server writes
+    /// its credentials file when it first starts, so this waits for that file.
     ///
     /// # Errors
     /// When this machine's server has not started within the deadline.
     pub async fn find(global: &Global) -> Result<Self, CommandError> {
-        let login = global.login.clone().or_else(|| Home::find().any_login());
+        let credentials = global
+            .credentials
+            .clone()
+            .or_else(|| Home::find().any_credentials());
         let until = Instant::now() + global.deadline();
-        let is_own = global.login.is_none() && global.server.is_empty();
-        while let Some(path) = login.as_ref().filter(|it| is_own && !it.exists()) {
+        let is_own = global.credentials.is_none() && global.server.is_empty();
+        while let Some(path) = credentials.as_ref().filter(|it| is_own && !it.exists()) {
             if Instant::now() >= until {
                 return Err(CommandError::local(format!(
                     "the server of this machine has never run, so {} is missing: start `tenure server`",
@@ -153,15 +158,22 @@ impl Reach {
 
     /// As [`Self::find`], but this waits for nothing.
     pub fn known(global: &Global) -> Self {
-        let mut login = global.login.clone().or_else(|| Home::find().any_login());
-        // Ignore a damaged file here. A command that needs the login reports the error later.
-        let known = login.as_ref().and_then(|it| Login::load(it).ok());
+        let mut credentials = global
+            .credentials
+            .clone()
+            .or_else(|| Home::find().any_credentials());
+        // Ignore a damaged file here. A command that needs the credentials file reports the error later.
+        let known = credentials
+            .as_ref()
+            .and_then(|it| Credentials::load(it).ok());
         let known = known.map(|it| it.servers()).unwrap_or_default();
         // `--server` with an unknown loopback address means an open cluster, such as that of `tenure dev`.
         let is_other = |it: &Endpoint| it.as_str().starts_with("127.0.0.1:") && !known.contains(it);
-        if global.login.is_none() && !global.server.is_empty() && global.server.iter().all(is_other)
+        if global.credentials.is_none()
+            && !global.server.is_empty()
+            && global.server.iter().all(is_other)
         {
-            login = None;
+            credentials = None;
         }
         let servers = match [&global.server, &known]
             .into_iter()
@@ -170,15 +182,22 @@ impl Reach {
             Some(servers) => servers.iter().map(Endpoint::to_string).collect(),
             None => tenure_client::Client::DEV_SERVERS.map(str::to_owned).into(),
         };
-        Self { servers, login }
+        Self {
+            servers,
+            credentials,
+        }
     }
 
     /// Reads the identity.
     ///
     /// # Errors
     /// When the file is missing, damaged, or open to other users.
-    pub fn login(&self) -> Result<Option<Login>, CommandError> {
-        Ok(self.login.as_ref().map(Login::load).transpose()?)
+    pub fn credentials(&self) -> Result<Option<Credentials>, CommandError> {
+        Ok(self
+            .credentials
+            .as_ref()
+            .map(Credentials::load)
+            .transpose()?)
     }
 }
 

@@ -26,24 +26,24 @@ impl Client {
     /// The servers that `tenure dev` starts when its ports are free.
     pub const DEV_SERVERS: [&str; 3] = ["127.0.0.1:7410", "127.0.0.1:7420", "127.0.0.1:7430"];
 
-    /// Connects with the default options to the cluster that the environment names. `TENURE_LOGIN` is the path of a
-    /// login, which names its servers. `TENURE_SERVERS` is `HOST:PORT,..`. Without both, it connects to `tenure dev`.
+    /// Connects with the default options to the cluster that the environment names. `TENURE_CREDENTIALS` is the path of a
+    /// credentials file, which names its servers. `TENURE_SERVERS` is `HOST:PORT,..`. Without both, it connects to `tenure dev`.
     ///
     /// # Errors
-    /// As for [`Client::connect`]. [`Error::Invalid`] also when the login cannot be used.
+    /// As for [`Client::connect`]. [`Error::Invalid`] also when the credentials file cannot be used.
     pub async fn from_env() -> Result<Self, Error> {
         let options = Options::default();
         #[cfg(feature = "tls")]
-        let options = options.with_login(crate::Login::from_env()?);
-        let has_login = std::env::var_os("TENURE_LOGIN").is_some();
-        if has_login && !cfg!(feature = "tls") {
+        let options = options.with_credentials(crate::Credentials::from_env()?);
+        let has_credentials = std::env::var_os("TENURE_CREDENTIALS").is_some();
+        if has_credentials && !cfg!(feature = "tls") {
             return Err(Error::Invalid(
-                "TENURE_LOGIN is set: build tenure-client with its feature `tls`".to_owned(),
+                "TENURE_CREDENTIALS is set: build tenure-client with its feature `tls`".to_owned(),
             ));
         }
         let servers = match std::env::var("TENURE_SERVERS") {
             Ok(named) => named.split(',').map(str::to_owned).collect(),
-            Err(_) if has_login => Vec::new(),
+            Err(_) if has_credentials => Vec::new(),
             Err(_) => Self::DEV_SERVERS.map(str::to_owned).into(),
         };
         Self::connect(servers, options).await
@@ -51,7 +51,7 @@ impl Client {
 
     /// Connects to a cluster. `endpoints` (`HOST:PORT`) names one or more of its servers; the client learns
     /// the others from them. Name several, so that the program can start while one server is down. Without
-    /// any, the client takes those of its login.
+    /// any, the client takes those of its credentials file.
     ///
     /// # Errors
     /// [`Error::Invalid`] when there is no endpoint, or when an endpoint or an option is invalid.
@@ -79,10 +79,10 @@ impl Client {
         let parsed = parsed?;
         #[cfg(feature = "tls")]
         let parsed = options
-            .login
+            .credentials
             .as_ref()
             .filter(|_| parsed.is_empty())
-            .map_or(parsed, crate::Login::servers);
+            .map_or(parsed, crate::Credentials::servers);
         if parsed.is_empty() {
             return Err(Error::Invalid(
                 "name at least one endpoint, HOST:PORT".to_owned(),
@@ -103,7 +103,7 @@ impl Client {
     }
 
     /// Begins to describe this program as the node of this name. No other process may use the name. In a secure
-    /// cluster, the client needs that node's login.
+    /// cluster, the client needs that node's credentials file.
     pub fn node(&self, name: &str) -> crate::NodeBuilder {
         crate::NodeBuilder::new(self.clone(), name)
     }
@@ -133,8 +133,8 @@ impl Client {
     /// The identity of this client. None in an open cluster.
     #[must_use]
     #[cfg(feature = "tls")]
-    pub fn login(&self) -> Option<&crate::Login> {
-        self.shared.options.login.as_ref()
+    pub fn credentials(&self) -> Option<&crate::Credentials> {
+        self.shared.options.credentials.as_ref()
     }
 
     /// Invites, renews and revokes identities.

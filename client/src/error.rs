@@ -42,7 +42,7 @@ pub enum Refusal {
     Membership,
     /// The caller's role or services do not allow the call.
     NotAllowed,
-    /// The caller has no login, or its login or join token is not valid.
+    /// The caller has no credentials file, or its user or join token is not valid.
     UnknownCaller,
     /// The leader has lost its quorum.
     NoQuorum,

@@ -26,12 +26,12 @@ mod client;
 #[doc(hidden)]
 pub mod clock;
 pub mod copies;
+#[cfg(feature = "tls")]
+mod credentials;
 mod discovery;
 mod error;
 mod follow;
 mod holder;
-#[cfg(feature = "tls")]
-mod login;
 #[doc(hidden)]
 #[expect(
     clippy::exhaustive_enums,
@@ -58,12 +58,12 @@ pub use admin::{
 pub use balance::{Balance, BalanceOptions, Picked};
 pub use client::Client;
 pub use copies::Copies;
+#[cfg(feature = "tls")]
+pub use credentials::Credentials;
 pub use discovery::{Consistency, Discovery, Header, Listed, Resolved};
 pub use error::{Error, Held, Refusal, ServerAddress};
 pub use follow::{Primacy, Primary, PrimaryWatcher};
 pub use holder::{Holder, HolderError, HolderOptions, Order};
-#[cfg(feature = "tls")]
-pub use login::Login;
 pub use node::{Facts, Goal, Lease, Mode, Node, NodeBuilder, NodeError, Role, Store, Validity};
 pub use options::Options;
 pub use tenure_core::{

@@ -33,7 +33,7 @@ pub struct Options {
     pub actor: String,
     /// The identity for a secure cluster. With None the client uses no TLS. Default: None.
     #[cfg(feature = "tls")]
-    pub login: Option<crate::Login>,
+    pub credentials: Option<crate::Credentials>,
     /// The start of the user agent of each request: printable ASCII without spaces. Default: None.
     pub user_agent: Option<String>,
 }
@@ -51,7 +51,7 @@ impl Default for Options {
             spread_reads: false,
             actor: String::new(),
             #[cfg(feature = "tls")]
-            login: None,
+            credentials: None,
             user_agent: None,
         }
     }
@@ -105,4 +105,4 @@ setters!(Options {
 });
 
 #[cfg(feature = "tls")]
-setters!(Options { with_login => login: Option<crate::Login> });
+setters!(Options { with_credentials => credentials: Option<crate::Credentials> });

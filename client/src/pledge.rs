@@ -21,7 +21,7 @@ use tonic::{
 };
 #[cfg(feature = "tls")]
 use {
-    crate::Login,
+    crate::Credentials,
     tenure_core::access::Principal,
     tenure_proto::identity::Presented,
     tenure_proto::net::{Acceptor, Admission, Connections, Remote},
@@ -80,20 +80,23 @@ pub async fn serve(listen: SocketAddr) -> io::Result<PledgeListener> {
 #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
 pub(crate) async fn serve_for(listen: SocketAddr, client: &Client) -> io::Result<PledgeListener> {
     #[cfg(feature = "tls")]
-    return serve_as(listen, client.login()).await;
+    return serve_as(listen, client.credentials()).await;
     #[cfg(not(feature = "tls"))]
     serve(listen).await
 }
 
-/// Like [`serve`]. With a login, only other nodes of the cluster may ask, and each only for itself. The listener checks
+/// Like [`serve`]. With a credentials file, only other nodes of the cluster may ask, and each only for itself. The listener checks
 /// only the authority's signature, because pledges must work while no server answers.
 ///
 /// # Errors
 /// As for [`serve`].
 #[cfg(feature = "tls")]
-pub async fn serve_as(listen: SocketAddr, login: Option<&Login>) -> io::Result<PledgeListener> {
-    let acceptor = login.map(|login| Acceptor {
-        credentials: login.credentials().clone(),
+pub async fn serve_as(
+    listen: SocketAddr,
+    credentials: Option<&Credentials>,
+) -> io::Result<PledgeListener> {
+    let acceptor = credentials.map(|credentials| Acceptor {
+        tls_identity: credentials.tls_identity().clone(),
         connections: Connections::new(STRANGERS_MAX, PER_AGENT_MAX),
         admit: Box::new(|remote| match remote.presented().and_then(node_of) {
             Some(_) => Admission::Known,
@@ -137,7 +140,7 @@ async fn serve_through(
 fn node_of(other: &Presented) -> Option<NodeId> {
     match other.principal {
         Principal::Node(id) => other.vouched.then_some(id),
-        Principal::Server(_) | Principal::Login(_) => None,
+        Principal::Server(_) | Principal::User(_) => None,
     }
 }
 
@@ -193,7 +196,7 @@ impl Pledge for PledgeHandler {
 pub struct PledgeSender {
     connections: Mutex<BTreeMap<Endpoint, (NodeId, Channel)>>,
     #[cfg(feature = "tls")]
-    login: Option<Login>,
+    credentials: Option<Credentials>,
 }
 
 impl PledgeSender {
@@ -203,12 +206,12 @@ impl PledgeSender {
         Self::default()
     }
 
-    /// Creates a sender that presents its login, and verifies that the right node answers.
+    /// Creates a sender that presents its credentials file, and verifies that the right node answers.
     #[must_use]
     #[cfg(feature = "tls")]
-    pub fn with_login(login: Option<Login>) -> Self {
+    pub fn with_credentials(credentials: Option<Credentials>) -> Self {
         Self {
-            login,
+            credentials,
             ..Self::default()
         }
     }
@@ -218,7 +221,7 @@ impl PledgeSender {
         Self {
             connections: Mutex::default(),
             #[cfg(feature = "tls")]
-            login: client.login().cloned(),
+            credentials: client.credentials().cloned(),
         }
     }
 
@@ -284,9 +287,9 @@ impl PledgeSender {
                 .ok_or_else(|| format!("the agent that answers is not node {node}"))
         });
         let security = self
-            .login
+            .credentials
             .as_ref()
-            .map(|it| Security::Mutual(it.credentials().clone(), expect));
+            .map(|it| Security::Mutual(it.tls_identity().clone(), expect));
         security.unwrap_or_default()
     }
 

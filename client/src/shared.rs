@@ -41,9 +41,9 @@ impl Shared {
         #[cfg(not(feature = "tls"))]
         let security = Some(Security::Plain);
         #[cfg(feature = "tls")]
-        let security = options.login.as_ref().map(|login| {
-            login.follow_file();
-            login.credentials().to_servers()
+        let security = options.credentials.as_ref().map(|credentials| {
+            credentials.follow_file();
+            credentials.tls_identity().to_servers()
         });
         Self::secured(endpoints, options, security.unwrap_or_default())
     }

@@ -409,7 +409,7 @@ pub struct Envelope {
     #[n(0)] pub request: Option<RequestId>,
     /// The caller's name and address, for the history.
     #[n(1)] pub actor: Note,
-    /// The proposer's wall clock: for the history, and for the expiry of join tokens and logins.
+    /// The proposer's wall clock: for the history, and for the expiry of join tokens and users.
     #[n(2)] pub stamp: Timestamp,
     /// The change that the entry asks for.
     #[n(3)] pub command: Command,

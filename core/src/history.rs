@@ -1,8 +1,8 @@
 //! History: a bounded list of what was changed, when, and by whom.
 
 use crate::{
-    Cause, Endpoint, Epoch, Lifecycle, LoginName, NodeRef, Note, PinKind, Revision, ServerId,
-    ServiceName, Subject, Timestamp, access::AccessRole, wording::Unknown,
+    Cause, Endpoint, Epoch, Lifecycle, NodeRef, Note, PinKind, Revision, ServerId, ServiceName,
+    Subject, Timestamp, UserName, access::AccessRole, wording::Unknown,
 };
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
@@ -73,14 +73,14 @@ pub enum HistoryEvent {
     /// An operator entered what the disks have of this many items into a ledger.
     #[n(26)] Accepted { #[n(0)] service: ServiceName, #[n(1)] items: u64, #[n(2)] first: Note },
     /// An admin made a join token.
-    #[n(15)] Invited { #[n(0)] role: AccessRole, #[n(1)] name: Option<LoginName>, #[n(2)] uses: u32 },
-    /// A server, node or login got its identity.
+    #[n(15)] Invited { #[n(0)] role: AccessRole, #[n(1)] name: Option<UserName>, #[n(2)] uses: u32 },
+    /// A server, node or user got its identity.
     #[n(16)] Enrolled(#[n(0)] Subject),
     /// An admin revoked an identity or a join token.
     #[n(17)] Revoked(#[n(0)] Subject),
     /// An admin changed the rights of an identity. The values are its new role and its first few services.
     #[n(18)] RightsSet { #[n(0)] of: Subject, #[n(1)] role: AccessRole, #[n(2)] services: Vec<ServiceName> },
-    /// A node or login replaced its key.
+    /// A node or user replaced its key.
     #[n(19)] KeyRenewed(#[n(0)] Subject),
     /// An admin retired the old authorities.
     #[n(20)] RotationFinished,
@@ -92,7 +92,7 @@ pub enum HistoryEvent {
     #[n(23)] EraBegun(#[n(0)] u64),
     /// The roll call of a service has found this primary.
     #[n(24)] Recovered { #[n(0)] service: ServiceName, #[n(1)] primary: Option<NodeRef>, #[n(2)] epoch: Epoch },
-    /// A node or login came with a key that is newer than the restored log.
+    /// A node or user came with a key that is newer than the restored log.
     #[n(25)] Readmitted(#[n(0)] Subject),
 }
 

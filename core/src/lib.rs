@@ -83,7 +83,7 @@ pub use instance::{Health, Instance, InstanceRole, Report};
 pub use instance_facts::{
     AgentFacts, BarrierKind, InstanceFacts, MemoryLimit, TestWrite, Unfit, Unmanaged,
 };
-pub use name::{HookName, LoginName, NameError, NodeName, ServiceName, Zone};
+pub use name::{HookName, NameError, NodeName, ServiceName, UserName, Zone};
 pub use node::{Lifecycle, NodeRecord, NodeRef};
 pub use orders::{
     CopyOrder, HolderStatus, OrderKind, OrderProgress, OrderReport, Source, StoredCopy,

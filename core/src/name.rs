@@ -127,8 +127,8 @@ name!(
     ServiceName
 );
 name!(
-    /// Name of a person or program that has a login.
-    LoginName
+    /// Name of a person or program that has a user.
+    UserName
 );
 name!(
     /// A failure domain: a rack, a room, a power feed.

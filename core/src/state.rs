@@ -627,7 +627,7 @@ impl State {
         match of {
             Principal::Server(id) => Subject::Server(*id),
             Principal::Node(id) => Subject::Node(self.named(*id)),
-            Principal::Login(name) => Subject::Login(name.clone()),
+            Principal::User(name) => Subject::User(name.clone()),
         }
     }
 
@@ -660,7 +660,7 @@ impl State {
                 .get(id)
                 .is_some_and(|it| it.status == ServerStatus::Admitted),
             Principal::Node(id) => self.nodes.get(id).is_some_and(|it| it.is_present()),
-            Principal::Login(_) => true,
+            Principal::User(_) => true,
         };
         require(is_present, Denied::Removed)?;
         require(!identity.revoked, Denied::Revoked)?;

@@ -2,7 +2,7 @@
 
 use crate::wording::Unknown;
 use crate::{
-    ClientId, Epoch, LoginName, NodeId, NodeName, NodeRef, Scope, ServerId, ServiceName, State,
+    ClientId, Epoch, NodeId, NodeName, NodeRef, Scope, ServerId, ServiceName, State, UserName,
 };
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -72,7 +72,7 @@ pub enum Subject {
     /// The candidates that a promotion names.
     #[n(28)] Candidates,
     /// A person or a program.
-    #[n(29)] Login(#[n(0)] LoginName),
+    #[n(29)] User(#[n(0)] UserName),
     /// A join token.
     #[n(30)] Invite,
     /// The cluster's certificate authority.

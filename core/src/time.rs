@@ -21,7 +21,7 @@ impl fmt::Display for Millis {
 }
 
 /// Wall-clock milliseconds since 1970-01-01 UTC, as the leader that proposed an entry saw them.
-/// For people to read. `apply` compares them only for the expiry of join tokens and logins.
+/// For people to read. `apply` compares them only for the expiry of join tokens and users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[derive(Serialize, JsonSchema, Deserialize, Encode, Decode)]
 #[serde(transparent)]

@@ -298,7 +298,7 @@ impl Show<'_> {
             .args(words)
             .arg(self.deployment.service.as_str())
             .args(["--server", &self.deployment.servers().join(",")])
-            .env_remove("TENURE_LOGIN")
+            .env_remove("TENURE_CREDENTIALS")
             .kill_on_drop(true)
             .output();
         match ran.await {
@@ -325,7 +325,7 @@ impl Show<'_> {
              logs      {}\n\nTry these in a second terminal:",
             self.deployment.processes.directory().display()
         ));
-        // Without `--server`, a command would go to the real cluster if this machine has a login of one.
+        // Without `--server`, a command would go to the real cluster if this machine has a credentials file of one.
         let tenure = format!(
             "{} --server {api}",
             quoted(&self.deployment.tenure.to_string_lossy())

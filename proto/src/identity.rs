@@ -14,7 +14,7 @@ mod token;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 pub use certificate::Presented;
-pub use file::LoginFile;
+pub use file::CredentialsFile;
 pub use key::{PrivateKey, PublicKey, fingerprint};
 pub use sealed::{seal, unseal};
 pub use signer::Signer;

@@ -122,7 +122,7 @@ impl Access {
     ) -> Acceptor {
         let access = self.clone();
         Acceptor {
-            credentials: self.keyring.credentials.clone(),
+            tls_identity: self.keyring.tls_identity.clone(),
             connections: connections.clone(),
             admit: Box::new(move |remote| admit(&access, remote)),
         }
@@ -165,7 +165,7 @@ impl Access {
             lock(&access.seen).insert(id, who.key);
             Ok(())
         };
-        Security::Mutual(self.keyring.credentials.clone(), Arc::new(expect))
+        Security::Mutual(self.keyring.tls_identity.clone(), Arc::new(expect))
     }
 
     /// The addresses from which each identity is connected to the API.

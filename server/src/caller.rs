@@ -57,7 +57,7 @@ impl Caller {
             .map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.address())
     }
 
-    /// The caller's display name, such as "login ann". None for strangers, and in an open cluster.
+    /// The caller's display name, such as "user ann". None for strangers, and in an open cluster.
     pub(crate) fn name(&self) -> Option<&str> {
         self.name.get().map(String::as_str)
     }

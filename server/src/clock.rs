@@ -35,7 +35,7 @@ pub(crate) fn now() -> Moment {
     Moment(seconds.saturating_mul(1_000_000).saturating_add(micros))
 }
 
-/// The wall clock: for times that operators set, the expiry of join tokens and logins, key ages, and the history.
+/// The wall clock: for times that operators set, the expiry of join tokens and users, key ages, and the history.
 pub(crate) fn wall() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let millis = since.unwrap_or_default().as_millis();

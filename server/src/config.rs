@@ -198,7 +198,7 @@ impl ServerConfig {
     /// The file that shows that this server's keys have belonged to a cluster. None for an open server.
     pub(crate) fn formed_file(&self) -> Option<PathBuf> {
         self.is_secure()
-            .then(|| self.login_file().with_file_name("formed"))
+            .then(|| self.credentials_file().with_file_name("formed"))
     }
 
     /// Where the data is kept.

@@ -25,7 +25,7 @@ pub struct KeySource {
     pub passphrase: Option<String>,
     /// The file of keys in the data directory that is restored.
     pub file: Option<PathBuf>,
-    /// Whether to begin a new authority instead. Every node and login must then join again.
+    /// Whether to begin a new authority instead. Every node and user must then join again.
     pub is_new: bool,
 }
 
@@ -197,7 +197,7 @@ fn own_keys(config: &ServerConfig) -> io::Result<Vec<PrivateKey>> {
         .access
         .authority_file
         .clone()
-        .filter(|_| !config.login_file().exists());
+        .filter(|_| !config.credentials_file().exists());
     let file = given.or(Some(config.authority_keys_file()).filter(|it| it.exists()));
     file.map_or(Ok(Vec::new()), |it| PrivateKey::all_in(&secret::read(&it)?))
 }
@@ -222,7 +222,7 @@ fn find_keys(
     if keys.is_empty() {
         return Err(io::Error::other(
             "the authority's key is missing: put `access/authority.pem` of any old server into this server's data \
-             directory. If it is lost, give --new-authority; every node and login must then join again",
+             directory. If it is lost, give --new-authority; every node and user must then join again",
         ));
     }
     Ok(keys)

@@ -171,7 +171,7 @@ async fn a_backup_from_before_a_move_disturbs_no_client_and_old_servers_stop() {
         "no backup of Tenure",
         "give --passphrase-file",
         "the passphrase is wrong",
-        "login ann came with a key",
+        "user ann came with a key",
     ] {
         says(&screen, words);
     }

@@ -4,10 +4,10 @@ use std::fmt::{Debug, Display};
 use std::path::PathBuf;
 
 use tenure_client::access::{Enrolled, Invitation, JoinDetails, TokenOptions};
-use tenure_client::{Client, Consistency, Error, Login};
+use tenure_client::{Client, Consistency, Credentials, Error};
 use tenure_core::access::{AccessRole, Principal};
 use tenure_core::{NodeId, Policy, Revision, ServiceKind, ServiceName};
-use tenure_proto::identity::{LoginFile, PrivateKey, Signer};
+use tenure_proto::identity::{CredentialsFile, PrivateKey, Signer};
 use testkit::cluster::{Cluster, Options, Timing, binary};
 use testkit::deployment::{config::CLUSTER, operator};
 use testkit::wait::Wait;
@@ -20,30 +20,30 @@ pub async fn start(options: Options) -> Cluster {
 
 /// What the tests of access do to a cluster. Every failure panics, except that of `join`.
 pub trait Identities {
-    async fn enrol(&self, role: AccessRole, name: &str, services: &[&str]) -> Login;
+    async fn enrol(&self, role: AccessRole, name: &str, services: &[&str]) -> Credentials;
     async fn invite(&self, terms: TokenOptions) -> String;
     async fn join(&self, line: &str, place: JoinDetails, file: &str) -> Result<Enrolled, Error>;
-    /// Joins a server that never runs, and returns its login.
-    async fn enrol_server(&self) -> Login;
+    /// Joins a server that never runs, and returns its credentials file.
+    async fn enrol_server(&self) -> Credentials;
     async fn add_service(&self, name: &str, kind: ServiceKind);
-    /// The file of a login.
+    /// The file of a credentials file.
     fn file(&self, name: &str) -> PathBuf;
     /// The cluster's first authority, as stolen by a thief.
     fn authority(&self) -> Signer;
     /// A certificate for a new key that the state does not have. Its owner trusts the real servers.
-    fn forge(&self, by: &Signer, name: &str) -> Login;
-    /// Copies a login file, as a thief would.
-    fn copy(&self, login: &Login, name: &str) -> Login;
+    fn forge(&self, by: &Signer, name: &str) -> Credentials;
+    /// Copies a credentials file, as a thief would.
+    fn copy(&self, credentials: &Credentials, name: &str) -> Credentials;
 }
 
 impl Identities for Cluster {
     fn file(&self, name: &str) -> PathBuf {
-        self.admin().login_file(name)
+        self.admin().credentials_file(name)
     }
 
-    async fn enrol(&self, role: AccessRole, name: &str, services: &[&str]) -> Login {
-        let login = self.admin().enrol(role, name, services).await;
-        login.expect("it joins")
+    async fn enrol(&self, role: AccessRole, name: &str, services: &[&str]) -> Credentials {
+        let credentials = self.admin().enrol(role, name, services).await;
+        credentials.expect("it joins")
     }
 
     async fn invite(&self, terms: TokenOptions) -> String {
@@ -60,7 +60,7 @@ impl Identities for Cluster {
             .await
     }
 
-    async fn enrol_server(&self) -> Login {
+    async fn enrol_server(&self) -> Credentials {
         let line = self.invite(TokenOptions::new(AccessRole::Server, "")).await;
         let place = JoinDetails::Server {
             raft: endpoint("127.0.0.1:1"),
@@ -69,7 +69,7 @@ impl Identities for Cluster {
         self.join(&line, place, "server")
             .await
             .expect("it joins")
-            .login
+            .credentials
     }
 
     async fn add_service(&self, name: &str, kind: ServiceKind) {
@@ -92,7 +92,7 @@ impl Identities for Cluster {
         }
     }
 
-    fn forge(&self, by: &Signer, name: &str) -> Login {
+    fn forge(&self, by: &Signer, name: &str) -> Credentials {
         let (key, who) = (
             PrivateKey::generate().expect("a key"),
             Principal::parse(name).expect("a name"),
@@ -103,16 +103,22 @@ impl Identities for Cluster {
                 .expect("a certificate"),
             by.authority(None).expect("an authority").certificate,
         ];
-        let real = LoginFile::read(self.client().login().expect("a login").path()).expect("a file");
-        LoginFile { key, chain, ..real }
+        let real = CredentialsFile::read(
+            self.client()
+                .credentials()
+                .expect("a credentials file")
+                .path(),
+        )
+        .expect("a file");
+        CredentialsFile { key, chain, ..real }
             .write(&path)
             .expect("written");
-        Login::load(path).expect("a login")
+        Credentials::load(path).expect("a credentials file")
     }
 
-    fn copy(&self, login: &Login, name: &str) -> Login {
-        std::fs::copy(login.path(), self.file(name)).expect("a copy");
-        Login::load(self.file(name)).expect("a login")
+    fn copy(&self, credentials: &Credentials, name: &str) -> Credentials {
+        std::fs::copy(credentials.path(), self.file(name)).expect("a copy");
+        Credentials::load(self.file(name)).expect("a credentials file")
     }
 }
 
@@ -128,12 +134,14 @@ pub fn other_authority() -> Signer {
 }
 
 /// Client options with long timeouts.
-pub fn patient(login: Option<Login>) -> tenure_client::Options {
-    Timing::Relaxed.client_options().with_login(login)
+pub fn patient(credentials: Option<Credentials>) -> tenure_client::Options {
+    Timing::Relaxed
+        .client_options()
+        .with_credentials(credentials)
 }
 
-pub fn client(login: &Login) -> Client {
-    Client::new([], patient(Some(login.clone()))).expect("a client")
+pub fn client(credentials: &Credentials) -> Client {
+    Client::new([], patient(Some(credentials.clone()))).expect("a client")
 }
 
 pub fn service(name: &str) -> ServiceName {
@@ -144,9 +152,9 @@ pub fn endpoint(at: impl Display) -> tenure_core::Endpoint {
     tenure_core::Endpoint::new(&at.to_string()).expect("an address")
 }
 
-pub fn node_of(login: &Login) -> NodeId {
-    let Principal::Node(id) = login.principal() else {
-        panic!("{login:?} is no node")
+pub fn node_of(credentials: &Credentials) -> NodeId {
+    let Principal::Node(id) = credentials.principal() else {
+        panic!("{credentials:?} is no node")
     };
     id
 }

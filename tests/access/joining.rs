@@ -4,9 +4,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use tenure_client::access::{Invitation, JoinDetails, TokenOptions};
-use tenure_client::{Client, Consistency, Login, Target};
+use tenure_client::{Client, Consistency, Credentials, Target};
 use tenure_core::access::AccessRole;
-use tenure_proto::identity::{JoinToken, LoginFile};
+use tenure_proto::identity::{CredentialsFile, JoinToken};
 use tenure_proto::secret;
 use testkit::cluster::Options;
 
@@ -73,12 +73,12 @@ async fn an_invite_admits_one_key() {
     )
     .await
     .expect("it joins")
-    .login;
+    .credentials;
     refused(client(&ann).access().who().await, "it has the role reader");
     refused(join(&line, "thief").await, "another key has used it");
 
     // The answer was lost, or the process died before it wrote the file.
-    let key = LoginFile::read(ann.path()).expect("a file").key;
+    let key = CredentialsFile::read(ann.path()).expect("a file").key;
     secret::write(
         &secret::beside(&cluster.file("again"), "key"),
         key.pem().as_bytes(),
@@ -87,7 +87,7 @@ async fn an_invite_admits_one_key() {
     let again = join(&line, "again")
         .await
         .expect("the same key is answered again")
-        .login;
+        .credentials;
     findings(&client(&again)).await.expect("a status");
 }
 
@@ -107,13 +107,13 @@ async fn an_expired_invite_admits_no_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_renewal_that_fails_or_is_cut_off_locks_nobody_out() {
     let cluster = start(Options::servers(1)).await;
-    let login = cluster.enrol(AccessRole::Node, "db-1", &[]).await;
-    let (path, old) = (login.path(), cluster.copy(&login, "old"));
-    let restarted = || client(&Login::load(path).expect("a login"));
+    let credentials = cluster.enrol(AccessRole::Node, "db-1", &[]).await;
+    let (path, old) = (credentials.path(), cluster.copy(&credentials, "old"));
+    let restarted = || client(&Credentials::load(path).expect("a credentials file"));
     let chmod =
         |mode| std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).expect("a mode");
     chmod(0o644);
-    refused(Login::load(path), "chmod 600");
+    refused(Credentials::load(path), "chmod 600");
     chmod(0o400);
     refused(restarted().access().renew(true).await, "read-only");
     chmod(0o600);
@@ -150,7 +150,7 @@ async fn a_server_that_has_missed_a_key_still_serves_its_reads() {
         .join(&line, JoinDetails::Invited, "ann")
         .await
         .expect("it joins")
-        .login;
+        .credentials;
     (0..2).for_each(|at| cluster.kill(at).expect("killed"));
     cluster.launch(2).expect("started");
 

@@ -161,7 +161,7 @@ async fn the_first_deployment_fails_over() {
     )
     .await;
     says(&screen, "\nhello\n");
-    says(&screen, "login ann from 127.");
+    says(&screen, "user ann from 127.");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use futures::stream;
-use tenure_client::Login;
+use tenure_client::Credentials;
 use tenure_core::NodeId;
 use tenure_proto::net::Security;
 use tenure_proto::v1;
@@ -14,8 +14,8 @@ pub fn channel(to: impl std::fmt::Display, security: &Security) -> Channel {
     security.connect_lazy(&Endpoint::from_shared(format!("http://{to}")).expect("an address"))
 }
 
-pub fn security(login: &Login) -> Security {
-    testkit::cluster::admin::security_of(login).expect("a login")
+pub fn security(credentials: &Credentials) -> Security {
+    testkit::cluster::admin::security_of(credentials).expect("a credentials file")
 }
 
 /// Sends messages, and returns the first answer.

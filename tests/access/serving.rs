@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use prost::Message;
-use tenure_client::{Consistency, Login};
+use tenure_client::{Consistency, Credentials};
 use tenure_core::Epoch;
 use tenure_proto::net::Security;
 use tenure_proto::v1;
@@ -25,8 +25,9 @@ async fn deployment(options: Options) -> Deployment<Redis> {
     deployment
 }
 
-fn login_of(cluster: &Cluster, agent: usize) -> Login {
-    Login::load(cluster.file(&format!("agent-{agent}/login"))).expect("a login")
+fn credentials_of(cluster: &Cluster, agent: usize) -> Credentials {
+    Credentials::load(cluster.file(&format!("agent-{agent}/credentials")))
+        .expect("a credentials file")
 }
 
 /// Forges a report that the primary's process has exited. The leader would accept that as proof of a fence.
@@ -46,17 +47,17 @@ async fn forge_exit(cluster: &Cluster) {
         kind: Some(v1::member_message::Kind::Heartbeat(beat)),
     };
     let messages = vec![
-        raw::hello(node_of(&login_of(cluster, 1))).encode_to_vec(),
+        raw::hello(node_of(&credentials_of(cluster, 1))).encode_to_vec(),
         beat.encode_to_vec(),
     ];
     for (forger, why) in [
-        (Security::Plain, "it has no login"),
+        (Security::Plain, "has no client certificate"),
         (
-            raw::security(&login_of(cluster, 2)),
+            raw::security(&credentials_of(cluster, 2)),
             "only speak for itself",
         ),
         (
-            raw::security(cluster.client().login().expect("a login")),
+            raw::security(cluster.client().credentials().expect("a credentials file")),
             "only speak for itself",
         ),
     ] {
@@ -77,7 +78,7 @@ async fn forge_exit(cluster: &Cluster) {
 async fn rotate(cluster: &Cluster) {
     let (access, old) = (
         cluster.client().access(),
-        login_of(cluster, 1).authorities_pem(),
+        credentials_of(cluster, 1).authorities_pem(),
     );
     access.rotate_authority().await.expect("rotated");
     says(
@@ -95,7 +96,7 @@ async fn rotate(cluster: &Cluster) {
         .expect("finished");
     let forgotten = async || {
         (1..=3)
-            .all(|it| !login_of(cluster, it).authorities_pem().contains(&old))
+            .all(|it| !credentials_of(cluster, it).authorities_pem().contains(&old))
             .then_some(())
     };
     WAIT.eventually("the end of all trust in the old authority", forgotten)
@@ -113,8 +114,8 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
         deployment.service(),
     );
     let cluster = &deployment.cluster;
-    // This client shares its login file with an agent. So the agent's renewals replace the client's key too.
-    let reader = super::identities::client(&login_of(cluster, 3));
+    // This client shares its credentials file with an agent. So the agent's renewals replace the client's key too.
+    let reader = super::identities::client(&credentials_of(cluster, 3));
     let load = async {
         let mut rounds = 0;
         while !is_over.get() {
@@ -218,7 +219,7 @@ async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs redis-server"]
-async fn an_agent_finds_the_servers_of_its_login_when_those_in_its_file_are_gone() {
+async fn an_agent_finds_the_servers_of_its_credentials_when_those_in_its_file_are_gone() {
     let cluster = start(Options::servers(1)).await;
     let config = AgentFile {
         servers: vec!["127.0.0.1:1".to_owned()],

@@ -12,8 +12,12 @@ use crate::calls::{add, opened, resolve};
 async fn each_call_on_a_stream_is_judged_by_itself() {
     let cluster = start(Options::servers(1)).await;
     let stream_of = async |role, name| {
-        let login = cluster.enrol(role, name, &[]).await;
-        opened(raw::channel(cluster.apis()[0], &raw::security(&login))).await
+        let credentials = cluster.enrol(role, name, &[]).await;
+        opened(raw::channel(
+            cluster.apis()[0],
+            &raw::security(&credentials),
+        ))
+        .await
     };
     let reader = stream_of(AccessRole::Reader, "ann").await;
     let admin = stream_of(AccessRole::Admin, "bob").await;
@@ -28,7 +32,7 @@ async fn each_call_on_a_stream_is_judged_by_itself() {
     cluster
         .client()
         .access()
-        .revoke("login/ann", false)
+        .revoke("user/ann", false)
         .await
         .expect("revoked");
     reader.resolve(resolve("web")).await.expect_err("revoked");

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use prost::Message;
 use tenure_client::access::{JoinDetails, TokenOptions};
-use tenure_client::{Consistency, Login, pledge};
+use tenure_client::{Consistency, Credentials, pledge};
 use tenure_core::access::AccessRole;
 use tenure_core::{
     Command, Epoch, Filter, Incarnation, Member, Millis, NodeId, Note, PledgeRequest, Record,
     ServerId,
 };
-use tenure_proto::identity::{JoinToken, LoginFile, Signer};
+use tenure_proto::identity::{CredentialsFile, JoinToken, Signer};
 use tenure_proto::net::{Security, TlsIdentity};
 use tenure_proto::{raft, v1};
 use testkit::cluster::{Cluster, Options};
@@ -145,8 +145,8 @@ fn request(method: &str) -> Vec<u8> {
     }
 }
 
-async fn removed_node(cluster: &Cluster) -> Login {
-    let login = cluster.enrol(AccessRole::Node, "gone", &["blobs"]).await;
+async fn removed_node(cluster: &Cluster) -> Credentials {
+    let credentials = cluster.enrol(AccessRole::Node, "gone", &["blobs"]).await;
     let listed = cluster
         .client()
         .discovery()
@@ -169,10 +169,10 @@ async fn removed_node(cluster: &Cluster) -> Login {
                 .expect("removed");
         }
     }
-    login
+    credentials
 }
 
-async fn identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
+async fn identities(cluster: &Cluster) -> Vec<(&'static str, Credentials)> {
     let retired = cluster.copy(&cluster.enrol_server().await, "retired");
     cluster
         .client()
@@ -184,7 +184,7 @@ async fn identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
     cluster
         .client()
         .access()
-        .revoke("login/revoked", false)
+        .revoke("user/revoked", false)
         .await
         .expect("revoked");
     let short =
@@ -227,7 +227,7 @@ async fn identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
         ),
         ("server", cluster.enrol_server().await),
         ("revoked admin", revoked),
-        ("ended admin", ended.expect("it joins").login),
+        ("ended admin", ended.expect("it joins").credentials),
         ("replaced key of the admin", replaced),
         ("removed node", removed_node(cluster).await),
         ("removed server", retired),
@@ -236,7 +236,7 @@ async fn identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
     all
 }
 
-fn forged_identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
+fn forged_identities(cluster: &Cluster) -> Vec<(&'static str, Credentials)> {
     let elsewhere = Signer {
         cluster: "other".to_owned(),
         ..cluster.authority()
@@ -244,7 +244,7 @@ fn forged_identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
     vec![
         (
             "admin of another authority",
-            cluster.forge(&other_authority(), "login/admin"),
+            cluster.forge(&other_authority(), "user/admin"),
         ),
         (
             "node of another authority",
@@ -260,7 +260,7 @@ fn forged_identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
         ),
         (
             "admin, forged with the authority's key",
-            cluster.forge(&cluster.authority(), "login/admin"),
+            cluster.forge(&cluster.authority(), "user/admin"),
         ),
         (
             "server, forged with the authority's key",
@@ -269,11 +269,11 @@ fn forged_identities(cluster: &Cluster) -> Vec<(&'static str, Login)> {
     ]
 }
 
-/// TLS settings that present this login but do not verify the server, as an attacker would.
-fn unverifying(login: &Login) -> Security {
-    let credentials = LoginFile::read(login.path()).and_then(TlsIdentity::new);
+/// TLS settings that present this credentials file but do not verify the server, as an attacker would.
+fn unverifying(credentials: &Credentials) -> Security {
+    let tls_identity = CredentialsFile::read(credentials.path()).and_then(TlsIdentity::new);
     Security::Mutual(
-        credentials.expect("a login"),
+        tls_identity.expect("a credentials file"),
         std::sync::Arc::new(|_| Ok(())),
     )
 }
@@ -316,9 +316,9 @@ async fn every_call_with_every_identity() {
     callers.extend(
         logins
             .iter()
-            .map(|(name, login)| (*name, unverifying(login))),
+            .map(|(name, credentials)| (*name, unverifying(credentials))),
     );
-    let agent = Login::load(cluster.file("other")).expect("a login");
+    let agent = Credentials::load(cluster.file("other")).expect("a credentials file");
     let mut questions = pledge::serve_as(([127, 0, 0, 1], 0).into(), Some(&agent))
         .await
         .expect("a port");

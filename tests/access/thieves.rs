@@ -3,11 +3,11 @@
 use prost::Message;
 use tenure_client::access::TokenOptions;
 use tenure_client::pledge::{self, PledgeSender};
-use tenure_client::{Consistency, FailoverOptions, Login};
+use tenure_client::{Consistency, Credentials, FailoverOptions};
 use tenure_core::access::AccessRole;
 use tenure_core::{Command, Filter, Incarnation, NodeId, Record, ServiceKind};
 use tenure_proto::raft;
-use testkit::cluster::{Cluster, Options, admin::server_login};
+use testkit::cluster::{Cluster, Options, admin::server_credentials};
 
 use super::identities::{
     Identities, WAIT, client, endpoint, findings, node_of, other_authority, refused, says, service,
@@ -114,26 +114,27 @@ async fn the_history_names_each_author(cluster: &Cluster) {
     );
     says(
         &history,
-        "login admin from 127.0.0.1: node web-1 was revoked",
+        "user admin from 127.0.0.1: node web-1 was revoked",
     );
     says(
         &history,
-        "of login admin, from 127.0.0.1: node web-1 got its identity",
+        "of user admin, from 127.0.0.1: node web-1 got its identity",
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copied_key_is_invalid_after_the_next_renewal_and_its_use_is_critical() {
     let cluster = start(Options::servers(1)).await;
-    let login = cluster.enrol(AccessRole::Operator, "ann", &[]).await;
-    let thief = client(&cluster.copy(&login, "copy"));
+    let credentials = cluster.enrol(AccessRole::Operator, "ann", &[]).await;
+    let thief = client(&cluster.copy(&credentials, "copy"));
     let mut watch = thief.watch(&Filter::default());
     watch.next().await.expect("the copy works");
-    let second_process = client(&Login::load(login.path()).expect("a login"));
+    let second_process =
+        client(&Credentials::load(credentials.path()).expect("a credentials file"));
     findings(&second_process).await.expect("a status");
 
-    assert_eq!(client(&login).access().renew(false).await, Ok(false));
-    assert_eq!(client(&login).access().renew(true).await, Ok(true));
+    assert_eq!(client(&credentials).access().renew(false).await, Ok(false));
+    assert_eq!(client(&credentials).access().renew(true).await, Ok(true));
     says(
         WAIT.eventually("the end of the watch", async || watch.next().await.err())
             .await,
@@ -143,7 +144,7 @@ async fn a_copied_key_is_invalid_after_the_next_renewal_and_its_use_is_critical(
         findings(&second_process)
             .await
             .expect("it has read the new key"),
-        "CRITICAL login ann: its replaced key was used",
+        "CRITICAL user ann: its replaced key was used",
     );
 }
 
@@ -155,7 +156,7 @@ async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
     let third = cluster.enrol(AccessRole::Node, "db-3", &[]).await;
     let false_replica = cluster.forge(&other_authority(), "node/2");
     let request = pledge_request(node_of(&replica), node_of(&primary));
-    let pledged = async |asker: Option<&Login>, asked: Option<&Login>| {
+    let pledged = async |asker: Option<&Credentials>, asked: Option<&Credentials>| {
         let mut questions = pledge::serve_as(([127, 0, 0, 1], 0).into(), asked)
             .await
             .expect("a port");
@@ -166,7 +167,7 @@ async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
             }
             questions.next().await
         });
-        PledgeSender::with_login(asker.cloned())
+        PledgeSender::with_credentials(asker.cloned())
             .ask(&at, &request, WAIT.bound)
             .await
     };
@@ -300,8 +301,8 @@ async fn an_impersonation_invents_no_method_and_sends_no_heartbeat() {
     let to = to
         .and_then(|it| it.user_agent("tenure-for/anonymous"))
         .expect("an address");
-    let server = server_login(cluster.dir()).await;
-    let server = raw::security(&server.expect("a login"));
+    let server = server_credentials(cluster.dir()).await;
+    let server = raw::security(&server.expect("a credentials file"));
     for (security, method, why) in [
         (
             &Default::default(),

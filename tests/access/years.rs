@@ -39,7 +39,7 @@ async fn machines_in_1970_and_2100_form_one_cluster() {
         WAIT.until(whom, join).await.expect("it joins");
     };
     let (ann, mut node) = (Machine::at(Y2100), Machine::at(60));
-    admit(&ann, "invite login ann --role admin").await;
+    admit(&ann, "invite user ann --role admin").await;
     ann.until("raft transfer --to 2", "server 2 leads").await;
     admit(&node, "invite node db-1").await;
     node.start("agent");
@@ -71,11 +71,11 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
     revoked.set_up(&format!("join {line} --name db-2"));
     ann.run(&format!(
         "join {}",
-        server.run("invite login ann --role reader")
+        server.run("invite user ann --role reader")
     ));
     guest.run(&format!(
         "join {}",
-        server.run("invite login guest --role reader --lasts 24h")
+        server.run("invite user guest --role reader --lasts 24h")
     ));
     guest.run("status");
     server.run("access revoke node db-2");
@@ -97,7 +97,7 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
     away.start("agent");
     ann.until("history", "node db-1 joined").await;
     ann.until("history", "node db-1 replaced its key").await;
-    ann.until("history", "login ann replaced its key").await;
+    ann.until("history", "user ann replaced its key").await;
     server.run("status");
     server.run("raft digest");
     says(

@@ -445,18 +445,18 @@ async fn refused_before_its_body(mut wire: Box<dyn Wire>, item: &str) -> String 
 async fn a_holder_reads_the_rest_of_a_request_that_it_has_refused() {
     let deployment = start(Wanted::THREE).await;
     let at = deployment.stores[0].port(FILES);
-    let without_login = tokio::net::TcpStream::connect(at)
+    let without_credentials = tokio::net::TcpStream::connect(at)
         .await
         .expect("it listens");
-    let said = refused_before_its_body(Box::new(without_login), "a").await;
+    let said = refused_before_its_body(Box::new(without_credentials), "a").await;
     assert_eq!(said.matches("HTTP/1.1 403").count(), 2, "{said}");
 
-    let with_login = deployment
+    let with_credentials = deployment
         .application
         .connect(at)
         .await
         .expect("it listens");
-    let said = refused_before_its_body(with_login, "a//b").await;
+    let said = refused_before_its_body(with_credentials, "a//b").await;
     assert!(
         said.starts_with("HTTP/1.1 400") && said.contains("HTTP/1.1 404"),
         "{said}"
@@ -473,8 +473,8 @@ async fn a_holder_serves_only_logins_with_the_right_to_its_items() {
         (AccessRole::Service, "other", &[]),
         (AccessRole::Reader, "reader", &[]),
     ] {
-        let login = deployment.cluster.admin().enrol(role, name, services).await;
-        login.expect("a login");
+        let credentials = deployment.cluster.admin().enrol(role, name, services).await;
+        credentials.expect("a credentials file");
     }
     let at = deployment.stores[0].port(FILES);
     let curl = async |words: &str| {
@@ -487,7 +487,7 @@ async fn a_holder_serves_only_logins_with_the_right_to_its_items() {
     };
     deployment
         .shell(
-            "head -c 3000000 /dev/urandom > big; tenure --login shop.pem copies put first big",
+            "head -c 3000000 /dev/urandom > big; tenure --credentials shop.pem copies put first big",
             0,
         )
         .await;
@@ -529,7 +529,7 @@ async fn a_holder_serves_only_logins_with_the_right_to_its_items() {
         }
     }
     deployment
-        .says(&["access", "revoke", "login", "shop"], 0)
+        .says(&["access", "revoke", "user", "shop"], 0)
         .await;
     let is_refused = async || {
         Some(curl(&format!("--cert shop.pem https://{at}/first")).await).filter(|it| it == "403")

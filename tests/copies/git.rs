@@ -59,7 +59,7 @@ async fn git_works_over_http_and_bad_pushes_change_nothing() {
             .await
     };
     let (before, tip, zero) = (disks().await, &refs[..40], "0".repeat(40));
-    let login = deployment.application.curl_options();
+    let credentials = deployment.application.curl_options();
     let tree = deployment
         .shell("git -C work rev-parse main^{tree}", 0)
         .await;
@@ -98,7 +98,7 @@ async fn git_works_over_http_and_bad_pushes_change_nothing() {
         );
         let said = deployment
             .shell(
-                &format!("curl -s {login} -H '{kind}' --data-binary '{body}' {to}"),
+                &format!("curl -s {credentials} -H '{kind}' --data-binary '{body}' {to}"),
                 0,
             )
             .await;

@@ -44,11 +44,11 @@ pub fn append(file: &Path, more: &str) {
 
 /// Runs a command of `tenure` as an operator, as soon as the cluster takes it.
 pub async fn tenure(cluster: &Cluster, line: &str) {
-    let login = cluster
+    let credentials = cluster
         .admin()
-        .login_for(AccessRole::Operator, "operator", &[])
+        .credentials_for(AccessRole::Operator, "operator", &[])
         .await;
-    let command = cluster.command(login.expect("a login").as_ref());
+    let command = cluster.command(credentials.expect("a credentials file").as_ref());
     let mut command = tokio::process::Command::from(command);
     command.args(line.split(' '));
     let taken = WAIT.until(line, async || {
@@ -159,14 +159,14 @@ impl Monitored for Deployment {
         let mut holders = Vec::new();
         for number in 1..=3 {
             let node = format!("store-{number}");
-            let login = self
+            let credentials = self
                 .cluster
                 .admin()
-                .login_for(AccessRole::Node, &node, &["blobs"])
+                .credentials_for(AccessRole::Node, &node, &["blobs"])
                 .await;
             let own = Timing::Relaxed
                 .client_options()
-                .with_login(login.expect("a login"));
+                .with_credentials(credentials.expect("a credentials file"));
             let own = Client::new(self.cluster.endpoints(), own).expect("a client");
             let options = HolderOptions::new(
                 node.parse().expect("a name"),

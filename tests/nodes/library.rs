@@ -173,11 +173,11 @@ async fn each_mistake_of_a_join_is_told_with_what_to_do() {
     cluster
         .add_service("web", Policy::default_for(ServiceKind::Peers))
         .await;
-    let login = cluster
+    let credentials = cluster
         .admin()
         .enrol(access::AccessRole::Node, "a", &["cron", "db"])
         .await;
-    login.expect("a login");
+    credentials.expect("a credentials file");
     let a = cluster.node_client("a", "cron").await;
     refused(a.node("A").instance("cron"), "use a-z").await;
     refused(a.node("a"), "call `instance`").await;
@@ -191,7 +191,7 @@ async fn each_mistake_of_a_join_is_told_with_what_to_do() {
     .await;
     refused(
         cluster.client().node("a").instance("cron"),
-        "is not the login of node a",
+        "is not the credentials file of node a",
     )
     .await;
     refused(
@@ -201,7 +201,7 @@ async fn each_mistake_of_a_join_is_told_with_what_to_do() {
     .await;
     let nobody =
         Client::new([cluster.apis()[0].to_string()], Default::default()).expect("a client");
-    refused(nobody.node("a").instance("cron"), "TENURE_LOGIN").await;
+    refused(nobody.node("a").instance("cron"), "TENURE_CREDENTIALS").await;
 
     let first = join(&cluster, "a").await;
     let held = lease_of(&first).await;
@@ -248,12 +248,12 @@ async fn a_peer_is_picked_until_it_fails_and_ends_with_its_node() {
     let tenure = cluster.program().display().to_string();
     let operator = cluster
         .admin()
-        .login_for(access::AccessRole::Operator, "operator", &[])
+        .credentials_for(access::AccessRole::Operator, "operator", &[])
         .await;
     let _removal = cluster.spawn(
         &Host::LOOPBACK,
         "remove",
-        operator.expect("a login"),
+        operator.expect("a credentials file"),
         "sh".as_ref(),
         &["-c", removal, &tenure],
     );

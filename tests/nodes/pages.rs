@@ -29,8 +29,8 @@ fn block<'a>(page: &'a str, language: &str) -> &'a str {
 /// Starts an example as the node that its first argument names.
 async fn example(cluster: &Cluster, name: &str, service: &str, args: &[&str]) -> Process {
     let (node, program) = (args[0], binary::example(name).expect("it builds"));
-    let login = cluster.node_login(node, service).await;
-    cluster.spawn(HERE, node, login, &program, args)
+    let credentials = cluster.node_credentials(node, service).await;
+    cluster.spawn(HERE, node, credentials, &program, args)
 }
 
 async fn prints(process: &Process, words: &str) {
@@ -55,12 +55,18 @@ fn the_front_page_shows_the_examples_as_they_are() {
 #[ignore = "slow"]
 async fn a_frozen_holder_does_no_work_after_it_wakes() {
     let cluster = start(Options::servers(1).production_timing()).await;
-    let login = cluster
+    let credentials = cluster
         .admin()
-        .login_for(AccessRole::Service, "follower", &[])
+        .credentials_for(AccessRole::Service, "follower", &[])
         .await;
     let program = binary::example("follow").expect("it builds");
-    let follower = cluster.spawn(HERE, "follow", login.expect("a login"), &program, &["cron"]);
+    let follower = cluster.spawn(
+        HERE,
+        "follow",
+        credentials.expect("a credentials file"),
+        &program,
+        &["cron"],
+    );
     let a = example(&cluster, "hold", "cron", &["a"]).await;
     prints(&a, "working in epoch 1").await;
     let b = example(&cluster, "hold", "cron", &["b"]).await;

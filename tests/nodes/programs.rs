@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use tenure_client::{Client, Login};
+use tenure_client::{Client, Credentials};
 use tenure_core::access::AccessRole;
 use tenure_core::{Policy, PrimaryPolicy, ServiceName, Severity};
 use testkit::cluster::{Cluster, Options, Timing};
@@ -41,16 +41,16 @@ pub async fn start(options: Options) -> Cluster {
 /// What the tests of nodes do to a cluster. Every failure panics.
 pub trait Programs {
     async fn add_service(&self, service: &str, policy: Policy);
-    /// The login of a node that may run one service, as `tenure invite node NODE --services SERVICE` gives it.
-    async fn node_login(&self, node: &str, service: &str) -> Option<Login>;
-    /// A client with [that login](Self::node_login).
+    /// The credentials file of a node that may run one service, as `tenure invite node NODE --services SERVICE` gives it.
+    async fn node_credentials(&self, node: &str, service: &str) -> Option<Credentials>;
+    /// A client with [that credentials file](Self::node_credentials).
     async fn node_client(&self, node: &str, service: &str) -> Client;
-    /// Starts a program that finds the servers and its login in its environment. It runs in the cluster's directory.
+    /// Starts a program that finds the servers and its credentials file in its environment. It runs in the cluster's directory.
     fn spawn(
         &self,
         host: &Host,
         log: &str,
-        login: Option<Login>,
+        credentials: Option<Credentials>,
         program: &Path,
         args: &[&str],
     ) -> Process;
@@ -71,17 +71,19 @@ impl Programs for Cluster {
             .expect("a service");
     }
 
-    async fn node_login(&self, node: &str, service: &str) -> Option<Login> {
-        let login = self
+    async fn node_credentials(&self, node: &str, service: &str) -> Option<Credentials> {
+        let credentials = self
             .admin()
-            .login_for(AccessRole::Node, node, &[service])
+            .credentials_for(AccessRole::Node, node, &[service])
             .await;
-        login.expect("a login")
+        credentials.expect("a credentials file")
     }
 
     async fn node_client(&self, node: &str, service: &str) -> Client {
-        let login = self.node_login(node, service).await;
-        let options = Timing::Relaxed.client_options().with_login(login);
+        let credentials = self.node_credentials(node, service).await;
+        let options = Timing::Relaxed
+            .client_options()
+            .with_credentials(credentials);
         Client::new(self.endpoints(), options).expect("a client")
     }
 
@@ -89,7 +91,7 @@ impl Programs for Cluster {
         &self,
         host: &Host,
         log: &str,
-        login: Option<Login>,
+        credentials: Option<Credentials>,
         program: &Path,
         args: &[&str],
     ) -> Process {
@@ -98,7 +100,7 @@ impl Programs for Cluster {
             "--default-signal=HUP".to_owned(),
             format!("--chdir={}", self.dir().display()),
         ];
-        for (key, value) in self.environment(login.as_ref()) {
+        for (key, value) in self.environment(credentials.as_ref()) {
             words.push(format!("{key}={}", value.display()));
         }
         words.push(program.display().to_string());
@@ -109,14 +111,14 @@ impl Programs for Cluster {
     }
 
     async fn run(&self, host: &Host, node: &str, script: &str) -> Process {
-        let login = self.node_login(node, "cron").await;
+        let credentials = self.node_credentials(node, "cron").await;
         let mut args = vec!["run", "cron"];
-        // In a secure cluster the login names the node.
-        if login.is_none() {
+        // In a secure cluster the credentials file names the node.
+        if credentials.is_none() {
             args.extend(["--node", node]);
         }
         args.extend(["--", "bash", "-c", script]);
-        self.spawn(host, node, login, self.program(), &args)
+        self.spawn(host, node, credentials, self.program(), &args)
     }
 
     fn read(&self, file: &str) -> String {

@@ -14,8 +14,8 @@ async fn run(cluster: &Cluster, service: &str, program: &[&str]) -> (Option<i32>
     // A second process of one node would first wait for a lease.
     static NODES: AtomicU32 = AtomicU32::new(0);
     let node = format!("node-{}", NODES.fetch_add(1, Ordering::Relaxed));
-    let login = cluster.node_login(&node, service).await;
-    let mut command = Command::from(cluster.command(login.as_ref()));
+    let credentials = cluster.node_credentials(&node, service).await;
+    let mut command = Command::from(cluster.command(credentials.as_ref()));
     command
         .args(["run", service, "--log", "off", "--"])
         .args(program);
@@ -150,9 +150,9 @@ async fn a_service_can_be_removed_once_its_program_has_ended() {
     cluster.settled("cron", 1).await;
     let operator = cluster
         .admin()
-        .login_for(AccessRole::Operator, "operator", &[])
+        .credentials_for(AccessRole::Operator, "operator", &[])
         .await;
-    let operator = operator.expect("a login");
+    let operator = operator.expect("a credentials file");
     let remove = async || {
         let mut command = Command::from(cluster.command(operator.as_ref()));
         command.args(["service", "remove", "cron"]);
@@ -179,7 +179,7 @@ async fn a_log_that_nobody_reads_and_blocked_signals_stop_nothing() {
         let mut run = cluster.spawn(
             &Host::LOOPBACK,
             service,
-            cluster.node_login(service, service).await,
+            cluster.node_credentials(service, service).await,
             "bash".as_ref(),
             &["-c", script, &tenure, service],
         );

@@ -24,7 +24,7 @@ struct Discovery {
     names: Vec<String>,
 }
 
-/// Envoy has no login.
+/// Envoy has no credentials file.
 fn with_public_endpoints(servers: usize) -> Options {
     Options {
         public: &["endpoints"],

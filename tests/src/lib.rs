@@ -2,7 +2,7 @@
 //!
 //! | harness | runs |
 //! |---|---|
-//! | [`cluster::Cluster`] | servers as processes; it also starts agents and commands, and hands out their logins |
+//! | [`cluster::Cluster`] | servers as processes; it also starts agents and commands, and hands out their credentials files |
 //! | [`deployment::processes::Deployment`] | a cluster, and three nodes with an agent and a store each, on loopback or in namespaces |
 //! | [`deployment::holders::Deployment`] | a cluster, and storage nodes for files and repositories |
 //! | [`cluster::in_process::Servers`] | servers inside the test's process; `tests/stores/deployment.rs` adds agents and stores |

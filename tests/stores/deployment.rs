@@ -307,11 +307,11 @@ impl<S: Kind> Deployment<S> {
         self.agents.get_mut(&node).expect("the agent runs")
     }
 
-    /// Starts an agent with these tables, and with a login for their services. The node need not have a store.
+    /// Starts an agent with these tables, and with a credentials file for their services. The node need not have a store.
     pub async fn launch_agent(&mut self, node: u64, tables: &str) {
         let config = self.agent_config(node);
         let enrolled = self.servers.admin.enrol_agent(&config, tables).await;
-        enrolled.expect("a login");
+        enrolled.expect("a credentials file");
         let config = config.parse(tables);
         let launch = |config| match self.stores.get(&node) {
             Some(store) => store.launch(config),

@@ -116,7 +116,7 @@ async fn watchers(
         endpoints.rotate_left(at % servers);
         let options = Options::default()
             .with_watch_silence(SILENCE)
-            .with_login(cluster.admin().login());
+            .with_credentials(cluster.admin().credentials());
         let client = Client::connect(endpoints, options)
             .await
             .expect("a client for a watcher");

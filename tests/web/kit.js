@@ -49,7 +49,7 @@ const run = (...words) => new Promise((done) => {
 async function example() {
   const dir = process.env.TENURE_EXAMPLE;
   const read = () => JSON.parse(fs.readFileSync(path.join(dir, 'deployment.json')));
-  const { servers, login } = read();
+  const { servers, credentials } = read();
   const ask = (...words) => run('--server', servers.join(), ...words);
   // The process of a server, by its number, or of a store, by its node.
   const pidOf = (process, name) => read().pids[process][`${name}`.at(-1) - 1];
@@ -58,8 +58,8 @@ async function example() {
     const now = await ask('primary', 'redis-server');
     return now.in_sync?.length === 3 && (await ask('explain', 'redis-server')).hold?.kind === 'nothing' && now;
   });
-  const leader = await until('a leader', async () => (await ask(...(login ? ['--login', login] : []), 'status')).leader);
-  return { dir, login, servers, ask, pidOf, settled, follower: `http://${servers[leader % servers.length]}` };
+  const leader = await until('a leader', async () => (await ask(...(credentials ? ['--credentials', credentials] : []), 'status')).leader);
+  return { dir, credentials, servers, ask, pidOf, settled, follower: `http://${servers[leader % servers.length]}` };
 }
 
 // Unlike fetch, this sends any header.

@@ -12,11 +12,11 @@ const PAUSE = { cluster: true, reason: 'a test' };
 let dev, admin, ca, base;
 before(async () => {
   dev = await kit.example();
-  admin = (...words) => dev.ask('--login', dev.login, ...words);
+  admin = (...words) => dev.ask('--credentials', dev.credentials, ...words);
   ca = (await admin('access', 'authority', 'show')).pem;
   base = dev.follower.replace('http', 'https');
   for (const role of ['operator', 'reader', 'service']) {
-    await kit.run('join', (await admin('invite', 'login', role, '--role', role)).line, '--out', file(role));
+    await kit.run('join', (await admin('invite', 'user', role, '--role', role)).line, '--out', file(role));
   }
 });
 
@@ -28,11 +28,11 @@ test('a stranger gets only the checks', async () => {
   }
 });
 
-test('a browser without a login gets a page with the way in', async () => {
+test('a browser without a credentials file gets a page with the way in', async () => {
   for (const server of [base, dev.follower]) {
     const answer = await kit.open(`${server}/service/redis-server`, { ca, headers: { accept: 'text/html' } });
     assert.deepEqual([answer.statusCode, answer.headers['content-type']], [403, 'text/html; charset=utf-8']);
-    assert.match(Buffer.concat(await answer.toArray()).toString(), /tenure invite login.*tenure join TOKEN.*tenure ui.*it has no login/s);
+    assert.match(Buffer.concat(await answer.toArray()).toString(), /tenure invite user.*tenure join TOKEN.*tenure ui.*it has no user/s);
     assert.equal((await kit.request(`${server}/v1/status`, { ca, headers: { accept: 'text/html' } })).json.error, 'denied');
   }
 });
@@ -45,7 +45,7 @@ test('each role has its own rights', async () => {
     assert.deepEqual(answers.map((it) => it.code), codes, `${role}: ${answers.map((it) => it.json.message)}`);
   }
   const paused = (await admin('history')).filter((it) => it.what.code === 'paused');
-  assert.deepEqual(paused.map((it) => it.actor), ['login operator from 127.0.0.1 (web)']);
+  assert.deepEqual(paused.map((it) => it.actor), ['user operator from 127.0.0.1 (web)']);
 });
 
 test('a caller who may not read receipts gets the verdict without them', async () => {
@@ -68,8 +68,8 @@ test('only a server may name another caller', async () => {
   }
 });
 
-test('tenure ui has the rights of its login', async (t) => {
-  const ui = kit.start('--login', file('reader'), 'ui');
+test('tenure ui has the rights of its credentials file', async (t) => {
+  const ui = kit.start('--credentials', file('reader'), 'ui');
   t.after(ui.stop);
   const [door, key] = (await ui.line(Boolean)).address.split('/#key=');
   const options = { headers: { authorization: `Bearer ${key}` } };
@@ -82,7 +82,7 @@ test('a revocation ends an open stream', async () => {
   const stream = await kit.open(`${base}/v1/watch`, as('reader'));
   assert.equal(stream.statusCode, 200);
   stream.on('error', () => {}).resume();
-  await admin('access', 'revoke', 'login', 'reader');
+  await admin('access', 'revoke', 'user', 'reader');
   await kit.until('the stream ends', () => stream.closed);
   assert.equal((await kit.request(`${base}/v1/cluster`, as('reader'))).code, 403);
 });

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 use tenure_client::{
-    Client, Error, Login, Options,
+    Client, Credentials, Error, Options,
     ops::{Ops, OpsError},
 };
 use tenure_core::access::{Fingerprint, Principal};
@@ -48,11 +48,11 @@ pub(crate) struct Callers {
     /// The servers that `tenure ui` asks. A server asks itself.
     servers: Vec<String>,
     options: Options,
-    /// A server's own login. The file does not exist before the server's first start.
-    server_login: Option<PathBuf>,
+    /// A server's own credentials file. The file does not exist before the server's first start.
+    server_credentials: Option<PathBuf>,
     /// By user agent. No identity gets an answer that was read for another one.
     clients: Mutex<BTreeMap<Option<String>, Arc<OnceCell<Client>>>>,
-    /// By identity, not by address. A thousand machines may share one login.
+    /// By identity, not by address. A thousand machines may share one credentials file.
     feeds: Mutex<BTreeMap<FeedKey, Feed>>,
     turns: [Semaphore; 3],
 }
@@ -62,19 +62,19 @@ impl Callers {
         Self {
             servers,
             options,
-            server_login: None,
+            server_credentials: None,
             clients: Mutex::default(),
             feeds: Mutex::default(),
             turns: AT_ONCE.map(Semaphore::new),
         }
     }
 
-    pub(crate) fn of_server(login: PathBuf) -> Self {
+    pub(crate) fn of_server(credentials: PathBuf) -> Self {
         let options = Options::default()
             .with_actor("web".to_owned())
             .with_deadline(2 * PATIENCE);
         Self {
-            server_login: Some(login),
+            server_credentials: Some(credentials),
             ..Self::of_person(Vec::new(), options)
         }
     }
@@ -111,13 +111,13 @@ impl Caller {
             // Linux connects to this host when the address is 0.0.0.0 or [::].
             servers = vec![sender.api.to_string()];
             options.user_agent = sender.user_agent.clone();
-            // Without the name of a caller, the login would give the rights of the server.
-            let login = self
+            // Without the name of a caller, the credentials file would give the rights of the server.
+            let credentials = self
                 .all
-                .server_login
+                .server_credentials
                 .as_ref()
                 .filter(|_| sender.user_agent.is_some());
-            options.login = login.map(Login::load).transpose()?;
+            options.credentials = credentials.map(Credentials::load).transpose()?;
         }
         Client::connect(servers, options).await
     }
@@ -167,13 +167,13 @@ impl Caller {
         let name = match &self.sender {
             Some(sender) => sender.name.clone(),
             None => client
-                .login()
+                .credentials()
                 .map(|it| it.principal().to_string().replace('/', " ")),
         };
         let may_act = match name {
             // The web UI must also open while no leader answers.
             Some(_) => timeout(PATIENCE / 2, client.access().may_operate()).await != Ok(Ok(false)),
-            None => client.login().is_none(),
+            None => client.credentials().is_none(),
         };
         Ok(json!({ "name": name, "may_act": may_act, "is_server": self.sender.is_some() }))
     }

@@ -55,7 +55,7 @@ pub struct HttpHandler(Arc<Inner>);
 struct Inner {
     guard: Guard,
     waiting: Arc<Semaphore>,
-    /// The request slots that each identity has left. Callers without a login count as one identity.
+    /// The request slots that each identity has left. Callers without a credentials file count as one identity.
     shares: Mutex<BTreeMap<Option<String>, Arc<Semaphore>>>,
     callers: Arc<Callers>,
     routes: Router,
@@ -70,11 +70,11 @@ impl HttpHandler {
     /// # Errors
     /// When the system starts no thread.
     pub fn of_server(config: &ServerConfig) -> io::Result<Self> {
-        let callers = Callers::of_server(config.login_file());
+        let callers = Callers::of_server(config.credentials_file());
         Self::start(Guard::new(config.ui_hosts(), None), callers)
     }
 
-    /// The front end of `tenure ui`. It asks `servers` with the login in `options`, for whoever knows `key`.
+    /// The front end of `tenure ui`. It asks `servers` with the credentials file in `options`, for whoever knows `key`.
     ///
     /// # Errors
     /// When the system starts no thread.
@@ -117,7 +117,7 @@ impl HttpHandler {
         .await
     }
 
-    /// `sender` is None for `tenure ui`, which has the login of its own user.
+    /// `sender` is None for `tenure ui`, which has the credentials file of its own user.
     async fn respond(self, sender: Option<HttpCaller>, request: Request) -> Response {
         guard::harden(self.pass(sender, request).await.unwrap_or_else(failed))
     }
@@ -236,7 +236,7 @@ mod tests {
             }))
         };
         let taken: Vec<_> = std::iter::from_fn(|| place("node db-1")).collect();
-        assert!(place("login ann").is_some());
+        assert!(place("user ann").is_some());
         drop(taken);
         assert!(place("node db-1").is_some());
     }

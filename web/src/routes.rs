@@ -148,7 +148,7 @@ fn operations(api: &mut Api) {
         |ops, Nothing {}| async move { ops.balance().await });
     api.add(Read, "versions", "The version of each server and agent",
         |ops, Nothing {}| async move { ops.versions().await });
-    api.add(Read, "access/who", "Servers, nodes, logins and open join tokens", |ops, Nothing {}| async move { ops.who().await });
+    api.add(Read, "access/who", "Servers, nodes, users and open join tokens", |ops, Nothing {}| async move { ops.who().await });
     api.add(Read, "raft/digest", "The digest of each server's state", |ops, Nothing {}| async move { ops.digests().await });
     api.add(Read, "copies/status", "How many items lack copies, and the progress of the repair", |ops, it: OfAnyService| async move { ops.copies_status(it.service).await });
     api.add(Read, "copies/list", "Items with the state of each copy", items);

@@ -90,7 +90,7 @@ export function filtered(items, textOf) {
   return items.filter((it) => words.every((word) => textOf(it).toLowerCase().includes(word)));
 }
 
-// A login knows its servers, and the default finds those of `tenure dev`. Every other command must name one.
+// A credentials file knows its servers, and the default finds those of `tenure dev`. Every other command must name one.
 function serverOption() {
   const servers = status()?.servers ?? [];
   const named = servers.find((it) => it.reachable);

@@ -167,7 +167,7 @@ async fn a_check_says_yes_or_why_not() {
 }
 
 #[tokio::test]
-async fn a_primary_that_refuses_its_agents_login_is_sent_traffic() {
+async fn a_primary_that_refuses_its_agents_credentials_is_sent_traffic() {
     let why = Note::new("it refuses the agent's login").unwrap();
     let unseen = |role| Observation::unseen(1, role, tenure_core::Position::Unknown, why.clone());
     let observations = [

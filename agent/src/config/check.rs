@@ -60,7 +60,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<AgentConfig> {
         services: checker.services(&file.state_dir, file.services)?,
         cluster: file.cluster,
         state_dir: file.state_dir,
-        login: file.login,
+        credentials: file.credentials,
         listen,
         pledge,
     })

@@ -162,7 +162,7 @@ pub struct AgentConfig {
     pub(crate) labels: Option<Attributes>,
     pub(crate) weight: Option<u32>,
     pub(crate) state_dir: PathBuf,
-    pub(crate) login: Option<PathBuf>,
+    pub(crate) credentials: Option<PathBuf>,
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) pledge: Option<PledgeAddress>,
     pub(crate) services: Vec<ServiceConfig>,
@@ -337,10 +337,10 @@ impl AgentConfig {
 
     /// The file with the node's identity in a secure cluster.
     #[must_use]
-    pub fn login_file(&self) -> PathBuf {
-        self.login
+    pub fn credentials_file(&self) -> PathBuf {
+        self.credentials
             .clone()
-            .unwrap_or_else(|| self.state_dir.join("login.pem"))
+            .unwrap_or_else(|| self.state_dir.join("credentials.pem"))
     }
 
     /// Where the agent keeps its state.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_client::{Login, pledge::PledgeSender};
+use tenure_client::{Credentials, pledge::PledgeSender};
 use tenure_core::agent::{Action, AgentInput, AgentOutput, PersistentService, PersistentState};
 use tenure_core::{Endpoint, Lifecycle, Moment, NodeId, PledgeRequest, ServiceName};
 use tokio::sync::{mpsc, watch};
@@ -66,9 +66,9 @@ impl EffectRunner {
         }
     }
 
-    /// Asks other agents with the node's login.
-    pub(crate) fn asking_as(mut self, login: Option<&Login>) -> Self {
-        self.asker = Arc::new(PledgeSender::with_login(login.cloned()));
+    /// Asks other agents with the node's credentials file.
+    pub(crate) fn asking_as(mut self, credentials: Option<&Credentials>) -> Self {
+        self.asker = Arc::new(PledgeSender::with_credentials(credentials.cloned()));
         self
     }
 

@@ -15,7 +15,7 @@ use tenure_client::{
     ops::{DoneView, values},
 };
 use tenure_core::access::AccessRole;
-use tenure_core::{LoginName, NodeName, ServiceName};
+use tenure_core::{NodeName, ServiceName, UserName};
 
 /// A join token to make.
 #[derive(Debug, Args)]
@@ -53,21 +53,21 @@ Example:
         #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "names")]
         uses: u32,
     },
-    /// Invite a person or a program; this replaces a login of the same name
+    /// Invite a person or a program; this replaces a credentials file of the same name
     #[command(after_help = "\
 Example:
-  tenure invite login ann --role operator
-  tenure invite login shop --role service --services blobs")]
-    Login {
-        /// Name of the login
-        name: LoginName,
+  tenure invite user ann --role operator
+  tenure invite user shop --role service --services blobs")]
+    User {
+        /// Name of the credentials file
+        name: UserName,
         /// reader, service, operator or admin
         #[arg(long, value_parser = role)]
         role: AccessRole,
         /// Services whose items the role `service` may write
         #[arg(long, value_name = "SERVICE,..", value_delimiter = ',')]
         services: Vec<ServiceName>,
-        /// Expire the login this long after it has joined [default: never]
+        /// Expire the credentials file this long after it has joined [default: never]
         #[arg(long, value_name = "TIME", value_parser = args::duration)]
         lasts: Option<Duration>,
     },
@@ -76,42 +76,42 @@ Example:
 /// The commands of `access`.
 #[derive(Debug, Subcommand)]
 pub enum AccessSubcommand {
-    /// List servers, nodes, logins and open join tokens
+    /// List servers, nodes, users and open join tokens
     #[command(after_help = "Example:\n  tenure access who")]
     Who,
-    /// Revoke a node's identity, a login or a join token, and close its connections
+    /// Revoke a node's identity, a user or a join token, and close its connections
     #[command(
-        after_help = "Example:\n  tenure access revoke login ann\n  tenure access revoke node db-1 --now"
+        after_help = "Example:\n  tenure access revoke user ann\n  tenure access revoke node db-1 --now"
     )]
     Revoke {
         /// What to revoke; for a server, use `raft remove`
-        #[arg(value_parser = ["node", "login", "invite"])]
+        #[arg(value_parser = ["node", "user", "invite"])]
         kind: String,
-        /// Name or id of the node, login or join token, as `access who` shows it
+        /// Name or id of the node, user or join token, as `access who` shows it
         name: String,
         /// Revoke a node even if it is a primary
         #[arg(long)]
         now: bool,
     },
-    /// Change the role of a login, or the services of a node or login
+    /// Change the role of a credentials file, or the services of a node or user
     #[command(after_help = "\
 The key `role` is reader, service, operator or admin. The keys `allow` and `deny` add and take away services.
 The instances of a node stay.
 
 Example:
-  tenure access set login ann role=admin
+  tenure access set user ann role=admin
   tenure access set node db-1 allow=mysql-server,redis-server")]
     Set {
-        /// Whether to change a node or a login
-        #[arg(value_parser = ["node", "login"])]
+        /// Whether to change a node or a user
+        #[arg(value_parser = ["node", "user"])]
         kind: String,
-        /// Name of the node or login
+        /// Name of the node or user
         name: String,
         #[command(flatten)]
         rights: Values,
     },
-    /// Replace the key of your login now; copies of its file stop working
-    #[command(after_help = "Example:\n  tenure access renew --login shop.pem")]
+    /// Replace the key of your credentials file now; copies of its file stop working
+    #[command(after_help = "Example:\n  tenure access renew --credentials shop.pem")]
     Renew,
     /// Make, show or replace the cluster's certificate authority
     #[command(subcommand)]
@@ -145,7 +145,7 @@ pub enum AuthorityCommand {
 }
 
 fn role(text: &str) -> Result<AccessRole, String> {
-    let role = AccessRole::parse(text).filter(|it| it.is_of_logins());
+    let role = AccessRole::parse(text).filter(|it| it.is_of_users());
     role.ok_or_else(|| "it must be reader, service, operator or admin".to_owned())
 }
 
@@ -170,7 +170,7 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
             };
             names.iter().map(one).collect()
         }
-        Invitee::Login {
+        Invitee::User {
             name,
             role,
             services,
@@ -245,10 +245,12 @@ pub(super) async fn access(
         }
         AccessSubcommand::Authority(AuthorityCommand::Show) => {
             let none = || {
-                CommandError::invalid("there is no login here: run `tenure join`, or give --login")
+                CommandError::invalid(
+                    "there is no credentials file here: run `tenure join`, or give --credentials",
+                )
             };
-            let login = Reach::find(&context.global).await?.login()?;
-            let pem = login.ok_or_else(none)?.authorities_pem();
+            let credentials = Reach::find(&context.global).await?.credentials()?;
+            let pem = credentials.ok_or_else(none)?.authorities_pem();
             context
                 .out
                 .show(&json!({ "pem": pem }), || pem)

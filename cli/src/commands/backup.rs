@@ -65,7 +65,7 @@ pub struct RestoreArgs {
     /// File with the passphrase of the authority's key in the backup
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// The authority's key is lost: make a new one; every node and login must join again
+    /// The authority's key is lost: make a new one; every node and user must join again
     #[arg(long, conflicts_with = "passphrase_file")]
     new_authority: bool,
     /// Restore without asking
@@ -275,7 +275,7 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
     }
     if state.access().authorities.is_empty() {
         all.extend(is_secure.then(|| {
-            "every node and login must join again: `tenure invite`, and `tenure join --again`"
+            "every node and user must join again: `tenure invite`, and `tenure join --again`"
                 .to_owned()
         }));
     } else {

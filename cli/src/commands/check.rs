@@ -119,14 +119,14 @@ pub(super) async fn all(context: &Context) -> Vec<Checked> {
     if let Some(config) = &server {
         found.extend(machine::process(
             config.data_dir(),
-            &config.login_file(),
+            &config.credentials_file(),
             &config.listens(),
         ));
     }
     if let Some(config) = &agent {
         found.extend(machine::process(
             config.state_dir(),
-            &config.login_file(),
+            &config.credentials_file(),
             &config.listens(),
         ));
     }

@@ -15,7 +15,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use tenure_client::access::{Enrolled, Invitation, JoinDetails};
-use tenure_client::{Login, Options};
+use tenure_client::{Credentials, Options};
 use tenure_core::access::{AccessRole, Principal};
 use tenure_core::{Endpoint, NodeName};
 
@@ -45,7 +45,7 @@ pub struct InitArgs {
 /// A join token to use.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The join token says whether this makes a server, a node or a login. A server gets its server.toml. A node gets an
+The join token says whether this makes a server, a node or a user. A server gets its server.toml. A node gets an
 agent.toml, unless it has one. If the identity exists already, nothing changes and the exit code is 0. Other
 users can see arguments, so scripts should pass the join token in TENURE_JOIN_TOKEN.
 
@@ -65,10 +65,10 @@ pub struct JoinArgs {
     /// Name of the node, if neither the join token nor agent.toml has one [default: the host's name]
     #[arg(long)]
     name: Option<NodeName>,
-    /// Write the identity of a login or node to this file, and no configuration
+    /// Write the identity of a user or node to this file, and no configuration
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Replace the identity that a login or node has here
+    /// Replace the identity that a user or node has here
     #[arg(long)]
     again: bool,
 }
@@ -80,7 +80,7 @@ pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandEr
         + &format!("servers = [{{ id = 1, raft = \"{raft}\", api = \"{api}\" }}]\n");
     let config =
         tenure_server::ServerConfig::parse(&home.server(), &text).map_err(CommandError::invalid)?;
-    if home.server().exists() || config.login_file().exists() {
+    if home.server().exists() || config.credentials_file().exists() {
         return Err(has_server(&home));
     }
     check_free(&[raft, api])?;
@@ -113,7 +113,7 @@ pub(super) async fn join(args: JoinArgs, context: &Context) -> Result<Exit, Comm
         AccessRole::Server => joining.server().await,
         AccessRole::Node => joining.node().await,
         AccessRole::Reader | AccessRole::Service | AccessRole::Operator | AccessRole::Admin => {
-            joining.login().await
+            joining.credentials().await
         }
     }
 }
@@ -133,7 +133,7 @@ impl Joining<'_> {
             ));
         }
         let config = self.home.server();
-        let path = tenure_server::ServerConfig::login_file_in(&self.home.data.join("server"));
+        let path = tenure_server::ServerConfig::credentials_file_in(&self.home.data.join("server"));
         if config.exists() {
             return if path.exists() {
                 self.unchanged(&path)
@@ -146,22 +146,22 @@ impl Joining<'_> {
         let endpoint =
             |it: SocketAddr| Endpoint::new(&it.to_string()).map_err(CommandError::invalid);
         // An interrupted run may have left the identity.
-        let login = if path.exists() {
-            Login::load(&path)?
+        let credentials = if path.exists() {
+            Credentials::load(&path)?
         } else {
             let place = JoinDetails::Server {
                 raft: endpoint(raft)?,
                 api: endpoint(api)?,
             };
-            self.enrol(place, &path).await?.login
+            self.enrol(place, &path).await?.credentials
         };
-        let Principal::Server(id) = login.principal() else {
+        let Principal::Server(id) = credentials.principal() else {
             return Err(CommandError::invalid(format!(
                 "{} is not a server's identity",
                 path.display()
             )));
         };
-        let cluster = login.cluster();
+        let cluster = credentials.cluster();
         create(
             &config,
             &(server_text(&self.home, &cluster, id.0, (raft, api)) + "join = true\n"),
@@ -179,12 +179,10 @@ impl Joining<'_> {
         let is_agent = self.args.out.is_none();
         let config = (is_agent && file.exists()).then(|| tenure_agent::AgentConfig::load(&file));
         let config = config.transpose().map_err(CommandError::invalid)?;
-        let path = self
-            .args
-            .out
-            .clone()
-            .or(config.as_ref().map(tenure_agent::AgentConfig::login_file));
-        let path = path.unwrap_or_else(|| state.join("login.pem"));
+        let path = self.args.out.clone().or(config
+            .as_ref()
+            .map(tenure_agent::AgentConfig::credentials_file));
+        let path = path.unwrap_or_else(|| state.join("credentials.pem"));
         if path.exists() && !self.args.again {
             // An interrupted run may have written only the identity.
             if is_agent && config.is_none() {
@@ -215,14 +213,16 @@ impl Joining<'_> {
         if is_agent && config.is_none() {
             check_free(&[SocketAddr::new(pledges.ip(), 0)])?;
         }
-        let Enrolled { login, name, .. } = self.enrol(place, &path).await?;
-        let cluster = login.cluster();
+        let Enrolled {
+            credentials, name, ..
+        } = self.enrol(place, &path).await?;
+        let cluster = credentials.cluster();
         if is_agent && config.is_none() {
-            let servers: Vec<String> = login.servers().into_iter().map(Into::into).collect();
-            let (state, login) = (quoted(&state), quoted(&path));
+            let servers: Vec<String> = credentials.servers().into_iter().map(Into::into).collect();
+            let (state, credentials) = (quoted(&state), quoted(&path));
             let text = format!(
                 "cluster = {cluster:?}\nservers = {servers:?}\nnode = {name:?}\nstate_dir = {state}\n\
-                 login = {login}\npledge.listen = \"{pledges}\"\n"
+                 credentials = {credentials}\npledge.listen = \"{pledges}\"\n"
             );
             create(&file, &text)?;
         }
@@ -233,7 +233,7 @@ impl Joining<'_> {
                 self.home.start("agent")
             )
         } else {
-            format!("use it: TENURE_LOGIN={}", path.display())
+            format!("use it: TENURE_CREDENTIALS={}", path.display())
         };
         tell(
             self.context,
@@ -243,19 +243,25 @@ impl Joining<'_> {
         )
     }
 
-    async fn login(&self) -> Result<Exit, CommandError> {
-        let path = self.args.out.clone().unwrap_or_else(|| self.home.login());
+    async fn credentials(&self) -> Result<Exit, CommandError> {
+        let path = self
+            .args
+            .out
+            .clone()
+            .unwrap_or_else(|| self.home.credentials());
         if path.exists() && !self.args.again {
             return self.unchanged(&path);
         }
-        let Enrolled { login, name, .. } = self.enrol(JoinDetails::Invited, &path).await?;
+        let Enrolled {
+            credentials, name, ..
+        } = self.enrol(JoinDetails::Invited, &path).await?;
         let next = match self.args.out {
-            Some(_) => format!("use it: TENURE_LOGIN={}", path.display()),
+            Some(_) => format!("use it: TENURE_CREDENTIALS={}", path.display()),
             None => "try it: tenure status".to_owned(),
         };
         tell(
             self.context,
-            &format!("login {name} of {}", login.cluster()),
+            &format!("user {name} of {}", credentials.cluster()),
             &path,
             Some(&next),
         )
@@ -267,10 +273,10 @@ impl Joining<'_> {
     }
 
     fn unchanged(&self, path: &Path) -> Result<Exit, CommandError> {
-        let login = Login::load(path)?;
+        let credentials = Credentials::load(path)?;
         tell(
             self.context,
-            &format!("{} of {}", login.principal(), login.cluster()),
+            &format!("{} of {}", credentials.principal(), credentials.cluster()),
             path,
             None,
         )

@@ -95,7 +95,7 @@ enum Command {
     Check(check::CheckArgs),
     /// Write an archive for a bug report, without secrets
     Support(support::SupportArgs),
-    /// Serve the web UI on this machine, with your login
+    /// Serve the web UI on this machine, with your credentials file
     Ui(ui::UiArgs),
 
     /// Move a working primary to another node, without losing a write

@@ -31,7 +31,7 @@ const WRITE_WITHIN: Duration = Duration::from_secs(3);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Tenure refuses while the cluster has any finding, except those about access. No acknowledged write is lost, and
-the primary stays on its new node. On a node of the service, a prober writes with the login in agent.toml.
+the primary stays on its new node. On a node of the service, a prober writes with the credentials file in agent.toml.
 Elsewhere the receipt gives the outage. Exit code 1 when it is refused, the service does not recover, or the
 outage or the forecast is above the service's objective.
 

@@ -62,7 +62,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
     let config = ServerConfig::load(&file).map_err(CommandError::invalid)?;
     if args.config.check {
         output::remark(&format!(
-            "{}: keys and values are valid; the login and the data are read only at a start",
+            "{}: keys and values are valid; the credentials file and the data are read only at a start",
             file.display()
         ));
         return Ok(Exit::Ok);

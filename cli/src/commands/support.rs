@@ -47,7 +47,7 @@ const SHOWN: [&str; 21] = [
     "on_stop",
     "on_restart",
     "on_diverged",
-    "login",
+    "credentials",
     "directory",
 ];
 

@@ -1,4 +1,4 @@
-//! `ui`: serves the web UI on loopback, with the login of the person who runs it.
+//! `ui`: serves the web UI on loopback, with the credentials file of the person who runs it.
 
 use crate::{
     context::Context,
@@ -14,7 +14,7 @@ use tenure_web::HttpHandler;
 /// Where to serve the web UI.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The web UI acts with your login, so your browser needs no certificate. The printed address contains a key that
+The web UI acts with your credentials file, so your browser needs no certificate. The printed address contains a key that
 keeps other users of this machine out. The key expires when this command exits. The web UI stays live when a server fails.
 
 Example:

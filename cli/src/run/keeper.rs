@@ -55,7 +55,7 @@ async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
     let client =
         Client::new(reach.servers.clone(), context.options(&reach)?).map_err(CommandError::from)?;
     let service = args.service.as_str();
-    let name = match (&args.node, client.login().map(|it| it.principal())) {
+    let name = match (&args.node, client.credentials().map(|it| it.principal())) {
         (Some(name), _) => name.to_string(),
         (None, Some(Principal::Node(id))) => name_of(&client, id).await?,
         (None, _) => format!("{}-{service}", crate::commands::host_name()?),
@@ -79,7 +79,7 @@ async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
     Ok(node.join().await?)
 }
 
-/// Reads the node's own record, which is all that a node's login may read about it. A machine may boot before the
+/// Reads the node's own record, which is all that a node's credentials file may read about it. A machine may boot before the
 /// servers, so this waits for them.
 async fn name_of(client: &Client, id: NodeId) -> Result<String, Stop> {
     let nodes = Filter {
@@ -100,7 +100,7 @@ async fn name_of(client: &Client, id: NodeId) -> Result<String, Stop> {
                 let own = state.nodes().get(&id).map(|node| node.name.to_string());
                 let gone = || {
                     CommandError::invalid(format!(
-                        "the login's node {id} does not exist: invite the node again"
+                        "the credentials file's node {id} does not exist: invite the node again"
                     ))
                 };
                 return Ok(own.ok_or_else(gone)?);

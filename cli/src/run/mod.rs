@@ -47,7 +47,7 @@ pub struct RunArgs {
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "PROGRAM")]
     program: Vec<OsString>,
-    /// Name of this node; each call needs its own [default: that of the login, or else HOST-SERVICE]
+    /// Name of this node; each call needs its own [default: that of the credentials file, or else HOST-SERVICE]
     #[arg(long, value_name = "NAME")]
     node: Option<NodeName>,
     /// Where clients reach the program, for `tenure primary`, DNS and proxies

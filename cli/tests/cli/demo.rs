@@ -149,7 +149,10 @@ fn can_be_played_with(demo: &mut Demo) {
     for line in commands {
         let mut shell = Command::new("sh");
         shell.args(["-c", line]).current_dir("/");
-        let ran = shell.env_remove("TENURE_LOGIN").output().expect("a shell");
+        let ran = shell
+            .env_remove("TENURE_CREDENTIALS")
+            .output()
+            .expect("a shell");
         assert!(ran.status.success(), "{line}: {ran:?}");
     }
     demo.wait_for(&["epoch 3", "To kill its store", "writes are there"]);

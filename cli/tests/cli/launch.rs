@@ -8,7 +8,7 @@ pub fn tenure() -> Command {
     command
         .env_remove("TENURE_SERVERS")
         .env_remove("TENURE_ACTOR")
-        .env_remove("TENURE_LOGIN")
+        .env_remove("TENURE_CREDENTIALS")
         .env("TENURE_DIR", "/nonexistent")
         .stdin(Stdio::null());
     command

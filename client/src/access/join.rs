@@ -1,4 +1,4 @@
-//! Turns a join token into a login.
+//! Turns a join token into a credentials file.
 
 use std::io;
 use std::path::Path;
@@ -6,25 +6,25 @@ use std::sync::Arc;
 
 use tenure_core::access::AccessRole;
 use tenure_core::{Endpoint, NodeId, NodeName};
-use tenure_proto::identity::{JoinToken, LoginFile, PrivateKey};
+use tenure_proto::identity::{CredentialsFile, JoinToken, PrivateKey};
 use tenure_proto::net::Security;
 use tenure_proto::{secret, v1};
 
 use super::Access;
 use crate::call::Repeat;
-use crate::login::{local, on_disk};
+use crate::credentials::{local, on_disk};
 use crate::shared::Shared;
-use crate::{Error, Login, Options};
+use crate::{Credentials, Error, Options};
 
 /// The join token that `tenure invite` has printed. It is a secret, so it has no `Debug`.
 #[derive(Clone)]
 pub struct Invitation(JoinToken);
 
-/// The details that the cluster needs about the joining server, node or login.
+/// The details that the cluster needs about the joining server, node or user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JoinDetails {
-    /// No details are needed, because the join token names the node or login.
+    /// No details are needed, because the join token names the node or user.
     Invited,
     /// The name of a node.
     Node(NodeName),
@@ -43,9 +43,9 @@ pub enum JoinDetails {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Enrolled {
-    /// The login that was written to the file.
-    pub login: Login,
-    /// The name of the node or login, or the id of the server.
+    /// The credentials file that was written to the file.
+    pub credentials: Credentials,
+    /// The name of the node or user, or the id of the server.
     pub name: String,
 }
 
@@ -64,7 +64,7 @@ impl Invitation {
         self.0.role
     }
 
-    /// Whether the join token names its node or login.
+    /// Whether the join token names its node or user.
     #[must_use]
     pub fn is_named(&self) -> bool {
         self.0.named
@@ -76,7 +76,7 @@ impl Invitation {
         &self.0.servers
     }
 
-    /// Makes a key, registers it with the cluster, and writes the login to `path`. Only a server of the join token's
+    /// Makes a key, registers it with the cluster, and writes the credentials file to `path`. Only a server of the join token's
     /// authority gets the secret.
     ///
     /// # Errors
@@ -115,11 +115,11 @@ impl Invitation {
         let issued = Access { shared }.ask(Repeat::Harmless, request).await?;
         let name = issued.name.clone();
         let path = on_disk(move || {
-            LoginFile::issued(key, issued).write(&path)?;
+            CredentialsFile::issued(key, issued).write(&path)?;
             std::fs::remove_file(waiting).map(|()| path)
         });
         Ok(Enrolled {
-            login: Login::load(path.await?)?,
+            credentials: Credentials::load(path.await?)?,
             name,
         })
     }

@@ -37,7 +37,7 @@ pub struct Access {
 pub struct TokenOptions {
     /// The role of the new identity.
     pub role: AccessRole,
-    /// The name of the node or login. Empty for servers, and for nodes that name themselves.
+    /// The name of the node or user. Empty for servers, and for nodes that name themselves.
     pub name: String,
     /// The services that a node may run, or whose items a service may write.
     pub services: Vec<ServiceName>,
@@ -45,7 +45,7 @@ pub struct TokenOptions {
     pub uses: u32,
     /// How long the join token is valid, at most a week.
     pub valid: Duration,
-    /// How long a login lasts. None means for ever.
+    /// How long a user lasts. None means for ever.
     pub lasts: Option<Duration>,
 }
 
@@ -68,29 +68,29 @@ impl TokenOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Entry {
-    /// `server`, `node`, `login` or `invite`.
+    /// `server`, `node`, `user` or `invite`.
     pub kind: String,
-    /// The name of a node or login; the id of a server or join token.
+    /// The name of a node or user; the id of a server or join token.
     pub name: String,
     /// The role of the identity, or the role that the join token gives.
     pub role: String,
-    /// The services that the node may run, or whose items the login may write.
+    /// The services that the node may run, or whose items the user may write.
     pub services: Vec<String>,
     /// `valid`, `old-authority`, `revoked` or `ended`.
     pub standing: String,
     /// When the cluster accepted the identity's key, in milliseconds since 1970.
     pub key_since_ms: Option<Timestamp>,
-    /// When the login or join token expires, in milliseconds since 1970.
+    /// When the user or join token expires, in milliseconds since 1970.
     pub until_ms: Option<Timestamp>,
     /// The source addresses of the identity's connections to the answering server.
     pub connected_from: Vec<String>,
 }
 
 impl Access {
-    /// Whether this client's login may act as an operator.
+    /// Whether this client's user may act as an operator.
     ///
     /// # Errors
-    /// The cluster is open, or does not know the login. A retry is safe.
+    /// The cluster is open, or does not know the user. A retry is safe.
     pub async fn may_operate(&self) -> Result<bool, Error> {
         Ok(self
             .ask(Repeat::Harmless, v1::StandingRequest {})
@@ -116,7 +116,7 @@ impl Access {
         Ok(self.ask(Repeat::Harmless, request).await?.line)
     }
 
-    /// Revokes `node/NAME`, `login/NAME` or `invite/ID`. The servers close its connections.
+    /// Revokes `node/NAME`, `user/NAME` or `invite/ID`. The servers close its connections.
     ///
     /// # Errors
     /// [`Error::Rejected`] for a node that is a primary, unless `now` is set. A retry is safe.
@@ -127,7 +127,7 @@ impl Access {
             .map(done)
     }
 
-    /// Changes the role of `node/NAME` or `login/NAME`, adds the services `allow`, and removes the services `deny`.
+    /// Changes the role of `node/NAME` or `user/NAME`, adds the services `allow`, and removes the services `deny`.
     ///
     /// # Errors
     /// [`Error::Rejected`] if the role does not fit. A retry is safe.

@@ -14,48 +14,48 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_core::access::Principal;
 use tenure_proto::file_lock::FileLock;
-use tenure_proto::identity::{LoginFile, PrivateKey};
+use tenure_proto::identity::{CredentialsFile, PrivateKey};
 use tenure_proto::v1;
 use tokio::time::sleep;
 
 use super::Access;
 use crate::call::Repeat;
-use crate::login::{RELOAD_EVERY, local, on_disk};
+use crate::credentials::{RELOAD_EVERY, local, on_disk};
 use crate::shared::Shared;
-use crate::{Error, Login};
+use crate::{Credentials, Error};
 
-/// The shortest pause between two checks of [`Access::keep_login`]. The leader may ask for a longer pause.
+/// The shortest pause between two checks of [`Access::keep_credentials`]. The leader may ask for a longer pause.
 const ASK_EVERY: Duration = Duration::from_secs(3);
 /// The pause after a file error. Each attempt may add an entry to the log.
 const AFTER_TROUBLE: Duration = Duration::from_secs(60);
 
 impl Access {
-    /// Keeps the login current until the future is dropped: see [`Access::renew`]. A failure is logged, and
-    /// changes nothing. Returns at once without a login.
+    /// Keeps the credentials file current until the future is dropped: see [`Access::renew`]. A failure is logged, and
+    /// changes nothing. Returns at once without a credentials file.
     ///
     /// Do not use this with a file that was copied to other machines: their key would become invalid.
-    pub fn keep_login(self) -> BoxFuture<'static, ()> {
+    pub fn keep_credentials(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut pause = ASK_EVERY;
-            while self.shared.options.login.is_some() {
+            while self.shared.options.credentials.is_some() {
                 match self.renew_and_pace(false, &mut pause).await {
-                    Ok(true) => tracing::info!("replaced the key of the login"),
+                    Ok(true) => tracing::info!("replaced the key of the credentials file"),
                     Ok(false) => {}
                     Err(Error::Invalid(why)) => {
                         tracing::warn!(
                             why,
-                            "the login was not renewed; its old key is still valid"
+                            "the credentials file was not renewed; its old key is still valid"
                         );
                         sleep(AFTER_TROUBLE).await;
                     }
-                    Err(why) => tracing::debug!(%why, "the login was not checked"),
+                    Err(why) => tracing::debug!(%why, "the credentials file was not checked"),
                 }
                 sleep(pause).await;
             }
         })
     }
 
-    /// Updates the authorities and servers in the login's file. Replaces the key if that is due, or if `now` is set. A
+    /// Updates the authorities and servers in the credentials file. Replaces the key if that is due, or if `now` is set. A
     /// replacement takes two seconds. Returns whether the key was replaced.
     ///
     /// # Errors
@@ -66,22 +66,23 @@ impl Access {
 
     /// Renews, and sets `pause` to the time that the leader asks the client to wait before the next check.
     async fn renew_and_pace(&self, now: bool, pause: &mut Duration) -> Result<bool, Error> {
-        let login = self.shared.options.login.as_ref();
-        let login = login.filter(|it| !matches!(it.principal(), Principal::Server(_)));
-        let login = login.ok_or_else(|| local("only nodes and logins have a key to renew"))?;
+        let credentials = self.shared.options.credentials.as_ref();
+        let credentials = credentials.filter(|it| !matches!(it.principal(), Principal::Server(_)));
+        let credentials =
+            credentials.ok_or_else(|| local("only nodes and users have a key to renew"))?;
         let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
         *pause = ASK_EVERY.max(Duration::from_millis(standing.ask_again_ms));
-        let trusting = with_new_trust(login, &standing);
-        if !(now || standing.due || is_waiting(login, &standing) || trusting.is_some()) {
+        let trusting = with_new_trust(credentials, &standing);
+        if !(now || standing.due || is_waiting(credentials, &standing) || trusting.is_some()) {
             return Ok(false);
         }
-        let path = login.path().to_owned();
+        let path = credentials.path().to_owned();
         match on_disk(move || lock_file(&path)).await {
-            Ok(_lock) => self.renew_locked(login, now).await,
+            Ok(_lock) => self.renew_locked(credentials, now).await,
             Err(error) => {
                 // This process must stop trusting a retired authority, even if the file cannot change.
                 trusting
-                    .map(|it| login.credentials().replace(it))
+                    .map(|it| credentials.tls_identity().replace(it))
                     .transpose()
                     .map_err(local)?;
                 Err(error)
@@ -89,14 +90,14 @@ impl Access {
         }
     }
 
-    async fn renew_locked(&self, login: &Login, now: bool) -> Result<bool, Error> {
+    async fn renew_locked(&self, credentials: &Credentials, now: bool) -> Result<bool, Error> {
         // Another process may have renewed before this one got the lock.
-        login.reload().await?;
+        credentials.reload().await?;
         let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
-        if let Some(file) = with_new_trust(login, &standing) {
-            login.save(file).await?;
+        if let Some(file) = with_new_trust(credentials, &standing) {
+            credentials.save(file).await?;
         }
-        if !is_waiting(login, &standing) {
+        if !is_waiting(credentials, &standing) {
             if !(now || standing.due) {
                 return Ok(false);
             }
@@ -106,7 +107,9 @@ impl Access {
                 expected: standing.modified,
             };
             let issued = self.ask(Repeat::Harmless, request).await?;
-            login.save(LoginFile::issued(key, issued)).await?;
+            credentials
+                .save(CredentialsFile::issued(key, issued))
+                .await?;
         }
         // Other processes with this file would be locked out. Give them time to read the new key.
         sleep(4 * RELOAD_EVERY).await;
@@ -127,18 +130,21 @@ impl Access {
 }
 
 /// Whether the file has the next key already.
-fn is_waiting(login: &Login, standing: &v1::StandingResponse) -> bool {
-    standing.next_key[..] == login.credentials().own().key.0
+fn is_waiting(credentials: &Credentials, standing: &v1::StandingResponse) -> bool {
+    standing.next_key[..] == credentials.tls_identity().own().key.0
 }
 
 /// The file with the cluster's authorities and servers. None if it has them already.
-fn with_new_trust(login: &Login, standing: &v1::StandingResponse) -> Option<LoginFile> {
-    let old = login.credentials().file();
+fn with_new_trust(
+    credentials: &Credentials,
+    standing: &v1::StandingResponse,
+) -> Option<CredentialsFile> {
+    let old = credentials.tls_identity().file();
     let new = old.clone().trusting(standing.trust.clone()?);
     (new != old).then_some(new)
 }
 
-/// Locks the login file. Two concurrent renewals could leave it with a key that the cluster has replaced.
+/// Locks the credentials file. Two concurrent renewals could leave it with a key that the cluster has replaced.
 fn lock_file(file: &Path) -> io::Result<FileLock> {
     let trouble = |why: &str| io::Error::other(format!("{} {why}", file.display()));
     let found = fs::symlink_metadata(file)?;
@@ -147,7 +153,7 @@ fn lock_file(file: &Path) -> io::Result<FileLock> {
     }
     // The file is replaced during the renewal, so a lock on it would not last.
     let lock = tenure_proto::secret::beside(file, "lock");
-    // If root creates the lock file, the login's owner must still be able to open it.
+    // If root creates the lock file, the credentials file's owner must still be able to open it.
     let create = |_| {
         File::create_new(&lock).and_then(|new| fchown(&new, Some(found.uid()), None).map(|()| new))
     };

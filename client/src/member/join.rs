@@ -90,7 +90,7 @@ pub async fn join(client: &Client, spec: &NodeSpec) -> Result<Joined, JoinError>
     join_unless(client, spec, |_| false).await
 }
 
-/// As [`join`], for a program that must hear of its mistake. It fails if the login is refused, or if another process
+/// As [`join`], for a program that must hear of its mistake. It fails if the credentials file is refused, or if another process
 /// of the node is alive. The heartbeats of a process that has died are older than the first attempt.
 pub(crate) async fn join_alone(client: &Client, spec: &NodeSpec) -> Result<Joined, JoinError> {
     let began = tokio::time::Instant::now();
@@ -101,7 +101,7 @@ pub(crate) async fn join_alone(client: &Client, spec: &NodeSpec) -> Result<Joine
     .await
 }
 
-/// Whether the cluster refuses the caller's login, or the lack of one.
+/// Whether the cluster refuses the caller's credentials file, or the lack of one.
 pub(crate) fn is_denied(error: &Error) -> bool {
     matches!(
         error,

@@ -22,7 +22,7 @@ pub enum NodeError {
         "another process runs as node {0}: stop that one, or give each process a node name of its own"
     )]
     Taken(NodeName),
-    /// The login is not that of this node, or may not run the service.
+    /// The credentials file is not that of this node, or may not run the service.
     #[error("{0}")]
     NotAllowed(String),
     /// An operator has removed the node.
@@ -52,15 +52,15 @@ impl std::fmt::Debug for NodeError {
 }
 
 impl NodeError {
-    pub(super) fn needs_login(
+    pub(super) fn needs_credentials(
         why: impl std::fmt::Display,
         node: &NodeName,
         services: &[ServiceName],
     ) -> Self {
         let services: Vec<&str> = services.iter().map(ServiceName::as_str).collect();
         Self::NotAllowed(format!(
-            "{why}. Each node needs a login of its own: an admin runs `tenure invite node {node} --services {}`, and you \
-             run `tenure join TOKEN --out FILE` and set TENURE_LOGIN=FILE",
+            "{why}. Each node needs a credentials file of its own: an admin runs `tenure invite node {node} --services {}`, and you \
+             run `tenure join TOKEN --out FILE` and set TENURE_CREDENTIALS=FILE",
             services.join(",")
         ))
     }
@@ -71,7 +71,7 @@ impl NodeError {
                 Self::Taken(node.clone())
             }
             JoinError::Refused(error @ Error::Refused { .. }) => {
-                Self::needs_login(error, node, services)
+                Self::needs_credentials(error, node, services)
             }
             JoinError::Refused(error) => Self::Refused(error),
             JoinError::OtherCluster(_) | JoinError::NotThisNode { .. } => {

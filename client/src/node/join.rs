@@ -100,12 +100,12 @@ async fn serve(
 async fn begin(client: &Client, wishes: NodeConfig) -> Result<(Runner, Registrar), NodeError> {
     let client = client.with_own_connections().map_err(NodeError::Refused)?;
     #[cfg(feature = "tls")]
-    tokio::spawn(client.access().keep_login());
+    tokio::spawn(client.access().keep_credentials());
     let name = wishes.spec.name.clone();
     let services = Vec::from_iter(wishes.instances.keys().cloned());
     let records = read(&client)
         .await
-        .map_err(|why| NodeError::needs_login(why, &name, &services))?;
+        .map_err(|why| NodeError::needs_credentials(why, &name, &services))?;
     check_name(&client, &wishes, &records)?;
     let wanted = wishes.instances.iter();
     let are_peers = wanted.map(|(service, it)| is_peer(service, it, &records));
@@ -202,12 +202,15 @@ fn check_name(client: &Client, wishes: &NodeConfig, records: &[Record]) -> Resul
         .find(|it| it.is_present() && it.name == *name)
         .map(|it| it.id);
     #[cfg(feature = "tls")]
-    if let Some(login) = client
-        .login()
+    if let Some(credentials) = client
+        .credentials()
         .filter(|it| Some(it.principal()) != own.map(tenure_core::access::Principal::Node))
     {
-        let why = format!("{} is not the login of node {name}", login.path().display());
-        return Err(NodeError::needs_login(
+        let why = format!(
+            "{} is not the credentials file of node {name}",
+            credentials.path().display()
+        );
+        return Err(NodeError::needs_credentials(
             why,
             name,
             &Vec::from_iter(wishes.instances.keys().cloned()),

@@ -17,7 +17,7 @@ pub enum OpsErrorKind {
     Rejected,
     /// A server refused the command before it was committed.
     Refused,
-    /// The caller has no valid login, or lacks the right. Nothing happened.
+    /// The caller has no valid credentials file, or lacks the right. Nothing happened.
     Denied,
     /// The leader decided not to act. Nothing happened.
     Held,
@@ -37,7 +37,9 @@ impl OpsErrorKind {
     fn advice(self) -> &'static str {
         match self {
             Self::Invalid => "Nothing happened. Correct the request.",
-            Self::Denied => "Use a login that has the right. For a browser, run `tenure ui`.",
+            Self::Denied => {
+                "Use a credentials file that has the right. For a browser, run `tenure ui`."
+            }
             Self::NotFound => "Nothing happened. Check the name.",
             Self::Rejected => {
                 "Nothing changed. Read the state again before you repeat the request."

@@ -342,7 +342,7 @@ impl Ops {
         })
     }
 
-    /// The servers, nodes, logins and open join tokens of a secure cluster.
+    /// The servers, nodes, users and open join tokens of a secure cluster.
     pub async fn who(&self) -> Result<Vec<Entry>, Error> {
         self.client.access().who().await
     }

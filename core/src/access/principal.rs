@@ -1,11 +1,11 @@
 //! The names of callers and of keys.
 
-use crate::{LoginName, NodeId, ServerId};
+use crate::{NodeId, ServerId, UserName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The name in a certificate. As text it is `server/2`, `node/17` or `login/ann`.
+/// The name in a certificate. As text it is `server/2`, `node/17` or `user/ann`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 #[rustfmt::skip]
@@ -15,7 +15,7 @@ pub enum Principal {
     /// The agent of a node.
     #[n(1)] Node(#[n(0)] NodeId),
     /// A person or a program.
-    #[n(2)] Login(#[n(0)] LoginName),
+    #[n(2)] User(#[n(0)] UserName),
 }
 
 impl Principal {
@@ -25,7 +25,7 @@ impl Principal {
         let found = match text.split_once('/')? {
             ("server", id) => Self::Server(ServerId(id.parse().ok()?)),
             ("node", id) => Self::Node(NodeId(id.parse().ok()?)),
-            ("login", name) => Self::Login(name.parse().ok()?),
+            ("user", name) => Self::User(name.parse().ok()?),
             (_, _) => return None,
         };
         (found.to_string() == text).then_some(found)
@@ -37,7 +37,7 @@ impl fmt::Display for Principal {
         match self {
             Self::Server(id) => write!(f, "server/{id}"),
             Self::Node(id) => write!(f, "node/{id}"),
-            Self::Login(name) => write!(f, "login/{name}"),
+            Self::User(name) => write!(f, "user/{name}"),
         }
     }
 }

@@ -23,7 +23,7 @@ pub enum Denied {
     #[n(4)] Revoked,
     /// The node or server was removed.
     #[n(5)] Removed,
-    /// The login or join token has expired by the server's clock.
+    /// The user or join token has expired by the server's clock.
     #[n(6)] Ended { #[n(0)] until: Timestamp, #[n(1)] now: Timestamp },
     /// The caller's role is not enough.
     #[n(7)] NeedsRole { #[n(0)] has: AccessRole, #[n(1)] needs: AccessRole },
@@ -50,8 +50,8 @@ pub enum Denied {
 pub enum AccessProblem {
     /// The server accepts every caller, and listens on more than loopback.
     Open,
-    /// The login expires after this time.
-    LoginEnds(Millis),
+    /// The user expires after this time.
+    UserExpires(Millis),
     /// The key should have been replaced long ago.
     OldKey { days: u64 },
     /// A join token still lets several machines join.

@@ -1,12 +1,12 @@
 //! The records of identities, invites and authorities.
 
 use super::{DAY, Fingerprint, Principal};
-use crate::{LoginName, Millis, Revision, ServiceName, Timestamp};
+use crate::{Millis, Revision, ServiceName, Timestamp, UserName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
-/// The role of an identity, which decides what it may do. The first four roles are for logins.
+/// The role of an identity, which decides what it may do. The first four roles are for users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "lowercase")]
 #[cbor(index_only)]
@@ -39,7 +39,7 @@ impl AccessRole {
 
     /// Whether people and programs can have this role.
     #[must_use]
-    pub fn is_of_logins(self) -> bool {
+    pub fn is_of_users(self) -> bool {
         !matches!(self, Self::Node | Self::Server)
     }
 
@@ -69,7 +69,7 @@ impl fmt::Display for AccessRole {
 pub struct Rights {
     /// The role, which decides the commands that the identity may use.
     #[n(0)] pub role: AccessRole,
-    /// The services that a node may run, or whose items a login of the role `service` may write.
+    /// The services that a node may run, or whose items a user of the role `service` may write.
     #[n(1)] pub services: BTreeSet<ServiceName>,
 }
 
@@ -99,7 +99,7 @@ impl KeyEntry {
     }
 }
 
-/// A server, node or login that has joined.
+/// A server, node or user that has joined.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct Identity {
@@ -111,7 +111,7 @@ pub struct Identity {
     #[n(2)] pub key: KeyEntry,
     /// The key that will replace `key`. Both are valid until the owner has confirmed this one.
     #[n(3)] pub next: Option<KeyEntry>,
-    /// When a login expires. None means never.
+    /// When a user expires. None means never.
     #[n(4)] pub until: Option<Timestamp>,
     /// The record of a revoked identity stays, so that its owner learns why it is refused.
     #[n(5)] pub revoked: bool,
@@ -135,11 +135,11 @@ impl Identity {
 pub struct JoinTokenRecord {
     /// The hash of the join token's secret.
     #[n(0)] pub id: Fingerprint,
-    /// The name of the login or node. None for servers, and for nodes that name themselves.
-    #[n(1)] pub name: Option<LoginName>,
+    /// The name of the user or node. None for servers, and for nodes that name themselves.
+    #[n(1)] pub name: Option<UserName>,
     /// The rights of the new identity.
     #[n(2)] pub rights: Rights,
-    /// How long a login lasts after it has joined. None means for ever.
+    /// How long a user lasts after it has joined. None means for ever.
     #[n(3)] pub lasts: Option<Millis>,
     /// How many more identities may join with this join token.
     #[n(4)] pub uses: u32,

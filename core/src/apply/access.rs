@@ -71,7 +71,7 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
             let (subject, mut identity) = changeable(change, of)?;
             unchanged(&subject, *expected, identity.modified)?;
             let (old, new) = (identity.rights.role, rights.role);
-            if old != new && !(old.is_of_logins() && new.is_of_logins()) {
+            if old != new && !(old.is_of_users() && new.is_of_users()) {
                 return Err(Reject::new(RejectCode::KindIsFixed, subject));
             }
             identity.rights = rights.clone();
@@ -95,7 +95,7 @@ fn readmit(change: &mut Change<'_>, of: &Principal, since: Revision, key: KeyEnt
     )
 }
 
-/// The identity of a node or login. A server's identity never changes: an admin removes the server instead.
+/// The identity of a node or user. A server's identity never changes: an admin removes the server instead.
 fn changeable(change: &Change<'_>, of: &Principal) -> Result<(Subject, Identity), Reject> {
     let subject = change.state.subject(of);
     match change.state.access.identities.get(of) {
@@ -153,7 +153,7 @@ fn add_authority(
 }
 
 /// Retires all authorities but `keep`. Other agents would refuse the pledges of a node that has not renewed its
-/// certificate. So such a node blocks the command, unless `force` is set. A login never blocks it.
+/// certificate. So such a node blocks the command, unless `force` is set. A user never blocks it.
 fn retire(change: &mut Change<'_>, now: Timestamp, keep: Fingerprint, force: bool) -> ApplyResult {
     let mut all = authorities(change, Some(keep))?;
     let state = &*change.state;
@@ -200,10 +200,10 @@ fn invite(change: &mut Change<'_>, now: Timestamp, invite: &JoinTokenRecord) -> 
     let role = invite.rights.role;
     let fits = match invite.name {
         Some(_) => invite.uses == 1 && role != AccessRole::Server,
-        None => invite.uses > 0 && !role.is_of_logins(),
+        None => invite.uses > 0 && !role.is_of_users(),
     };
     // Promise 7: the identity of a node or a server must never expire.
-    if !fits || (invite.lasts.is_some() && !role.is_of_logins()) {
+    if !fits || (invite.lasts.is_some() && !role.is_of_users()) {
         return Err(Reject::new(RejectCode::Invalid, Subject::Invite));
     }
     if change.state.access.invites.contains_key(&invite.id) {
@@ -259,7 +259,7 @@ fn redeem(
     let principal = match (invite.rights.role, &invite.name, addresses) {
         (AccessRole::Server, _, Some((raft, api))) => new_server(change, raft, api)?,
         (AccessRole::Node, _, None) => invited_node(change, &invite, node)?,
-        (role, Some(name), None) if role.is_of_logins() => Principal::Login(name.clone()),
+        (role, Some(name), None) if role.is_of_users() => Principal::User(name.clone()),
         (_, _, _) => return Err(Reject::new(RejectCode::Invalid, Subject::Invite)),
     };
     // A thief may have made invites with the key that is replaced here. So withdraw this identity's invites.
@@ -355,14 +355,14 @@ fn revoke(change: &mut Change<'_>, of: &Principal, now: bool) -> ApplyResult {
             }
             found.name.to_string()
         }
-        Principal::Login(name) => name.to_string(),
+        Principal::User(name) => name.to_string(),
         Principal::Server(_) => String::new(),
     };
     // An open join token for the same name would undo the revocation.
-    let is_login = identity.rights.role.is_of_logins();
+    let is_user = identity.rights.role.is_of_users();
     withdraw(change, |it| {
         let is_named = it.name.as_ref().is_some_and(|it| it.as_str() == name);
-        it.by == *of || (is_named && it.rights.role.is_of_logins() == is_login)
+        it.by == *of || (is_named && it.rights.role.is_of_users() == is_user)
     });
     identity.revoked = true;
     put(change, identity)

@@ -6,7 +6,7 @@ use crate::{Millis, Subject, Timestamp};
 
 /// A key of this age has missed its renewal by a month.
 const OLD_KEY_DAYS: u64 = 60;
-/// A login gets a warning in the last quarter of its lifetime, but at most this long before it expires.
+/// A user gets a warning in the last quarter of its lifetime, but at most this long before it expires.
 const ENDS_SOON: Millis = Millis(14 * DAY.0);
 
 impl AccessProblem {
@@ -31,7 +31,7 @@ pub(super) fn concern(identity: &Identity, now: Timestamp) -> Option<AccessProbl
         let left = Millis(until.0.saturating_sub(now.0));
         let quarter = Millis(until.0.saturating_sub(identity.key.since.0) / 4);
         if left < quarter.min(ENDS_SOON) {
-            return Some(AccessProblem::LoginEnds(left));
+            return Some(AccessProblem::UserExpires(left));
         }
     }
     // Replacing a server's key would protect nothing, because the authority's key is on the same disk.

@@ -8,7 +8,7 @@ impl fmt::Display for Denied {
         const JOIN: &str =
             "get a join token from an admin (`tenure invite`), and run `tenure join`";
         match self {
-            Self::Stranger => write!(f, "it has no login; {JOIN}"),
+            Self::Stranger => write!(f, "it has no client certificate; {JOIN}"),
             Self::Foreign => write!(
                 f,
                 "its certificate is not signed by this cluster's authority; {JOIN}"
@@ -60,7 +60,7 @@ impl fmt::Display for AccessProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Open => write!(f, "is open: anyone who can reach a port has all rights"),
-            Self::LoginEnds(left) => write!(
+            Self::UserExpires(left) => write!(
                 f,
                 "expires within {} h; invite it again",
                 left.0.div_ceil(3_600_000)
@@ -91,7 +91,7 @@ impl fmt::Display for AccessProblem {
             ),
             Self::ClockApart(by) => write!(
                 f,
-                "its clock differs by {} s; invites and logins may expire at the wrong time",
+                "its clock differs by {} s; invites and users may expire at the wrong time",
                 by.0 / 1_000
             ),
         }

@@ -90,7 +90,7 @@ fn advice(reject: &Reject) -> &'static str {
         }
         (RejectCode::ServiceHasItems, _) => "remove its items first",
         (RejectCode::Invalid, Subject::Invite) => {
-            "a login needs a name, a named invite has one use, and only logins can expire"
+            "a user needs a name, a named invite has one use, and only users can expire"
         }
         (RejectCode::AlreadyExists, Subject::Server(_)) => {
             "to replace it, run `tenure raft remove` first"

@@ -20,7 +20,7 @@ impl fmt::Display for Problem {
             Self::Incomplete => {
                 f.write_str("the leader has not answered: nothing shows whether the services work")
             }
-            Self::Withheld => f.write_str("needs a look; a login with the role reader sees why"),
+            Self::Withheld => f.write_str("needs a look; a user with the role reader sees why"),
             Self::NoAnswer(api) => write!(f, "does not answer at {api}"),
             Self::LogDiffers {
                 server,

@@ -38,7 +38,7 @@ impl fmt::Display for Subject {
             Self::Batch => write!(f, "the batch"),
             Self::Evidence => write!(f, "the evidence"),
             Self::Candidates => write!(f, "the candidates"),
-            Self::Login(name) => write!(f, "login {name}"),
+            Self::User(name) => write!(f, "user {name}"),
             Self::Invite => write!(f, "the join token"),
             Self::Authority => write!(f, "the authority"),
             Self::Caller => write!(f, "the caller"),

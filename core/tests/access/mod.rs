@@ -140,7 +140,7 @@ fn a_registration_belongs_to_its_owner_and_a_retry_keeps_its_answer() {
     let mut world = Secure::new();
     world.enrol(invite(1, AccessRole::Operator, "ann", &[]));
     world.enrol(invite(2, AccessRole::Node, "b", &[]));
-    let ann = Some("login/ann");
+    let ann = Some("user/ann");
     let Some(Created::Client(client)) = world.send(ann, None, Command::OpenClient).unwrap().created
     else {
         panic!("no client")
@@ -161,7 +161,7 @@ fn a_registration_belongs_to_its_owner_and_a_retry_keeps_its_answer() {
         Denied::NotOwn
     );
     let done = world.send(ann, id(1), add_node("x")).unwrap();
-    world.lead(revoke("login/ann")).unwrap();
+    world.lead(revoke("user/ann")).unwrap();
     assert_eq!(world.send(ann, id(1), add_node("x")), Ok(done));
     assert_eq!(
         denied(world.send(ann, id(2), add_node("y"))),
@@ -220,14 +220,14 @@ fn invites_are_void_without_their_author_and_must_fit_their_role() {
     world.enrol(invite(1, AccessRole::Admin, "ann", &[]));
     world
         .lead(Access::Invite(JoinTokenRecord {
-            by: who("login/ann"),
+            by: who("user/ann"),
             ..invite(2, AccessRole::Admin, "friend", &[])
         }))
         .unwrap();
     world
         .lead(Access::Invite(invite(3, AccessRole::Admin, "ann", &[])))
         .unwrap();
-    world.lead(revoke("login/ann")).unwrap();
+    world.lead(revoke("user/ann")).unwrap();
     world.enrol(invite(4, AccessRole::Admin, "ann", &[]));
     world
         .lead(Access::Invite(JoinTokenRecord {
@@ -330,7 +330,7 @@ fn the_status_warns_in_time() {
     world.enrol(invite(2, AccessRole::Node, "a", &[]));
     for (days, wanted) in [
         (5, None),
-        (7, Some(AccessProblem::LoginEnds(DAY))),
+        (7, Some(AccessProblem::UserExpires(DAY))),
         (59, None),
         (60, Some(AccessProblem::OldKey { days: 60 })),
     ] {

@@ -94,19 +94,19 @@ fn all() -> Vec<(String, Command)> {
 }
 
 const CALLERS: [(&str, &str); 13] = [
-    ("reader", "login/reader"),
-    ("service", "login/shop"),
-    ("another service", "login/wiki"),
-    ("operator", "login/operator"),
-    ("admin", "login/admin"),
+    ("reader", "user/reader"),
+    ("service", "user/shop"),
+    ("another service", "user/wiki"),
+    ("operator", "user/operator"),
+    ("admin", "user/admin"),
     ("node", "node/1"),
     ("another node", "node/2"),
     ("server", ROOT),
-    ("revoked admin", "login/revoked"),
-    ("ended admin", "login/ended"),
+    ("revoked admin", "user/revoked"),
+    ("ended admin", "user/ended"),
     ("removed node", "node/6"),
     ("removed server", "server/3"),
-    ("unknown", "login/unknown"),
+    ("unknown", "user/unknown"),
 ];
 
 fn world() -> Secure {
@@ -129,7 +129,7 @@ fn world() -> Secure {
         lasts: Some(Millis(0)),
         ..invite(20, AccessRole::Admin, "ended", &[])
     });
-    world.lead(revoke("login/revoked")).expect("revoked");
+    world.lead(revoke("user/revoked")).expect("revoked");
     world
         .lead(Access::BindServer {
             id: ServerId(3),

@@ -6222,7 +6222,7 @@ pub struct AcceptCopiesRequest {
 pub struct AdmitRequest {
     #[prost(string, tag = "1")]
     pub service: ::prost::alloc::string::String,
-    /// The name in the caller's certificate, such as `login/shop`.
+    /// The name in the caller's certificate, such as `user/shop`.
     #[prost(string, tag = "2")]
     pub principal: ::prost::alloc::string::String,
     /// The SHA-256 of the certificate's key.
@@ -7402,7 +7402,7 @@ pub struct EnrolRequest {
     /// The name of a node. May be empty if the join token has one.
     #[prost(string, tag = "3")]
     pub node: ::prost::alloc::string::String,
-    /// The addresses of a joining server. Empty for a node or a login.
+    /// The addresses of a joining server. Empty for a node or a user.
     #[prost(string, tag = "4")]
     pub raft: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
@@ -7419,7 +7419,7 @@ pub struct Issued {
     pub chain: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(message, optional, tag = "2")]
     pub trust: ::core::option::Option<Trust>,
-    /// The name of the node or login, or the id of the server.
+    /// The name of the node or user, or the id of the server.
     #[prost(string, tag = "3")]
     pub name: ::prost::alloc::string::String,
 }
@@ -7473,10 +7473,10 @@ pub struct AccessChanged {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InviteRequest {
-    /// "server", "node", or the role of a login: "reader", "service", "operator" or "admin".
+    /// "server", "node", or the role of a user: "reader", "service", "operator" or "admin".
     #[prost(string, tag = "1")]
     pub role: ::prost::alloc::string::String,
-    /// The name of the node or login. Empty for servers, and for nodes that name themselves.
+    /// The name of the node or user. Empty for servers, and for nodes that name themselves.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
     /// The services that a node may run, or whose items a service may write.
@@ -7488,7 +7488,7 @@ pub struct InviteRequest {
     /// How long the join token is valid, at most a week.
     #[prost(uint64, tag = "5")]
     pub valid_ms: u64,
-    /// How long a login lasts. 0 means for ever.
+    /// How long a user lasts. 0 means for ever.
     #[prost(uint64, tag = "6")]
     pub lasts_ms: u64,
     #[prost(string, tag = "7")]
@@ -7502,7 +7502,7 @@ pub struct InviteResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeRequest {
-    /// "node/NAME", "login/NAME" or "invite/ID".
+    /// "node/NAME", "user/NAME" or "invite/ID".
     #[prost(string, tag = "1")]
     pub target: ::prost::alloc::string::String,
     /// Revoke a node even if it is a primary.
@@ -7513,7 +7513,7 @@ pub struct RevokeRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetRightsRequest {
-    /// "node/NAME" or "login/NAME".
+    /// "node/NAME" or "user/NAME".
     #[prost(string, tag = "1")]
     pub target: ::prost::alloc::string::String,
     /// Empty keeps the role.
@@ -7538,10 +7538,10 @@ pub struct WhoResponse {
 pub mod who_response {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Entry {
-        /// "server", "node", "login" or "invite".
+        /// "server", "node", "user" or "invite".
         #[prost(string, tag = "1")]
         pub kind: ::prost::alloc::string::String,
-        /// The name of a node or login; the id of a server or join token.
+        /// The name of a node or user; the id of a server or join token.
         #[prost(string, tag = "2")]
         pub name: ::prost::alloc::string::String,
         #[prost(string, tag = "3")]
@@ -7551,7 +7551,7 @@ pub mod who_response {
         /// "valid", "old-authority", "revoked" or "ended".
         #[prost(string, tag = "5")]
         pub standing: ::prost::alloc::string::String,
-        /// When the key was accepted, and when a login or join token expires: milliseconds since 1970.
+        /// When the key was accepted, and when a user or join token expires: milliseconds since 1970.
         #[prost(uint64, optional, tag = "6")]
         pub key_since_ms: ::core::option::Option<u64>,
         #[prost(uint64, optional, tag = "7")]

@@ -10,13 +10,13 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
 use super::{Presented, PrivateKey, invalid};
 use crate::{secret, v1};
 
-const FIRST_LINE: &str = "# Tenure login, version 1. Keep this file secret.\n";
+const FIRST_LINE: &str = "# Tenure credentials file, version 1. Keep this file secret.\n";
 const SERVER: &str = "# server ";
 const AUTHORITY: &str = "# authority ";
 
-/// Everything that a server, node or login needs to connect.
+/// Everything that a server, node or user needs to connect.
 #[derive(Debug, Clone, PartialEq)]
-pub struct LoginFile {
+pub struct CredentialsFile {
     /// The identity's private key.
     pub key: PrivateKey,
     /// The identity's certificate, then the endorsements of the authorities. All are DER.
@@ -27,7 +27,7 @@ pub struct LoginFile {
     pub servers: Vec<Endpoint>,
 }
 
-impl LoginFile {
+impl CredentialsFile {
     /// Builds the file from a key and the certificate that a server has issued for it.
     #[must_use]
     pub fn issued(key: PrivateKey, issued: v1::Issued) -> Self {
@@ -71,8 +71,9 @@ impl LoginFile {
         let text = str::from_utf8(bytes)
             .ok()
             .filter(|it| it.starts_with(FIRST_LINE));
-        let text = text
-            .ok_or_else(|| invalid("it is not a login of this version: `tenure join` makes one"))?;
+        let text = text.ok_or_else(|| {
+            invalid("it is not a credentials file of this version: `tenure join` makes one")
+        })?;
         let after = |start: &'static str| text.lines().filter_map(move |it| it.strip_prefix(start));
         let chain = CertificateDer::pem_slice_iter(bytes).map(|der| der.map(|der| der.to_vec()));
         let authorities = after(AUTHORITY).map(|it| BASE64_STANDARD.decode(it));

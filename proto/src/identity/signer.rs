@@ -72,7 +72,7 @@ impl Signer {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         // Only a server's certificate allows server authentication. Otherwise a program that checks no host name
-        // could take a node or a login for a server.
+        // could take a node or a user for a server.
         if matches!(to, Principal::Server(_)) {
             params
                 .extended_key_usages

@@ -12,7 +12,7 @@ fn signer() -> Signer {
     }
 }
 
-fn login(by: &Signer) -> LoginFile {
+fn credentials(by: &Signer) -> CredentialsFile {
     let key = PrivateKey::generate().unwrap();
     let own = by.issue(
         &Principal::Node(NodeId(17)),
@@ -20,7 +20,7 @@ fn login(by: &Signer) -> LoginFile {
         Revision(5),
         &[],
     );
-    LoginFile {
+    CredentialsFile {
         key,
         chain: vec![own.unwrap()],
         authorities: vec![by.authority(None).unwrap().certificate],
@@ -38,12 +38,13 @@ fn line() -> JoinToken {
     .unwrap()
 }
 
-static LOGIN: std::sync::LazyLock<LoginFile> = std::sync::LazyLock::new(|| login(&signer()));
+static LOGIN: std::sync::LazyLock<CredentialsFile> =
+    std::sync::LazyLock::new(|| credentials(&signer()));
 
 #[test]
 fn the_oldest_authority_vouches_for_the_newest_and_not_the_reverse() {
     let all: Vec<Signer> = (0..=AUTHORITIES_MAX).map(|_| signer()).collect();
-    let (mut oldest, mut newest) = (login(&all[0]), login(&all[AUTHORITIES_MAX]));
+    let (mut oldest, mut newest) = (credentials(&all[0]), credentials(&all[AUTHORITIES_MAX]));
     assert!(
         !Presented::of(&newest.chain, &oldest.authorities)
             .unwrap()
@@ -88,9 +89,9 @@ proptest! {
     }
 
     #[test]
-    fn garbage_in_a_login_is_refused(bytes in garbled(Just(LOGIN.text().into_bytes()))) {
-        if let Ok(file) = frugally(bytes.len(), || LoginFile::parse(&bytes)) {
-            prop_assert_eq!(LoginFile::parse(file.text().as_bytes()).unwrap(), file);
+    fn garbage_in_a_credentials_file_is_refused(bytes in garbled(Just(LOGIN.text().into_bytes()))) {
+        if let Ok(file) = frugally(bytes.len(), || CredentialsFile::parse(&bytes)) {
+            prop_assert_eq!(CredentialsFile::parse(file.text().as_bytes()).unwrap(), file);
         }
     }
 

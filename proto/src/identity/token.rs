@@ -17,7 +17,7 @@ const SUM: usize = 3;
 pub struct JoinToken {
     /// The role of the new identity. It tells `tenure join` which files to write; the cluster does not ask for it.
     pub role: AccessRole,
-    /// Whether the join token names its node or login.
+    /// Whether the join token names its node or user.
     pub named: bool,
     /// The random bytes that the joining side presents to the cluster.
     pub secret: [u8; 16],

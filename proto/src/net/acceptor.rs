@@ -38,7 +38,7 @@ pub enum Admission {
 /// The settings of a secure port.
 pub struct Acceptor {
     /// The identity of this end.
-    pub credentials: TlsIdentity,
+    pub tls_identity: TlsIdentity,
     /// The port's connections, and their limits.
     pub connections: Arc<Connections>,
     /// Judges each connection, also one without TLS.
@@ -137,7 +137,7 @@ impl Acceptor {
             turn = turns.acquire_owned() => Some(turn.ok()?),
         };
         // The box keeps the task of a silent connection small.
-        let (wire, presented) = Box::pin(self.credentials.accept(Box::new(connection)))
+        let (wire, presented) = Box::pin(self.tls_identity.accept(Box::new(connection)))
             .await
             .ok()?;
         if let Some(presented) = presented {

@@ -26,7 +26,7 @@ use tokio_rustls::rustls::{
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::Wire;
-use crate::identity::{LoginFile, Presented, key_of};
+use crate::identity::{CredentialsFile, Presented, key_of};
 
 /// Decides whether the other end is the wanted one. The error is a sentence.
 pub type Expect = Arc<dyn Fn(&Presented) -> Result<(), String> + Send + Sync>;
@@ -36,7 +36,7 @@ pub type Expect = Arc<dyn Fn(&Presented) -> Result<(), String> + Send + Sync>;
 pub struct TlsIdentity(Arc<RwLock<Arc<Ready>>>);
 
 struct Ready {
-    file: LoginFile,
+    file: CredentialsFile,
     own: Presented,
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
@@ -44,12 +44,12 @@ struct Ready {
     foreign: Mutex<BTreeMap<String, (Instant, String)>>,
 }
 
-/// A server lets each address fail only a few handshakes a second. If the tasks of an agent with an outdated login used
+/// A server lets each address fail only a few handshakes a second. If the tasks of an agent with an outdated credentials file used
 /// them up, its machine could not join again.
 const FOREIGN_FOR: Duration = Duration::from_millis(500);
 
 impl Ready {
-    fn new(file: LoginFile) -> io::Result<Arc<Self>> {
+    fn new(file: CredentialsFile) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self {
             own: file.own()?,
             foreign: Mutex::default(),
@@ -78,7 +78,7 @@ impl TlsIdentity {
     ///
     /// # Errors
     /// The parts of the file do not fit together.
-    pub fn new(file: LoginFile) -> io::Result<Self> {
+    pub fn new(file: CredentialsFile) -> io::Result<Self> {
         Ok(Self(Arc::new(RwLock::new(Ready::new(file)?))))
     }
 
@@ -86,7 +86,7 @@ impl TlsIdentity {
     ///
     /// # Errors
     /// As for [`TlsIdentity::new`]. Nothing changes then.
-    pub fn replace(&self, file: LoginFile) -> io::Result<()> {
+    pub fn replace(&self, file: CredentialsFile) -> io::Result<()> {
         let ready = Ready::new(file)?;
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = ready;
         Ok(())
@@ -101,7 +101,7 @@ impl TlsIdentity {
 
     /// The current key, certificates and server addresses.
     #[must_use]
-    pub fn file(&self) -> LoginFile {
+    pub fn file(&self) -> CredentialsFile {
         self.ready().file.clone()
     }
 
@@ -130,7 +130,7 @@ impl TlsIdentity {
 
 impl std::fmt::Debug for TlsIdentity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Credentials({})", self.own().principal)
+        write!(f, "TlsIdentity({})", self.own().principal)
     }
 }
 
@@ -143,7 +143,7 @@ fn is_server(other: &Presented) -> Result<(), String> {
         (true, _) => Err(format!("{principal} answers there, but is not a server")),
         (false, _) => Err(format!(
             "it claims to be {principal} of cluster {cluster}, but has another authority: check the address, and \
-             which login or join token you use"
+             which user or join token you use"
         )),
     }
 }
@@ -169,8 +169,8 @@ impl Security {
     ) -> io::Result<Box<dyn Wire>> {
         let (stream, verdict) = match self {
             Self::Plain => return Ok(wire),
-            Self::Mutual(credentials, expect) => {
-                let ready = credentials.ready();
+            Self::Mutual(tls_identity, expect) => {
+                let ready = tls_identity.ready();
                 if let Some((_, why)) = ready.foreign().get(&to) {
                     return Err(io::Error::new(io::ErrorKind::PermissionDenied, why.clone()));
                 }
@@ -212,7 +212,9 @@ async fn handshake(
     let name = ServerName::from(Ipv4Addr::UNSPECIFIED);
     let connected = TlsConnector::from(config).connect(name, wire).await;
     connected.map_err(|error| {
-        let why = format!("the TLS handshake failed (an open cluster takes no login): {error}");
+        let why = format!(
+            "the TLS handshake failed (an open cluster takes no credentials file): {error}"
+        );
         io::Error::new(error.kind(), why)
     })
 }
@@ -222,7 +224,7 @@ fn chain_of(session: &CommonState) -> Vec<Vec<u8>> {
     chain.iter().map(|der| der.to_vec()).collect()
 }
 
-fn parts(file: &LoginFile) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
+fn parts(file: &CredentialsFile) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
     let chain = file.chain.iter().cloned().map(Into::into).collect();
     (
         chain,
@@ -230,7 +232,7 @@ fn parts(file: &LoginFile) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'stat
     )
 }
 
-fn client_config(file: Option<&LoginFile>) -> Result<Arc<ClientConfig>, Error> {
+fn client_config(file: Option<&CredentialsFile>) -> Result<Arc<ClientConfig>, Error> {
     let provider = Arc::new(provider::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])?
@@ -245,7 +247,7 @@ fn client_config(file: Option<&LoginFile>) -> Result<Arc<ClientConfig>, Error> {
     Ok(Arc::new(config))
 }
 
-fn server_config(file: &LoginFile) -> Result<Arc<ServerConfig>, Error> {
+fn server_config(file: &CredentialsFile) -> Result<Arc<ServerConfig>, Error> {
     let provider = Arc::new(provider::default_provider());
     let (chain, key) = parts(file);
     let mut config = ServerConfig::builder_with_provider(provider.clone())

@@ -1,4 +1,4 @@
-//! A server's secrets, in `access` in its data directory: its own login, and the keys of the authorities.
+//! A server's secrets, in `access` in its data directory: its own credentials file, and the keys of the authorities.
 //!
 //! They never enter log, image or snapshot. Functions that change them wait for the disk.
 
@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use tenure_core::access::{Authority, Fingerprint, Principal};
 use tenure_core::{Endpoint, Revision, ServerId, ServerStatus, State};
-use tenure_proto::identity::{LoginFile, PrivateKey, Signer};
+use tenure_proto::identity::{CredentialsFile, PrivateKey, Signer};
 use tenure_proto::net::TlsIdentity;
 use tenure_proto::{secret, v1};
 
@@ -42,11 +42,11 @@ pub(crate) fn trust(state: &State) -> v1::Trust {
 
 pub(crate) struct Keyring {
     pub(crate) id: ServerId,
-    pub(crate) credentials: TlsIdentity,
+    pub(crate) tls_identity: TlsIdentity,
     cluster: String,
     /// The names in the server's certificate.
     hosts: Vec<String>,
-    login_file: PathBuf,
+    credentials_file: PathBuf,
     keys_file: PathBuf,
     /// The keys of authorities that are on disk.
     keys: Mutex<Vec<PrivateKey>>,
@@ -55,10 +55,11 @@ pub(crate) struct Keyring {
 }
 
 impl Keyring {
-    /// Reads the secrets. A server that has only the authority's key makes its own login. `api` is its address.
+    /// Reads the secrets. A server that has only the authority's key makes its own credentials file. `api` is its address.
     pub(crate) fn open(config: &ServerConfig, api: &str) -> io::Result<Keyring> {
-        let (login_file, keys_file) = (config.login_file(), config.authority_keys_file());
-        let is_new = !login_file.exists();
+        let (credentials_file, keys_file) =
+            (config.credentials_file(), config.authority_keys_file());
+        let is_new = !credentials_file.exists();
         let given = config.access.authority_file.as_ref().filter(|_| is_new);
         let source = given.or(keys_file.exists().then_some(&keys_file));
         let keys = source
@@ -79,30 +80,30 @@ impl Keyring {
             };
             let (authority, key) = (signer.authority(None)?, PrivateKey::generate()?);
             let certificate = signer.issue(&own, &key.public(), Revision(0), &hosts)?;
-            let file = LoginFile {
+            let file = CredentialsFile {
                 key,
                 chain: vec![certificate, authority.endorsement],
                 authorities: vec![authority.certificate],
                 servers: Endpoint::new(api).into_iter().collect(),
             };
-            file.write(&login_file)?;
+            file.write(&credentials_file)?;
         }
-        let credentials = TlsIdentity::new(LoginFile::read(&login_file)?)?;
-        let found = credentials.own();
+        let tls_identity = TlsIdentity::new(CredentialsFile::read(&credentials_file)?)?;
+        let found = tls_identity.own();
         if (&found.cluster, &found.principal) != (&cluster, &own) {
             return Err(io::Error::other(format!(
                 "{} belongs to {} of cluster {}, and the configuration says {own} of {cluster}",
-                login_file.display(),
+                credentials_file.display(),
                 found.principal,
                 found.cluster
             )));
         }
         Ok(Keyring {
             id: config.server,
-            credentials,
+            tls_identity,
             cluster,
             hosts,
-            login_file,
+            credentials_file,
             keys_file,
             keys: Mutex::new(keys),
             writing: Mutex::new(()),
@@ -141,17 +142,17 @@ impl Keyring {
         Ok(())
     }
 
-    /// Updates the server's login for these authorities. New connections use the new login even if the disk fails.
+    /// Updates the server's credentials file for these authorities. New connections use the new credentials file even if the disk fails.
     pub(crate) fn follow(&self, authorities: &[Authority], trust: v1::Trust) -> io::Result<()> {
-        let mut file = self.credentials.file().trusting(trust);
+        let mut file = self.tls_identity.file().trusting(trust);
         if let Some(signer) = self.signer(authorities) {
             let own = Principal::Server(self.id);
             file.chain = vec![signer.issue(&own, &file.key.public(), Revision(0), &self.hosts)?];
             file.chain
                 .extend(authorities.iter().rev().map(|it| it.endorsement.clone()));
         }
-        self.credentials.replace(file.clone())?;
-        file.write(&self.login_file)
+        self.tls_identity.replace(file.clone())?;
+        file.write(&self.credentials_file)
     }
 }
 

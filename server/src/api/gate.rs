@@ -121,7 +121,7 @@ impl Gate {
             ));
         }
         if matches!(why, Denied::Ended { .. }) {
-            // This server's clock may be wrong. So only the leader refuses a login as expired.
+            // This server's clock may be wrong. So only the leader refuses a credentials file as expired.
             refusal::unless_leading(&self.consensus)?;
         }
         if is_unknown(&why) && !who.vouched {

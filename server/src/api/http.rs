@@ -36,10 +36,10 @@ pub trait Web: Send + Sync {
 pub struct HttpCaller {
     /// Where the API of this server listens.
     pub api: SocketAddr,
-    /// In a secure cluster: the user agent that limits the server's login to this caller's rights. Without this user
+    /// In a secure cluster: the user agent that limits the server's credentials file to this caller's rights. Without this user
     /// agent, the caller would get an admin's rights.
     pub user_agent: Option<String>,
-    /// The caller's display name, such as "login ann". None for strangers, and in an open cluster.
+    /// The caller's display name, such as "user ann". None for strangers, and in an open cluster.
     pub name: Option<String>,
     /// The identity and the key in the caller's certificate.
     pub key: Option<(Principal, Fingerprint)>,

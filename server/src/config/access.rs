@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::ServerConfig;
 
-/// Something that an admin may open to callers without a login.
+/// Something that an admin may open to callers without a credentials file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Surface {
@@ -30,20 +30,20 @@ impl ServerConfig {
     #[must_use]
     pub fn is_secure(&self) -> bool {
         self.access.authority_file.is_some()
-            || self.login_file().exists()
+            || self.credentials_file().exists()
             || self.authority_keys_file().exists()
     }
 
-    /// The server's own login. Its owner is an admin.
+    /// The server's own credentials file. Its owner is an admin.
     #[must_use]
-    pub fn login_file(&self) -> PathBuf {
-        ServerConfig::login_file_in(&self.data_dir)
+    pub fn credentials_file(&self) -> PathBuf {
+        ServerConfig::credentials_file_in(&self.data_dir)
     }
 
-    /// Where a server with this data directory has its login.
+    /// Where a server with this data directory has its credentials file.
     #[must_use]
-    pub fn login_file_in(data_dir: &Path) -> PathBuf {
-        data_dir.join("access/login.pem")
+    pub fn credentials_file_in(data_dir: &Path) -> PathBuf {
+        data_dir.join("access/credentials.pem")
     }
 
     /// Where the server keeps the private keys of the authorities.

@@ -15,7 +15,7 @@ pub(super) async fn access(
     api: &str,
     reader: &StateReader,
 ) -> Result<Option<Arc<Access>>, StartError> {
-    let file = config.login_file();
+    let file = config.credentials_file();
     let file = file.display();
     let was_secure = reader.read(|state| !state.access().authorities.is_empty());
     let why = match (config.is_secure(), config.access.open) {

@@ -22,7 +22,7 @@ pub(super) fn answer(
     let from = caller.address();
     let counts = match who.principal {
         Principal::Server(_) => access.identify(who),
-        Principal::Node(_) | Principal::Login(_) => Err(Denied::NotOwn),
+        Principal::Node(_) | Principal::User(_) => Err(Denied::NotOwn),
     };
     if let Err(why) = counts {
         access

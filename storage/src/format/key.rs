@@ -32,7 +32,7 @@ const FLOOR: u8 = 61;
 const AUTHORITIES: u8 = 1;
 const SERVER_IDENTITY: u8 = 2;
 const NODE_IDENTITY: u8 = 3;
-const LOGIN: u8 = 4;
+const USER: u8 = 4;
 const INVITE: u8 = 5;
 
 /// The scopes of a pause, in the order of the core's scopes.
@@ -78,8 +78,8 @@ fn encode_access(key: &AccessKey) -> Vec<u8> {
         AccessKey::Authorities => vec![AUTHORITIES],
         AccessKey::Identity(Principal::Server(id)) => number(SERVER_IDENTITY, id.0),
         AccessKey::Identity(Principal::Node(id)) => number(NODE_IDENTITY, id.0),
-        AccessKey::Identity(Principal::Login(name)) => {
-            [&[LOGIN], name.as_str().as_bytes(), &[END]].concat()
+        AccessKey::Identity(Principal::User(name)) => {
+            [&[USER], name.as_str().as_bytes(), &[END]].concat()
         }
         AccessKey::Invite(id) => [&[INVITE], &id[..]].concat(),
     }
@@ -162,7 +162,7 @@ impl<'a> Unread<'a> {
             [INVITE] => return self.bytes(what).map(AccessKey::Invite),
             [SERVER_IDENTITY] => Principal::Server(ServerId(self.number()?)),
             [NODE_IDENTITY] => Principal::Node(NodeId(self.number()?)),
-            [LOGIN] => Principal::Login(self.name(str::parse)?),
+            [USER] => Principal::User(self.name(str::parse)?),
             [other] => return Err(unknown("record about access", other)),
         }))
     }

@@ -40,7 +40,7 @@ fn invite() -> JoinTokenRecord {
         lasts: Some(Millis(6)),
         uses: 1,
         until: Timestamp(7),
-        by: Principal::Login("ann".parse().expect("a name")),
+        by: Principal::User("ann".parse().expect("a name")),
     }
 }
 

@@ -110,7 +110,7 @@ impl Front {
     pub(crate) fn new(client: Client, service: ServiceName) -> Self {
         Self {
             copies: client.copies(service),
-            link: Arc::new(Link::new(client.login().cloned())),
+            link: Arc::new(Link::new(client.credentials().cloned())),
             client,
             roster: Arc::default(),
             lacks_leader: Arc::default(),

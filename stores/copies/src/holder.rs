@@ -408,7 +408,7 @@ impl StorageServer {
         });
         Ok((
             directory.await?,
-            port::listen(listen, self.front.client.login()).await?,
+            port::listen(listen, self.front.client.credentials()).await?,
         ))
     }
 

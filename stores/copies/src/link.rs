@@ -12,7 +12,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use tenure_client::Login;
+use tenure_client::Credentials;
 use tenure_core::{Endpoint, NodeId, access::Principal, copies::ItemName};
 use tenure_proto::{identity::Presented, net::Security};
 use tokio::time::{Instant, timeout};
@@ -104,14 +104,14 @@ type Sender = http1::SendRequest<Body>;
 type Kept = Vec<(Instant, Sender)>;
 
 pub(crate) struct Link {
-    login: Option<Login>,
+    credentials: Option<Credentials>,
     kept: Mutex<BTreeMap<(NodeId, Endpoint), Kept>>,
 }
 
 impl Link {
-    pub(crate) fn new(login: Option<Login>) -> Self {
+    pub(crate) fn new(credentials: Option<Credentials>) -> Self {
         let kept = Mutex::default();
-        Self { login, kept }
+        Self { credentials, kept }
     }
 
     /// Sends a request, and waits for the head of the answer. Only the connect has a time limit.
@@ -176,8 +176,10 @@ impl Link {
             true => Ok(()),
             false => Err(format!("{} answers there, not {node}", other.principal)),
         };
-        let security = match &self.login {
-            Some(login) => Security::Mutual(login.credentials().clone(), Arc::new(is_it)),
+        let security = match &self.credentials {
+            Some(credentials) => {
+                Security::Mutual(credentials.tls_identity().clone(), Arc::new(is_it))
+            }
             None => Security::Plain,
         };
         let failed = |why: String| ErrorKind::Unavailable.of(format!("{}: {why}", to.endpoint));

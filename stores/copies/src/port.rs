@@ -25,7 +25,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use tenure_client::Login;
+use tenure_client::Credentials;
 use tenure_core::{
     access::{Fingerprint, Principal},
     copies::ItemName,
@@ -55,7 +55,10 @@ struct Port {
 /// When the servers were last asked about a key, and their refusal. None if they admit it.
 type KeyCheck = (Instant, Option<String>);
 
-pub(crate) async fn listen(address: &str, login: Option<&Login>) -> Result<Incoming, Error> {
+pub(crate) async fn listen(
+    address: &str,
+    credentials: Option<&Credentials>,
+) -> Result<Incoming, Error> {
     let bind = async {
         let found = tokio::net::lookup_host(address).await?.next();
         let found = found.ok_or(std::io::ErrorKind::NotFound)?;
@@ -75,16 +78,18 @@ pub(crate) async fn listen(address: &str, login: Option<&Login>) -> Result<Incom
     let listener = bind
         .await
         .map_err(|why| ErrorKind::Invalid.of(format!("it cannot listen at {address}: {why}")))?;
-    Ok(listener.incoming().through(login.map(|login| Acceptor {
-        credentials: login.credentials().clone(),
-        connections: Connections::new(128, 4_096),
-        admit: Box::new(
-            |remote| match remote.presented().is_some_and(|it| it.vouched) {
-                true => Admission::Known,
-                false => Admission::Stranger,
-            },
-        ),
-    })))
+    Ok(listener
+        .incoming()
+        .through(credentials.map(|credentials| Acceptor {
+            tls_identity: credentials.tls_identity().clone(),
+            connections: Connections::new(128, 4_096),
+            admit: Box::new(
+                |remote| match remote.presented().is_some_and(|it| it.vouched) {
+                    true => Admission::Known,
+                    false => Admission::Stranger,
+                },
+            ),
+        })))
 }
 
 pub(crate) async fn serve(holder: Arc<StorageServer>, mut incoming: Incoming) {
@@ -192,7 +197,7 @@ impl Port {
     /// admitted before.
     async fn admit(&self, remote: &Remote, reads: bool) -> Result<(), Error> {
         let stranger = || {
-            ErrorKind::Denied.of("this cluster needs a login: use https, with the login's file as certificate and key")
+            ErrorKind::Denied.of("this cluster needs a credentials file: use https, with the credentials file as certificate and key")
         };
         let (caller, front) = (remote.presented().ok_or_else(stranger)?, &self.holder.front);
         let key = (caller.principal.clone(), caller.key);
@@ -218,7 +223,7 @@ impl Port {
                             .any(|it| Principal::Node(it.node) == caller.principal);
                     let silence = || {
                         ErrorKind::Unavailable
-                            .of("no server answers, so the login cannot be checked")
+                            .of("no server answers, so the credentials file cannot be checked")
                     };
                     known
                         .map(|it| it.1)

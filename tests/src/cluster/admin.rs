@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use tenure_client::access::{Invitation, JoinDetails, TokenOptions};
-use tenure_client::{Client, Consistency, Login};
+use tenure_client::{Client, Consistency, Credentials};
 use tenure_core::access::AccessRole;
 use tenure_core::{Automation, ServiceName};
-use tenure_proto::identity::LoginFile;
+use tenure_proto::identity::CredentialsFile;
 use tenure_proto::net::{Security, TlsIdentity};
 
 use super::{Access, Options, Timing};
@@ -17,7 +17,7 @@ use crate::wait::Wait;
 
 const WAIT: Wait = Wait::seconds(60).every_ms(5);
 
-/// A client with the role `admin`, and the directory in which it keeps the logins that it hands out.
+/// A client with the role `admin`, and the directory in which it keeps the credentials files that it hands out.
 #[derive(Clone, Debug)]
 pub struct Admin {
     client: Client,
@@ -25,22 +25,22 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// An admin without a login, which is enough for an open cluster. It connects at its first call.
+    /// An admin without a credentials file, which is enough for an open cluster. It connects at its first call.
     pub(super) fn anonymous(
         apis: &[SocketAddr],
         dir: &Path,
         timing: Timing,
     ) -> Result<Self, Error> {
-        Self::with_login(apis, dir, timing, None)
+        Self::with_credentials(apis, dir, timing, None)
     }
 
-    fn with_login(
+    fn with_credentials(
         apis: &[SocketAddr],
         dir: &Path,
         timing: Timing,
-        login: Option<Login>,
+        credentials: Option<Credentials>,
     ) -> Result<Self, Error> {
-        let options = timing.client_options().with_login(login);
+        let options = timing.client_options().with_credentials(credentials);
         let client = Client::new(apis.iter().map(ToString::to_string), options);
         Ok(Self {
             client: client.map_err(Error::failed("making a client"))?,
@@ -48,23 +48,27 @@ impl Admin {
         })
     }
 
-    /// Waits until a new cluster has formed, gets a login from its first server, and applies the timing of `options`.
+    /// Waits until a new cluster has formed, gets a credentials file from its first server, and applies the timing of `options`.
     pub(super) async fn set_up(
         apis: &[SocketAddr],
         dir: &Path,
         options: &Options,
     ) -> Result<Self, Error> {
-        let login = match options.access {
+        let credentials = match options.access {
             Access::Open => None,
-            // A server's own login is an admin too, but tests remove and wipe servers.
+            // A server's own credentials file is an admin too, but tests remove and wipe servers.
             Access::Secure => {
-                let server =
-                    Self::with_login(apis, dir, options.timing, Some(server_login(dir).await?))?;
+                let server = Self::with_credentials(
+                    apis,
+                    dir,
+                    options.timing,
+                    Some(server_credentials(dir).await?),
+                )?;
                 server.wait_for_keys(apis.len()).await?;
                 Some(server.enrol(AccessRole::Admin, "admin", &[]).await?)
             }
         };
-        let admin = Self::with_login(apis, dir, options.timing, login)?;
+        let admin = Self::with_credentials(apis, dir, options.timing, credentials)?;
         if options.timing != Timing::Production {
             let wanted = options.timing.automation();
             admin
@@ -89,26 +93,28 @@ impl Admin {
         &self.client
     }
 
-    /// The admin's login. None in an open cluster.
+    /// The admin's credentials file. None in an open cluster.
     #[must_use]
-    pub fn login(&self) -> Option<Login> {
-        self.client.login().cloned()
+    pub fn credentials(&self) -> Option<Credentials> {
+        self.client.credentials().cloned()
     }
 
     /// The TLS settings for raw calls as the admin.
     #[must_use]
     pub fn security(&self) -> Security {
-        let login = self.client.login();
-        login.map_or(Security::Plain, |login| login.credentials().to_servers())
+        let credentials = self.client.credentials();
+        credentials.map_or(Security::Plain, |credentials| {
+            credentials.tls_identity().to_servers()
+        })
     }
 
-    /// The file in which [`enrol`](Self::enrol) keeps the login of this name.
+    /// The file in which [`enrol`](Self::enrol) keeps the credentials file of this name.
     #[must_use]
-    pub fn login_file(&self, name: &str) -> PathBuf {
+    pub fn credentials_file(&self, name: &str) -> PathBuf {
         self.dir.join(format!("{name}.pem"))
     }
 
-    /// Invites a node or a login with rights for these services, and joins as it.
+    /// Invites a node or a user with rights for these services, and joins as it.
     ///
     /// # Errors
     /// The cluster is open, has no leader, or refuses the name.
@@ -117,26 +123,26 @@ impl Admin {
         role: AccessRole,
         name: &str,
         services: &[&str],
-    ) -> Result<Login, Error> {
-        self.enrol_into(&self.login_file(name), role, name, services)
+    ) -> Result<Credentials, Error> {
+        self.enrol_into(&self.credentials_file(name), role, name, services)
             .await
     }
 
-    /// The login for a process of this name, which is enrolled at the first call. None in an open cluster.
+    /// The credentials file for a process of this name, which is enrolled at the first call. None in an open cluster.
     ///
     /// # Errors
     /// The cluster has no leader, or refuses the name.
-    pub async fn login_for(
+    pub async fn credentials_for(
         &self,
         role: AccessRole,
         name: &str,
         services: &[&str],
-    ) -> Result<Option<Login>, Error> {
-        self.enrol_once(&self.login_file(name), role, name, services)
+    ) -> Result<Option<Credentials>, Error> {
+        self.enrol_once(&self.credentials_file(name), role, name, services)
             .await
     }
 
-    /// Puts a node's login into its agent's state directory, unless it is there or the cluster is open. The login allows
+    /// Puts a node's credentials file into its agent's state directory, unless it is there or the cluster is open. The credentials file allows
     /// only the services that `tables` configures.
     ///
     /// # Errors
@@ -151,7 +157,7 @@ impl Admin {
             .flatten()
             .filter_map(|service| service.get("name")?.as_str())
             .collect();
-        let file = config.state_dir.join("login.pem");
+        let file = config.state_dir.join("credentials.pem");
         self.enrol_once(&file, AccessRole::Node, config.node.as_str(), &services)
             .await?;
         Ok(())
@@ -163,14 +169,14 @@ impl Admin {
         role: AccessRole,
         name: &str,
         services: &[&str],
-    ) -> Result<Option<Login>, Error> {
-        if self.client.login().is_none() {
+    ) -> Result<Option<Credentials>, Error> {
+        if self.client.credentials().is_none() {
             return Ok(None);
         }
         if file.exists() {
-            return Login::load(file)
+            return Credentials::load(file)
                 .map(Some)
-                .map_err(Error::failed("reading a login"));
+                .map_err(Error::failed("reading a credentials file"));
         }
         self.enrol_into(file, role, name, services).await.map(Some)
     }
@@ -181,7 +187,7 @@ impl Admin {
         role: AccessRole,
         name: &str,
         services: &[&str],
-    ) -> Result<Login, Error> {
+    ) -> Result<Credentials, Error> {
         let services: Result<_, _> = services.iter().map(|name| ServiceName::new(name)).collect();
         let services = services.map_err(Error::failed("naming a service"))?;
         let terms = TokenOptions::new(role, name).with_services(services);
@@ -195,7 +201,7 @@ impl Admin {
         let invitation =
             Invitation::parse(&line).map_err(Error::failed("reading the join token"))?;
         let joined = invitation.join(JoinDetails::Invited, file, Timing::Relaxed.client_options());
-        Ok(joined.await.map_err(Error::failed("joining"))?.login)
+        Ok(joined.await.map_err(Error::failed("joining"))?.credentials)
     }
 
     /// Changes the cluster's automation settings. `change` runs again if the leader changes meanwhile.
@@ -226,23 +232,23 @@ impl Admin {
     }
 }
 
-/// Waits for the login that server 1 writes at its first start.
+/// Waits for the credentials file that server 1 writes at its first start.
 ///
 /// # Errors
 /// The server has written none in time.
-pub async fn server_login(dir: &Path) -> Result<Login, Error> {
-    let file = tenure_server::ServerConfig::login_file_in(&dir.join("server-1"));
-    let load = async || Login::load(&file).map_err(|error| error.to_string());
-    WAIT.until("the login of server 1", load).await
+pub async fn server_credentials(dir: &Path) -> Result<Credentials, Error> {
+    let file = tenure_server::ServerConfig::credentials_file_in(&dir.join("server-1"));
+    let load = async || Credentials::load(&file).map_err(|error| error.to_string());
+    WAIT.until("the credentials file of server 1", load).await
 }
 
-/// The TLS settings for raw calls to servers, with the key that the login's file has now. Later renewals do not change it.
+/// The TLS settings for raw calls to servers, with the key that the credentials file has now. Later renewals do not change it.
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn security_of(login: &Login) -> Result<Security, Error> {
-    let credentials = LoginFile::read(login.path()).and_then(TlsIdentity::new);
-    Ok(credentials
-        .map_err(Error::file("read", login.path()))?
+pub fn security_of(credentials: &Credentials) -> Result<Security, Error> {
+    let tls_identity = CredentialsFile::read(credentials.path()).and_then(TlsIdentity::new);
+    Ok(tls_identity
+        .map_err(Error::file("read", credentials.path()))?
         .to_servers())
 }

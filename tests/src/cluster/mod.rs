@@ -24,7 +24,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tenure_client::{Client, Login};
+use tenure_client::{Client, Credentials};
 use tenure_core::ServerId;
 
 pub use crate::Error as ClusterError;
@@ -101,7 +101,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts the prepared servers for the first time, gets the admin's login, and waits for a leader.
+    /// Starts the prepared servers for the first time, gets the admin's credentials file, and waits for a leader.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -180,7 +180,7 @@ impl Cluster {
         })
     }
 
-    /// Starts an agent with a login for the services in `tables`. Its file and its log are named after its state directory.
+    /// Starts an agent with a credentials file for the services in `tables`. Its file and its log are named after its state directory.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -215,7 +215,7 @@ impl Cluster {
     /// # Errors
     /// No server answers in time.
     pub async fn connect(&self, options: tenure_client::Options) -> Result<Client, ClusterError> {
-        let options = options.with_login(self.admin.login());
+        let options = options.with_credentials(self.admin.credentials());
         until("an answer from a server", SETTLE_BOUND, async || {
             let client = Client::connect(self.endpoints(), options.clone()).await;
             client.map_err(|error| error.to_string())
@@ -225,20 +225,22 @@ impl Cluster {
 
     /// The variables with which `tenure` and the client library find this cluster, and nothing else on this machine.
     #[must_use]
-    pub fn environment(&self, login: Option<&Login>) -> Vec<(&'static str, OsString)> {
+    pub fn environment(&self, credentials: Option<&Credentials>) -> Vec<(&'static str, OsString)> {
         let mut variables = vec![
             ("TENURE_SERVERS", self.endpoints().join(",").into()),
             ("TENURE_DIR", "/nonexistent".into()),
         ];
-        variables.extend(login.map(|login| ("TENURE_LOGIN", login.path().into())));
+        variables.extend(
+            credentials.map(|credentials| ("TENURE_CREDENTIALS", credentials.path().into())),
+        );
         variables
     }
 
-    /// The command `tenure`, for a caller with this login.
+    /// The command `tenure`, for a caller with this credentials file.
     #[must_use]
-    pub fn command(&self, login: Option<&Login>) -> Command {
+    pub fn command(&self, credentials: Option<&Credentials>) -> Command {
         let mut command = Command::new(&self.program);
-        command.env_clear().envs(self.environment(login));
+        command.env_clear().envs(self.environment(credentials));
         command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command
     }

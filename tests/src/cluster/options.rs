@@ -50,7 +50,7 @@ impl Timing {
         }
     }
 
-    /// The options of a client, without a login.
+    /// The options of a client, without a credentials file.
     #[must_use]
     pub fn client_options(self) -> tenure_client::Options {
         let defaults = tenure_client::Options::default();

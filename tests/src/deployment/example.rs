@@ -4,7 +4,7 @@
 
 use std::process::Output;
 
-use tenure_client::{Client, Consistency, Login, copies::PlaceItem};
+use tenure_client::{Client, Consistency, Credentials, copies::PlaceItem};
 use tenure_core::copies::{ItemName, Reported};
 use tenure_core::{
     Command, Filter, Health, Incarnation, NodeName, NodeRef, Report, ServiceName, State,
@@ -38,8 +38,8 @@ pub enum Stores {
 pub struct Example {
     /// The cluster, and the nodes that are real.
     pub deployment: Deployment<Redis>,
-    /// The login with which [`ask`](Self::ask) runs commands. At first it is the administrator's.
-    pub login: Option<Login>,
+    /// The credentials file with which [`ask`](Self::ask) runs commands. At first it is the administrator's.
+    pub credentials: Option<Credentials>,
 }
 
 impl Example {
@@ -47,7 +47,7 @@ impl Example {
     pub async fn start(options: Options, stores: Stores) -> Result<Self, Error> {
         let wait = Wait::seconds(90);
         let cluster = Cluster::start(options).await?;
-        let (client, login) = (cluster.client().clone(), cluster.admin().login());
+        let (client, credentials) = (cluster.client().clone(), cluster.admin().credentials());
         let file = tools::in_repository("examples/topology.toml");
         let mut text = std::fs::read_to_string(&file).map_err(Error::file("read", &file))?;
         let deployment = match stores {
@@ -62,7 +62,10 @@ impl Example {
             let address = node.stores[0].address().to_string();
             text = text.replace(&format!("10.0.2.{number}:6379"), &address);
         }
-        let example = Self { deployment, login };
+        let example = Self {
+            deployment,
+            credentials,
+        };
         wait.until("the example's nodes", async || join(&client, &text).await)
             .await?;
         example.apply(&text)?;
@@ -81,7 +84,7 @@ impl Example {
     pub fn ask(&self, words: &[&str]) -> Output {
         self.deployment
             .cluster
-            .command(self.login.as_ref())
+            .command(self.credentials.as_ref())
             .args(words)
             .output()
             .expect("the program that runs the servers can be started")

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_client::copies::CopiesStatus;
-use tenure_client::{Client, Consistency, Copies, Login};
+use tenure_client::{Client, Consistency, Copies, Credentials};
 use tenure_core::access::{AccessRole, Principal};
 use tenure_core::{CopiesPolicy, Health, Millis, Policy, ServiceName};
 use tenure_proto::identity::Presented;
@@ -29,7 +29,7 @@ pub const FILES: &str = "files";
 pub const GIT: &str = "git";
 /// The time limit for all repairs, on a busy machine.
 pub const WAIT: Wait = Wait::seconds(240).every_ms(50);
-/// The name of the applications' login. It has the role `service`, with rights for the deployment's services.
+/// The name of the applications' credentials file. It has the role `service`, with rights for the deployment's services.
 const APPLICATION: &str = "application";
 
 /// What a deployment is like.
@@ -164,11 +164,11 @@ impl Deployment {
             }
         });
         quick.await.expect("the settings are taken");
-        let login = admin.login_for(AccessRole::Service, APPLICATION, wanted.services);
+        let credentials = admin.credentials_for(AccessRole::Service, APPLICATION, wanted.services);
         let mut deployment = Self {
             stores: Vec::new(),
             client: cluster.client().clone(),
-            application: Application(login.await.expect("a login")),
+            application: Application(credentials.await.expect("a credentials file")),
             cluster,
             network,
             wanted,
@@ -344,7 +344,7 @@ impl Deployment {
     #[must_use]
     pub fn program(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = self.application.program_in(self.dir(), program);
-        command.envs(self.cluster.environment(self.client.login()));
+        command.envs(self.cluster.environment(self.client.credentials()));
         command.env("TENURE", self.cluster.program());
         command
     }
@@ -393,14 +393,14 @@ impl Deployment {
             0,
         )
         .await;
-        let login = self
+        let credentials = self
             .application
             .0
             .as_ref()
-            .map(|it| format!("--login {}", it.path().display()))
+            .map(|it| format!("--credentials {}", it.path().display()))
             .unwrap_or_default();
         let forced = format!(
-            "ForceCommand {} --server {} {login} copies git-shell --service git\n",
+            "ForceCommand {} --server {} {credentials} copies git-shell --service git\n",
             self.cluster.program().display(),
             self.cluster.endpoints().join(",")
         );
@@ -448,9 +448,9 @@ fn name(service: &str) -> ServiceName {
     ServiceName::new(service).expect("a name")
 }
 
-/// An application that stores files and repositories. In a secure cluster it has a login with the role `service`.
+/// An application that stores files and repositories. In a secure cluster it has a credentials file with the role `service`.
 #[derive(Clone, Debug, Default)]
-pub struct Application(Option<Login>);
+pub struct Application(Option<Credentials>);
 
 impl Application {
     /// The address of a holder for `git` and `curl`.
@@ -463,11 +463,13 @@ impl Application {
     /// The options that let `curl` into a holder, as docs/copies.md gives them.
     #[must_use]
     pub fn curl_options(&self) -> String {
-        let options = |login: &Login| format!("--insecure --cert {}", login.path().display());
+        let options = |credentials: &Credentials| {
+            format!("--insecure --cert {}", credentials.path().display())
+        };
         self.0.as_ref().map(options).unwrap_or_default()
     }
 
-    /// A program that runs in `dir`, without the settings of this machine. A `git` below it uses the application's login.
+    /// A program that runs in `dir`, without the settings of this machine. A `git` below it uses the application's credentials file.
     #[must_use]
     pub fn program_in(&self, dir: &Path, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(program);
@@ -476,8 +478,8 @@ impl Application {
             .env_clear()
             .envs(std::env::var_os("PATH").map(|it| ("PATH", it)));
         command.envs(["GIT_AUTHOR_NAME", "GIT_COMMITTER_NAME", "EMAIL"].map(|it| (it, "test")));
-        if let Some(login) = &self.0 {
-            command.envs(["GIT_SSL_CERT", "GIT_SSL_KEY"].map(|key| (key, login.path())));
+        if let Some(credentials) = &self.0 {
+            command.envs(["GIT_SSL_CERT", "GIT_SSL_KEY"].map(|key| (key, credentials.path())));
             // A node's certificate has no host name.
             command.env("GIT_SSL_NO_VERIFY", "1");
         }
@@ -493,8 +495,8 @@ impl Application {
     /// # Errors
     /// Nothing listens there, or it is no node of this cluster.
     pub async fn connect(&self, at: SocketAddr) -> std::io::Result<Box<dyn Wire>> {
-        let security = self.0.as_ref().map_or(Security::Plain, |login| {
-            Security::Mutual(login.credentials().clone(), Arc::new(is_node))
+        let security = self.0.as_ref().map_or(Security::Plain, |credentials| {
+            Security::Mutual(credentials.tls_identity().clone(), Arc::new(is_node))
         });
         security.open(&at.to_string()).await
     }

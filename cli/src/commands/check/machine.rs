@@ -12,7 +12,7 @@ use std::{
     time::Instant,
 };
 use tenure_agent::driver::{millis, pid};
-use tenure_client::Login;
+use tenure_client::Credentials;
 use tenure_core::{
     DiskUsage, Millis, ServerId,
     Severity::{self, Critical, Unknown},
@@ -70,7 +70,7 @@ pub(super) fn owners(home: &Home) -> Option<Checked> {
     let closed = inside(&home.config)
         .into_iter()
         .filter(|it| is_read(it) && is_closed(it));
-    let mut data = below.filter(|it| is_closed(it) && *it != home.login());
+    let mut data = below.filter(|it| is_closed(it) && *it != home.credentials());
     let path = closed.into_iter().next().or_else(|| data.next())?;
     let what = format!(
         "the owner of {0} cannot read it: run `chown -R --reference={0} {1}`",
@@ -83,18 +83,20 @@ pub(super) fn owners(home: &Home) -> Option<Checked> {
 /// What a server or an agent needs: its identity, its disk and its ports.
 pub(super) fn process(
     directory: &Path,
-    login: &Path,
+    credentials: &Path,
     listens: &[(&str, SocketAddr)],
 ) -> Vec<Checked> {
-    // An open cluster has no logins, and a first server writes its own when it starts.
-    let identity = login.exists().then(|| match Login::load(login) {
-        Ok(it) => Checked::new(
-            Severity::Ok,
-            login.display(),
-            format!("is {} of {}", it.principal(), it.cluster()),
-        ),
-        Err(why) => Checked::new(Critical, "identity", why),
-    });
+    // An open cluster has no credentials files, and a first server writes its own when it starts.
+    let identity = credentials
+        .exists()
+        .then(|| match Credentials::load(credentials) {
+            Ok(it) => Checked::new(
+                Severity::Ok,
+                credentials.display(),
+                format!("is {} of {}", it.principal(), it.cluster()),
+            ),
+            Err(why) => Checked::new(Critical, "identity", why),
+        });
     let listeners = pid::listeners();
     let ports = listens
         .iter()

@@ -48,7 +48,7 @@ pub(super) async fn all(
             .map(|it| (it.to_string(), "server".to_owned())),
     );
     let reach = Reach::known(&context.global);
-    if reach.login.is_some() || !context.global.server.is_empty() {
+    if reach.credentials.is_some() || !context.global.server.is_empty() {
         ports.extend(
             reach
                 .servers

@@ -270,7 +270,7 @@ impl Plan<'_> {
         let general = [
             (
                 true,
-                "Each agent needs a login: `tenure invite node`, then `tenure join` there. docs/sentinel.md has the steps.",
+                "Each agent needs a credentials file: `tenure invite node`, then `tenure join` there. docs/sentinel.md has the steps.",
             ),
             (
                 true,

@@ -11,7 +11,7 @@ use super::*;
 use crate::identity::{PrivateKey, Signer};
 use crate::net::{Connection, Connections};
 
-fn file() -> LoginFile {
+fn file() -> CredentialsFile {
     let [authority, key] = [(); 2].map(|()| PrivateKey::generate().unwrap());
     let signer = Signer {
         cluster: "x".to_owned(),
@@ -24,7 +24,7 @@ fn file() -> LoginFile {
         &[],
     );
     let authorities = vec![signer.authority(None).unwrap().certificate];
-    LoginFile {
+    CredentialsFile {
         key,
         chain: vec![own.unwrap()],
         authorities,

@@ -6,7 +6,7 @@ use tenure_core::access::{
     AccessCommand, AccessRole, Fingerprint, Identity, JOIN_TOKEN_LASTS_MAX, JoinTokenRecord,
     Principal, Rights,
 };
-use tenure_core::{Endpoint, LoginName, Millis, NodeRef, ServiceName, State, Timestamp};
+use tenure_core::{Endpoint, Millis, NodeRef, ServiceName, State, Timestamp, UserName};
 use tenure_proto::identity::{JoinToken, PrivateKey, Signer, fingerprint};
 use tenure_proto::v1;
 use tenure_storage::work;
@@ -29,7 +29,7 @@ impl Service {
     ) -> Result<String, Status> {
         let (role, services) = (role(&request.role)?, services(&request.services)?);
         let name = parse::optional(&request.name, |it| {
-            LoginName::new(it).map_err(refusal::invalid)
+            UserName::new(it).map_err(refusal::invalid)
         })?;
         if !(1..=JOIN_TOKEN_LASTS_MAX.0).contains(&request.valid_ms) {
             return Err(refusal::invalid("valid_ms: must be from 1 ms to a week"));
@@ -158,14 +158,14 @@ pub(super) fn new_rights(
 fn find<'a>(state: &'a State, target: &str) -> Option<&'a Identity> {
     let principal = match target.split_once('/')? {
         ("node", name) => Principal::Node(state.find_node(&NodeRef::Name(name.parse().ok()?))?.id),
-        ("login", name) => Principal::Login(name.parse().ok()?),
+        ("user", name) => Principal::User(name.parse().ok()?),
         (_, _) => return None,
     };
     state.access().identities.get(&principal).map(AsRef::as_ref)
 }
 
 fn missing() -> Status {
-    refusal::not_found("there is no such node, login or join token: `tenure access who` lists them")
+    refusal::not_found("there is no such node, user or join token: `tenure access who` lists them")
 }
 
 fn role(text: &str) -> Result<AccessRole, Status> {

@@ -192,7 +192,7 @@ impl Upkeep {
     fn unrecorded(&self) -> Option<AccessCommand> {
         let (keyring, group) = (&self.access.keyring, self.consensus.group().servers);
         let mut seen = lock(&self.access.seen).clone();
-        seen.insert(keyring.id, keyring.credentials.own().key);
+        seen.insert(keyring.id, keyring.tls_identity.own().key);
         self.read(|state| {
             let Some(newest) = state.access().authorities.last() else {
                 // After this entry, the cluster refuses a server without a record. So wait until every server has one.
@@ -259,7 +259,7 @@ impl Upkeep {
     async fn compare_clocks(&self) {
         loop {
             let (others, mut apart) = (self.others(), BTreeMap::new());
-            let own = self.access.keyring.credentials.own();
+            let own = self.access.keyring.tls_identity.own();
             // Until this server has a record, the others would refuse it and log each refusal.
             for peer in others.iter().filter(|_| self.access.identify(&own).is_ok()) {
                 if let Ok(answer) = self.consensus.links().keys(peer, None).await {

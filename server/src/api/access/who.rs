@@ -13,7 +13,7 @@ pub(super) fn named(state: &State, who: &Principal) -> (&'static str, String) {
     match who {
         Principal::Server(id) => ("server", id.to_string()),
         Principal::Node(id) => ("node", state.named(*id).to_string()),
-        Principal::Login(name) => ("login", name.to_string()),
+        Principal::User(name) => ("user", name.to_string()),
     }
 }
 

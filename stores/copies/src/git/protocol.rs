@@ -211,7 +211,7 @@ pub(crate) async fn serve_http(
 pub async fn serve_ssh(front: &Front, command: &str, v2: bool) -> Result<(), Error> {
     let Some((service @ (UPLOAD | RECEIVE), path)) = command.split_once(' ') else {
         return Err(ErrorKind::Invalid.of(format!(
-            "{command:?} is not allowed: this login serves git clone, fetch and push"
+            "{command:?} is not allowed: this credentials file serves git clone, fetch and push"
         )));
     };
     let path = path

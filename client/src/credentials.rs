@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tenure_core::Endpoint;
 use tenure_core::access::Principal;
-use tenure_proto::identity::LoginFile;
+use tenure_proto::identity::CredentialsFile;
 use tenure_proto::net::TlsIdentity;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -20,12 +20,12 @@ pub(crate) const RELOAD_EVERY: Duration = Duration::from_millis(500);
 /// The file that `tenure join` has written: a key, its certificate, the authorities and the servers. Clones share
 /// the key. A client notices when the file changes.
 #[derive(Debug, Clone)]
-pub struct Login(Arc<Inner>);
+pub struct Credentials(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     path: PathBuf,
-    credentials: TlsIdentity,
+    tls_identity: TlsIdentity,
     /// The bytes of the file when it was last read. Locked while the file is read or written.
     loaded: Mutex<Loaded>,
     reloader: Mutex<Option<JoinHandle<()>>>,
@@ -34,41 +34,43 @@ struct Inner {
 /// The hash of the file's bytes.
 type Loaded = Option<tenure_core::access::Fingerprint>;
 
-impl PartialEq for Login {
+impl PartialEq for Credentials {
     fn eq(&self, other: &Self) -> bool {
         self.0.path == other.0.path
     }
 }
 
-impl Eq for Login {}
+impl Eq for Credentials {}
 
-impl Login {
-    /// Loads a login from its file.
+impl Credentials {
+    /// Loads a credentials file from its file.
     ///
     /// # Errors
     /// [`Error::Invalid`] when the file is missing, damaged, or open to other users.
     pub fn load(path: impl Into<PathBuf>) -> Result<Self, Error> {
         let path = path.into();
-        let credentials = LoginFile::read(&path)
+        let tls_identity = CredentialsFile::read(&path)
             .and_then(TlsIdentity::new)
             .map_err(local)?;
         Ok(Self(Arc::new(Inner {
             path,
-            credentials,
+            tls_identity,
             loaded: Mutex::default(),
             reloader: Mutex::default(),
         })))
     }
 
-    /// Reads the file that the variable `TENURE_LOGIN` names. None if the variable is not set.
+    /// Reads the file that the variable `TENURE_CREDENTIALS` names. None if the variable is not set.
     ///
     /// # Errors
-    /// As for [`Login::load`].
+    /// As for [`Credentials::load`].
     pub fn from_env() -> Result<Option<Self>, Error> {
-        std::env::var_os("TENURE_LOGIN").map(Self::load).transpose()
+        std::env::var_os("TENURE_CREDENTIALS")
+            .map(Self::load)
+            .transpose()
     }
 
-    /// The path of the login file.
+    /// The path of the credentials file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0.path
@@ -77,25 +79,25 @@ impl Login {
     /// The name of the cluster.
     #[must_use]
     pub fn cluster(&self) -> String {
-        self.credentials().own().cluster
+        self.tls_identity().own().cluster
     }
 
     /// The name in the certificate.
     #[must_use]
     pub fn principal(&self) -> Principal {
-        self.credentials().own().principal
+        self.tls_identity().own().principal
     }
 
     /// The API addresses of the servers.
     #[must_use]
     pub fn servers(&self) -> Vec<Endpoint> {
-        self.credentials().file().servers
+        self.tls_identity().file().servers
     }
 
     /// The certificates of the trusted authorities as PEM, for other programs. They are no secret.
     #[must_use]
     pub fn authorities_pem(&self) -> String {
-        self.credentials().file().authorities_pem()
+        self.tls_identity().file().authorities_pem()
     }
 
     /// Opens a TLS connection to the server at `HOST:PORT`, for HTTP. It has no time limit.
@@ -107,14 +109,14 @@ impl Login {
         server: &str,
     ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
         self.follow_file();
-        self.credentials().to_servers().open(server).await
+        self.tls_identity().to_servers().open(server).await
     }
 
     /// The key and the authorities, for Tenure's own ports.
     #[doc(hidden)]
     #[must_use]
-    pub fn credentials(&self) -> &TlsIdentity {
-        &self.0.credentials
+    pub fn tls_identity(&self) -> &TlsIdentity {
+        &self.0.tls_identity
     }
 
     /// Starts a task that reloads the file regularly, unless one runs already. The task ends with the last clone.
@@ -123,14 +125,16 @@ impl Login {
         if reloader.as_ref().is_some_and(|it| !it.is_finished()) {
             return;
         }
-        let login = Arc::downgrade(&self.0);
+        let credentials = Arc::downgrade(&self.0);
         *reloader = Some(tokio::spawn(async move {
             loop {
                 tokio::time::sleep(RELOAD_EVERY).await;
-                let Some(login) = login.upgrade() else { return };
+                let Some(credentials) = credentials.upgrade() else {
+                    return;
+                };
                 // Promise 7: if the file is missing or damaged, the client keeps using the key in memory.
-                if let Err(why) = Self(login).reload().await {
-                    tracing::debug!(%why, "cannot reload the login file");
+                if let Err(why) = Self(credentials).reload().await {
+                    tracing::debug!(%why, "cannot reload the credentials file");
                 }
             }
         }));
@@ -143,7 +147,7 @@ impl Login {
             let bytes = tenure_proto::secret::read(&this.path)?;
             let now = Some(tenure_proto::identity::fingerprint(&bytes));
             if *loaded != now {
-                this.credentials.replace(LoginFile::parse(&bytes)?)?;
+                this.tls_identity.replace(CredentialsFile::parse(&bytes)?)?;
                 *loaded = now;
             }
             Ok(())
@@ -151,8 +155,8 @@ impl Login {
         .await
     }
 
-    /// Writes the file. The client uses the new login only after the write has succeeded.
-    pub(crate) async fn save(&self, file: LoginFile) -> Result<(), Error> {
+    /// Writes the file. The client uses the new credentials file only after the write has succeeded.
+    pub(crate) async fn save(&self, file: CredentialsFile) -> Result<(), Error> {
         let path = self.0.path.clone();
         on_disk(move || file.write(&path)).await?;
         self.reload().await
