@@ -21,11 +21,11 @@ use tonic::codegen::{Service, http::Uri};
 pub struct Tls(Arc<ClientConfig>);
 
 impl Tls {
-    /// Reads the key, the certificate and the authorities from a Tenure credentials file.
+    /// Reads the key, the certificate and the CAs from a Tenure credentials file.
     pub fn of(credentials: &Path) -> io::Result<Self> {
         let file = CredentialsFile::read(credentials)?;
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(file.authorities.into_iter().map(Into::into));
+        roots.add_parsable_certificates(file.cas.into_iter().map(Into::into));
         let key =
             PrivateKeyDer::from_pem_slice(file.key.pem().as_bytes()).map_err(io::Error::other)?;
         let chain = file.chain.into_iter().map(Into::into).collect();
@@ -52,12 +52,12 @@ impl Tls {
                 &hosts,
             )?],
             key,
-            authorities: vec![signer.authority(None)?.certificate],
+            cas: vec![signer.ca(None)?.certificate],
             servers: Vec::new(),
         };
         let (own, ca) = (dir.join("own.pem"), dir.join("ca.pem"));
         file.write(&own)?;
-        std::fs::write(&ca, file.authorities_pem())?;
+        std::fs::write(&ca, file.cas_pem())?;
         let arguments = ["", "peer-"].map(|side| {
             [
                 format!("--{side}cert-file={}", own.display()),

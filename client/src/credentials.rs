@@ -17,7 +17,7 @@ use crate::{Error, lock};
 /// How often a client reads its file again. Another process may have replaced the key.
 pub(crate) const RELOAD_EVERY: Duration = Duration::from_millis(500);
 
-/// The file that `tenure join` has written: a key, its certificate, the authorities and the servers. Clones share
+/// The file that `tenure join` has written: a key, its certificate, the CAs and the servers. Clones share
 /// the key. A client notices when the file changes.
 #[derive(Debug, Clone)]
 pub struct Credentials(Arc<Inner>);
@@ -94,10 +94,10 @@ impl Credentials {
         self.tls_identity().file().servers
     }
 
-    /// The certificates of the trusted authorities as PEM, for other programs. They are no secret.
+    /// The certificates of the trusted CAs as PEM, for other programs. They are no secret.
     #[must_use]
-    pub fn authorities_pem(&self) -> String {
-        self.tls_identity().file().authorities_pem()
+    pub fn cas_pem(&self) -> String {
+        self.tls_identity().file().cas_pem()
     }
 
     /// Opens a TLS connection to the server at `HOST:PORT`, for HTTP. It has no time limit.
@@ -112,7 +112,7 @@ impl Credentials {
         self.tls_identity().to_servers().open(server).await
     }
 
-    /// The key and the authorities, for Tenure's own ports.
+    /// The key and the CAs, for Tenure's own ports.
     #[doc(hidden)]
     #[must_use]
     pub fn tls_identity(&self) -> &TlsIdentity {

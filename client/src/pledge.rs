@@ -86,7 +86,7 @@ pub(crate) async fn serve_for(listen: SocketAddr, client: &Client) -> io::Result
 }
 
 /// Like [`serve`]. With a credentials file, only other nodes of the cluster may ask, and each only for itself. The listener checks
-/// only the authority's signature, because pledges must work while no server answers.
+/// only the CA's signature, because pledges must work while no server answers.
 ///
 /// # Errors
 /// As for [`serve`].
@@ -135,7 +135,7 @@ async fn serve_through(
     })
 }
 
-/// The node that the cluster's authority vouches for.
+/// The node that the cluster's CA vouches for.
 #[cfg(feature = "tls")]
 fn node_of(other: &Presented) -> Option<NodeId> {
     match other.principal {

@@ -35,7 +35,7 @@ requests! {
     access.invite(InviteRequest) -> InviteResponse;
     access.renew(RenewRequest) -> Issued;
     access.revoke(RevokeRequest) -> AccessChanged;
-    access.rotate_authority(RotateAuthorityRequest) -> AccessChanged;
+    access.rotate_ca(RotateCaRequest) -> AccessChanged;
     access.set_rights(SetRightsRequest) -> AccessChanged;
     access.standing(StandingRequest) -> StandingResponse;
     access.who(WhoRequest) -> WhoResponse;

@@ -325,7 +325,7 @@ pub enum Command {
     },
     /// Applies several commands atomically. Batches cannot be nested.
     #[n(32)] Batch(#[cbor(n(0), with = "batch")] Vec<Command>),
-    /// A command on identities, invites or authorities.
+    /// A command on identities, invites or CAs.
     #[n(33)] Access(#[n(0)] Box<AccessCommand>),
     /// Begins a new era, because the log lacks decisions. Each service with a primary then waits for its roll call.
     #[n(34)] BeginEra {

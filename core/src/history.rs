@@ -82,7 +82,7 @@ pub enum HistoryEvent {
     #[n(18)] RightsSet { #[n(0)] of: Subject, #[n(1)] role: AccessRole, #[n(2)] services: Vec<ServiceName> },
     /// A node or user replaced its key.
     #[n(19)] KeyRenewed(#[n(0)] Subject),
-    /// An admin retired the old authorities.
+    /// An admin retired the old CAs.
     #[n(20)] RotationFinished,
     /// An operator acknowledged a change of primary.
     #[n(21)] Acknowledged { #[n(0)] service: ServiceName, #[n(1)] epoch: Epoch },
@@ -108,8 +108,8 @@ impl HistoryEvent {
                 | Self::Revoked(_)
                 | Self::RightsSet { .. }
                 | Self::RotationFinished
-                | Self::Added(Subject::Authority)
-                | Self::Changed(Subject::Authority)
+                | Self::Added(Subject::Ca)
+                | Self::Changed(Subject::Ca)
                 | Self::Admitted { .. }
                 | Self::Retired(_)
         )

@@ -45,7 +45,7 @@ pub enum Key {
     Rebalance(ServiceName),
     /// An item.
     Item(ServiceName, ItemName),
-    /// An identity, a join token, or the authorities.
+    /// An identity, a join token, or the CAs.
     Access(AccessKey),
     /// A hook's cursor in the history.
     Delivery(HookName),
@@ -156,7 +156,7 @@ pub enum Record {
     Rebalance(Arc<Rebalance>),
     /// An item.
     Item(Arc<ItemRecord>),
-    /// An identity, a join token, or the authorities.
+    /// An identity, a join token, or the CAs.
     Access(AccessRecord),
     /// A hook's cursor in the history.
     Delivery(Arc<Delivery>),

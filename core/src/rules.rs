@@ -127,8 +127,8 @@ impl Rules<'_> {
             AccessCommand::Invite(invite) => {
                 self.at_least(AccessRole::Admin).and(self.is(&invite.by))
             }
-            AccessCommand::AddAuthority { .. }
-            | AccessCommand::RetireAuthorities { .. }
+            AccessCommand::AddCa { .. }
+            | AccessCommand::RetireCas { .. }
             | AccessCommand::Withdraw(_)
             | AccessCommand::Revoke { .. }
             | AccessCommand::SetRights { .. } => self.at_least(AccessRole::Admin),

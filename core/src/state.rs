@@ -638,7 +638,7 @@ impl State {
         known.map_or(NodeRef::Id(node), |it| NodeRef::Name(it.name.clone()))
     }
 
-    /// Authorities, identities and join tokens.
+    /// CAs, identities and join tokens.
     #[must_use]
     pub fn access(&self) -> &Registry {
         &self.access

@@ -142,7 +142,7 @@ pub enum Problem {
     InstanceWarns { node: NodeName, warning: String },
     /// The node drains or is under maintenance, for the operator's reason.
     NotActive { lifecycle: Lifecycle, reason: Note },
-    /// An identity, a join token or the authority needs an admin.
+    /// An identity, a join token or the CA needs an admin.
     Access(AccessProblem),
     /// No quorum has confirmed the state of the server that answers.
     NoQuorum,
@@ -433,7 +433,7 @@ impl State {
         absent.chain(few).collect()
     }
 
-    /// What is wrong with identities, invites and authorities at the time `now`.
+    /// What is wrong with identities, invites and CAs at the time `now`.
     #[must_use]
     pub fn access_findings(&self, now: Timestamp) -> Vec<Finding> {
         let mut found = Vec::new();
@@ -450,15 +450,8 @@ impl State {
                 found.push(AccessProblem::JoinTokenForMany { id, uses }.about(Subject::Cluster));
             }
         }
-        if self
-            .access
-            .authorities
-            .iter()
-            .filter(|it| it.trusted)
-            .count()
-            > 1
-        {
-            found.push(AccessProblem::RotationUnfinished.about(Subject::Authority));
+        if self.access.cas.iter().filter(|it| it.trusted).count() > 1 {
+            found.push(AccessProblem::RotationUnfinished.about(Subject::Ca));
         }
         found
     }

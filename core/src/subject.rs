@@ -76,7 +76,7 @@ pub enum Subject {
     /// A join token.
     #[n(30)] Invite,
     /// The cluster's certificate authority.
-    #[n(31)] Authority,
+    #[n(31)] Ca,
     /// A caller whose name is not proven.
     #[n(32)] Caller,
 }

@@ -18,7 +18,7 @@ use tenure_storage::StateReader;
 use crate::config::Surface;
 use crate::{clock, lock};
 use audit::Audit;
-pub use keyring::new_authority;
+pub use keyring::new_ca;
 pub(crate) use keyring::{Keyring, trust};
 
 /// Maximum connections of one key to the API. Beyond this limit, the server closes the key's oldest connection.
@@ -131,14 +131,14 @@ impl Access {
     /// Checks that a certificate is that of server `id`.
     ///
     /// The key in the state decides. The state may lack the key if that server is new, or this one is behind. Only then
-    /// is the authority's signature enough. Otherwise a follower could never learn of a new leader.
+    /// is the CA's signature enough. Otherwise a follower could never learn of a new leader.
     pub(crate) fn is_server(&self, id: ServerId, who: &Presented) -> Result<(), Denied> {
         if who.principal != Principal::Server(id) {
             return Err(Denied::NotOwn);
         }
         self.reader.read(|state| {
             let knows_all =
-                self.is_current.load(Ordering::Relaxed) && !state.access().authorities.is_empty();
+                self.is_current.load(Ordering::Relaxed) && !state.access().cas.is_empty();
             match state.access().identities.get(&who.principal) {
                 Some(known) if known.has_key(&who.key) => Ok(()),
                 _ if !who.vouched => Err(Denied::Foreign),

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Runs [`form`], but never for a second time with the same keys.
 ///
 /// A server that lists only itself has nobody to ask. After the loss of its log, it would found a second cluster with
-/// the same name and authority. So it leaves the file `mark` beside its keys once it has a log.
+/// the same name and CA. So it leaves the file `mark` beside its keys once it has a log.
 ///
 /// # Errors
 /// The reason why this server must not take part, and what to do.

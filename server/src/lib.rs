@@ -27,7 +27,7 @@ mod spans;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use access::new_authority;
+pub use access::new_ca;
 pub use api::http::{HttpCaller, Web};
 pub use config::{ServerConfig, ServerConfigError};
 pub use consensus::{Consensus, GroupStatus, PeerStatus, ServerRole};

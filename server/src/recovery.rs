@@ -18,14 +18,14 @@ use crate::{ServerConfig, clock};
 /// How long an old server may take to say whether it has a quorum.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// Where the keys of the authorities come from, if the server's directory lacks them.
+/// Where the keys of the CAs come from, if the server's directory lacks them.
 #[derive(Debug, Clone, Default)]
 pub struct KeySource {
     /// Decrypts the keys in the backup.
     pub passphrase: Option<String>,
     /// The file of keys in the data directory that is restored.
     pub file: Option<PathBuf>,
-    /// Whether to begin a new authority instead. Every node and user must then join again.
+    /// Whether to begin a new CA instead. Every node and user must then join again.
     pub is_new: bool,
 }
 
@@ -38,7 +38,7 @@ pub struct RestorePlan {
     pub old_servers: BTreeSet<String>,
     /// Where the earlier content of the data directory will be.
     pub aside: PathBuf,
-    /// The keys of authorities to write. Empty if the server has what it needs.
+    /// The keys of CAs to write. Empty if the server has what it needs.
     keys: Vec<PrivateKey>,
     config: ServerConfig,
     address: ServerAddr,
@@ -84,7 +84,7 @@ impl RestorePlan {
                 "that server has never belonged to a cluster: name another source",
             ));
         }
-        let trusted = state.access().authorities.iter().filter(|it| it.trusted);
+        let trusted = state.access().cas.iter().filter(|it| it.trusted);
         let trusted = Vec::from_iter(trusted.map(|it| it.key));
         let admitted = state
             .servers()
@@ -155,13 +155,13 @@ impl RestorePlan {
             if self.keys.is_empty() {
                 return Ok(());
             }
-            let directory = config.authority_keys_file().with_file_name("");
+            let directory = config.ca_keys_file().with_file_name("");
             if directory.exists() {
                 fs::create_dir_all(aside)?;
                 fs::rename(directory, aside.join("access"))?;
             }
             let text: String = self.keys.iter().map(PrivateKey::pem).collect();
-            secret::write(&config.authority_keys_file(), text.as_bytes())
+            secret::write(&config.ca_keys_file(), text.as_bytes())
         };
         let identity = DirectoryOwner {
             cluster: config.cluster.clone(),
@@ -195,10 +195,10 @@ fn fingerprint(key: &PrivateKey) -> Fingerprint {
 fn own_keys(config: &ServerConfig) -> io::Result<Vec<PrivateKey>> {
     let given = config
         .access
-        .authority_file
+        .ca_file
         .clone()
         .filter(|_| !config.credentials_file().exists());
-    let file = given.or(Some(config.authority_keys_file()).filter(|it| it.exists()));
+    let file = given.or(Some(config.ca_keys_file()).filter(|it| it.exists()));
     file.map_or(Ok(Vec::new()), |it| PrivateKey::all_in(&secret::read(&it)?))
 }
 
@@ -212,7 +212,7 @@ fn find_keys(
         (_, Some(passphrase), false) => unseal(&label.keys, passphrase)?,
         (_, None, false) => {
             return Err(io::Error::other(
-                "the authority's key in this backup is encrypted: give --passphrase-file",
+                "the CA's key in this backup is encrypted: give --passphrase-file",
             ));
         }
         (_, _, true) => Vec::new(),
@@ -221,20 +221,15 @@ fn find_keys(
     keys.retain(|it| trusted.contains(&fingerprint(it)));
     if keys.is_empty() {
         return Err(io::Error::other(
-            "the authority's key is missing: put `access/authority.pem` of any old server into this server's data \
-             directory. If it is lost, give --new-authority; every node and user must then join again",
+            "the CA's key is missing: put `access/ca.pem` of any old server into this server's data \
+             directory. If it is lost, give --new-ca; every node and user must then join again",
         ));
     }
     Ok(keys)
 }
 
-async fn check_none_leads(
-    servers: &BTreeSet<String>,
-    authorities: &[Fingerprint],
-) -> io::Result<()> {
-    let pinned = authorities
-        .iter()
-        .filter_map(|it| it.0.first_chunk().copied());
+async fn check_none_leads(servers: &BTreeSet<String>, cas: &[Fingerprint]) -> io::Result<()> {
+    let pinned = cas.iter().filter_map(|it| it.0.first_chunk().copied());
     let ways = Vec::from_iter(pinned.map(Security::Pinned).chain([Security::Plain]));
     let all = servers
         .iter()

@@ -38,7 +38,7 @@ pub struct Label {
     #[n(1)] pub server: u64,
     /// The backup has every change from before this time. None if the server never had a quorum since its start.
     #[n(2)] pub current_at: Option<Timestamp>,
-    /// The keys of the authorities, encrypted. Empty if they were left out.
+    /// The keys of the CAs, encrypted. Empty if they were left out.
     #[cbor(with = "minicbor::bytes")]
     #[n(3)] pub keys: Vec<u8>,
 }

@@ -28,8 +28,8 @@ pub trait Identities {
     async fn add_service(&self, name: &str, kind: ServiceKind);
     /// The file of a credentials file.
     fn file(&self, name: &str) -> PathBuf;
-    /// The cluster's first authority, as stolen by a thief.
-    fn authority(&self) -> Signer;
+    /// The cluster's first CA, as stolen by a thief.
+    fn ca(&self) -> Signer;
     /// A certificate for a new key that the state does not have. Its owner trusts the real servers.
     fn forge(&self, by: &Signer, name: &str) -> Credentials;
     /// Copies a credentials file, as a thief would.
@@ -83,8 +83,8 @@ impl Identities for Cluster {
         added.expect("a service");
     }
 
-    fn authority(&self) -> Signer {
-        let pem = std::fs::read(self.file("authority")).expect("the file");
+    fn ca(&self) -> Signer {
+        let pem = std::fs::read(self.file("ca")).expect("the file");
         let key = PrivateKey::all_in(&pem).expect("a key").remove(0);
         Signer {
             cluster: CLUSTER.to_owned(),
@@ -101,7 +101,7 @@ impl Identities for Cluster {
         let chain = vec![
             by.issue(&who, &key.public(), Revision(u64::MAX), &[])
                 .expect("a certificate"),
-            by.authority(None).expect("an authority").certificate,
+            by.ca(None).expect("a CA").certificate,
         ];
         let real = CredentialsFile::read(
             self.client()
@@ -126,7 +126,7 @@ pub fn tenure() -> PathBuf {
     binary::tenure().expect("the program")
 }
 
-pub fn other_authority() -> Signer {
+pub fn other_ca() -> Signer {
     Signer {
         cluster: CLUSTER.to_owned(),
         key: PrivateKey::generate().expect("a key"),

@@ -1,4 +1,4 @@
-//! Invites: each is for one key, for a short time, and for the servers of one authority.
+//! Invites: each is for one key, for a short time, and for the servers of one CA.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
@@ -58,7 +58,7 @@ async fn an_invite_admits_one_key() {
         elsewhere
             .join(JoinDetails::Invited, &cluster.file("x"), short)
             .await,
-        "has another authority",
+        "has another CA",
     );
     assert_eq!(applied().await, before, "a stranger has written to the log");
 

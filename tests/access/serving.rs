@@ -78,12 +78,12 @@ async fn forge_exit(cluster: &Cluster) {
 async fn rotate(cluster: &Cluster) {
     let (access, old) = (
         cluster.client().access(),
-        credentials_of(cluster, 1).authorities_pem(),
+        credentials_of(cluster, 1).cas_pem(),
     );
-    access.rotate_authority().await.expect("rotated");
+    access.rotate_ca().await.expect("rotated");
     says(
         findings(cluster.client()).await.expect("a status"),
-        "the old authority is still trusted",
+        "the old CA is still trusted",
     );
     let finish = async || {
         access
@@ -96,10 +96,10 @@ async fn rotate(cluster: &Cluster) {
         .expect("finished");
     let forgotten = async || {
         (1..=3)
-            .all(|it| !credentials_of(cluster, it).authorities_pem().contains(&old))
+            .all(|it| !credentials_of(cluster, it).cas_pem().contains(&old))
             .then_some(())
     };
-    WAIT.eventually("the end of all trust in the old authority", forgotten)
+    WAIT.eventually("the end of all trust in the old CA", forgotten)
         .await;
 }
 

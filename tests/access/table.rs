@@ -18,7 +18,7 @@ use tenure_proto::{raft, v1};
 use testkit::cluster::{Cluster, Options};
 use tonic::Code;
 
-use super::identities::{Identities, other_authority, service, start};
+use super::identities::{Identities, other_ca, service, start};
 use super::raw;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/access/calls.txt");
@@ -103,7 +103,7 @@ fn request(method: &str) -> Vec<u8> {
             ..Default::default()
         }
         .encode_to_vec(),
-        "Access/RotateAuthority" => v1::RotateAuthorityRequest {
+        "Access/RotateCa" => v1::RotateCaRequest {
             finish: true,
             ..Default::default()
         }
@@ -239,32 +239,29 @@ async fn identities(cluster: &Cluster) -> Vec<(&'static str, Credentials)> {
 fn forged_identities(cluster: &Cluster) -> Vec<(&'static str, Credentials)> {
     let elsewhere = Signer {
         cluster: "other".to_owned(),
-        ..cluster.authority()
+        ..cluster.ca()
     };
     vec![
         (
-            "admin of another authority",
-            cluster.forge(&other_authority(), "user/admin"),
+            "admin of another CA",
+            cluster.forge(&other_ca(), "user/admin"),
         ),
+        ("node of another CA", cluster.forge(&other_ca(), "node/1")),
         (
-            "node of another authority",
-            cluster.forge(&other_authority(), "node/1"),
-        ),
-        (
-            "server of another authority",
-            cluster.forge(&other_authority(), "server/3"),
+            "server of another CA",
+            cluster.forge(&other_ca(), "server/3"),
         ),
         (
             "server of another cluster",
             cluster.forge(&elsewhere, "server/3"),
         ),
         (
-            "admin, forged with the authority's key",
-            cluster.forge(&cluster.authority(), "user/admin"),
+            "admin, forged with the CA's key",
+            cluster.forge(&cluster.ca(), "user/admin"),
         ),
         (
-            "server, forged with the authority's key",
-            cluster.forge(&cluster.authority(), "server/3"),
+            "server, forged with the CA's key",
+            cluster.forge(&cluster.ca(), "server/3"),
         ),
     ]
 }

@@ -10,8 +10,7 @@ use tenure_proto::raft;
 use testkit::cluster::{Cluster, Options, admin::server_credentials};
 
 use super::identities::{
-    Identities, WAIT, client, endpoint, findings, node_of, other_authority, refused, says, service,
-    start,
+    Identities, WAIT, client, endpoint, findings, node_of, other_ca, refused, says, service, start,
 };
 use super::raw;
 use super::table::pledge_request;
@@ -154,7 +153,7 @@ async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
     let primary = cluster.enrol(AccessRole::Node, "db-1", &[]).await;
     let replica = cluster.enrol(AccessRole::Node, "db-2", &[]).await;
     let third = cluster.enrol(AccessRole::Node, "db-3", &[]).await;
-    let false_replica = cluster.forge(&other_authority(), "node/2");
+    let false_replica = cluster.forge(&other_ca(), "node/2");
     let request = pledge_request(node_of(&replica), node_of(&primary));
     let pledged = async |asker: Option<&Credentials>, asked: Option<&Credentials>| {
         let mut questions = pledge::serve_as(([127, 0, 0, 1], 0).into(), asked)
@@ -179,20 +178,20 @@ async fn both_ends_of_a_pledge_are_the_nodes_that_they_claim_to_be() {
         assert!(!pledged(Some(&primary), asked).await, "{asked:?} answers");
     }
 
-    // In the middle of a rotation, only the primary has renewed its key under the new authority.
+    // In the middle of a rotation, only the primary has renewed its key under the new CA.
     cluster
         .client()
         .access()
-        .rotate_authority()
+        .rotate_ca()
         .await
         .expect("rotated");
     assert_eq!(client(&primary).access().renew(false).await, Ok(true));
     assert!(pledged(Some(&primary), Some(&replica)).await);
     assert_eq!(client(&replica).access().renew(false).await, Ok(true));
-    let forged = cluster.forge(&cluster.authority(), "node/2");
+    let forged = cluster.forge(&cluster.ca(), "node/2");
     assert!(
         pledged(Some(&primary), Some(&forged)).await,
-        "the old authority still counts"
+        "the old CA still counts"
     );
     cluster
         .client()
@@ -226,7 +225,7 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         .into_iter()
         .find(|it| *it != cluster.apis()[0])
         .expect("a port");
-    let made_up = raw::security(&cluster.forge(&cluster.authority(), "server/9"));
+    let made_up = raw::security(&cluster.forge(&cluster.ca(), "server/9"));
     let identity = Some(raft::Identity {
         feature_level: tenure_core::Settings::FEATURE_LEVEL_SUPPORTED,
         cluster: "test".to_owned(),
@@ -262,12 +261,12 @@ async fn nobody_can_pose_as_a_server_or_read_its_secrets() {
         .checkpoint(tenure_client::Target::At(endpoint(cluster.apis()[0])))
         .await
         .expect("a checkpoint");
-    only_one_private_file_has_the_authority(&cluster);
+    only_one_private_file_has_the_ca(&cluster);
 }
 
-fn only_one_private_file_has_the_authority(cluster: &Cluster) {
+fn only_one_private_file_has_the_ca(cluster: &Cluster) {
     use std::os::unix::fs::PermissionsExt;
-    let pem = cluster.authority().key.pem();
+    let pem = cluster.ca().key.pem();
     let secret = pem.lines().nth(2).expect("a line of the key").as_bytes();
     let (mut left, mut holders) = (vec![cluster.dir().join("server-1")], Vec::new());
     while let Some(path) = left.pop() {
@@ -288,10 +287,7 @@ fn only_one_private_file_has_the_authority(cluster: &Cluster) {
             holders.push(path);
         }
     }
-    assert_eq!(
-        holders,
-        [cluster.dir().join("server-1/access/authority.pem")]
-    );
+    assert_eq!(holders, [cluster.dir().join("server-1/access/ca.pem")]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

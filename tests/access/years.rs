@@ -80,12 +80,9 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
     guest.run("status");
     server.run("access revoke node db-2");
     for _ in 0..3 {
-        server.run("access authority rotate");
-        refused(
-            server.try_run("access authority rotate --finish"),
-            "--force: db-1",
-        );
-        server.run("access authority rotate --finish --force");
+        server.run("access ca rotate");
+        refused(server.try_run("access ca rotate --finish"), "--force: db-1");
+        server.run("access ca rotate --finish --force");
     }
 
     server.run("raft checkpoint 1");
@@ -104,14 +101,8 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
         server.daemon.as_ref().expect("a server").log(),
         "audit: server 1 calls /tenure.v1.Admin/Digest",
     );
-    assert_eq!(
-        away.run("access authority show"),
-        server.run("access authority show")
-    );
-    assert_eq!(
-        away.run("access authority show").matches("BEGIN").count(),
-        1
-    );
+    assert_eq!(away.run("access ca show"), server.run("access ca show"));
+    assert_eq!(away.run("access ca show").matches("BEGIN").count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

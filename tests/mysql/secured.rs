@@ -16,21 +16,19 @@ use testkit::mariadb::link;
 
 use super::deployment::{ALL, Deployment, Plan, service};
 
-/// Writes a new authority, and its certificate for 127.0.0.1. The certificate expires in two and a half days.
+/// Writes a new CA, and its certificate for 127.0.0.1. The certificate expires in two and a half days.
 fn write_certificates(directory: &Path) {
     let [own, key] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params
-        .distinguished_name
-        .push(DnType::CommonName, "authority");
-    let authority = CertifiedIssuer::self_signed(params, own).expect("an authority");
+    params.distinguished_name.push(DnType::CommonName, "ca");
+    let ca = CertifiedIssuer::self_signed(params, own).expect("a CA");
     let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
     let now = rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().expect("a clock");
     params.not_after = now + Duration::from_hours(60);
-    let cert = params.signed_by(&key, &authority).expect("signed");
+    let cert = params.signed_by(&key, &ca).expect("signed");
     for (name, pem) in [
-        ("ca", authority.pem()),
+        ("ca", ca.pem()),
         ("cert", cert.pem()),
         ("key", key.serialize_pem()),
     ] {
@@ -71,7 +69,7 @@ impl Deployment {
         assert_eq!(seen.presence, Presence::Running, "{seen:?}");
     }
 
-    /// Gives the running servers and agents another authority and another password.
+    /// Gives the running servers and agents another CA and another password.
     async fn rotate(&self, directory: &Path) {
         write_certificates(directory);
         let reload = match self.plan.dialect {

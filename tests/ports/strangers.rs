@@ -47,7 +47,7 @@ async fn a_stranger_learns_nothing_without_the_current_password() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
-async fn tls_admits_only_the_certificates_of_its_authority() {
+async fn tls_admits_only_the_certificates_of_its_ca() {
     let [own, foreign] = [(); 2].map(|()| {
         let made =
             rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");

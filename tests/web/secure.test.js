@@ -13,7 +13,7 @@ let dev, admin, ca, base;
 before(async () => {
   dev = await kit.example();
   admin = (...words) => dev.ask('--credentials', dev.credentials, ...words);
-  ca = (await admin('access', 'authority', 'show')).pem;
+  ca = (await admin('access', 'CA', 'show')).pem;
   base = dev.follower.replace('http', 'https');
   for (const role of ['operator', 'reader', 'service']) {
     await kit.run('join', (await admin('invite', 'user', role, '--role', role)).line, '--out', file(role));

@@ -209,7 +209,7 @@ impl EffectRunner {
             | Action::Probe { .. } => 0,
         };
         let until = match &what {
-            Action::Promote { .. } | Action::Resume => Some(authority(kept)),
+            Action::Promote { .. } | Action::Resume => Some(ca(kept)),
             Action::Follow { .. }
             | Action::Fence { .. }
             | Action::Detach
@@ -267,7 +267,7 @@ fn tell_lifecycle(effects: &Effects, kept: &PersistentState) {
 }
 
 /// Until when the instance may take writes, by the latest state.
-fn authority(kept: Option<&PersistentService>) -> Moment {
+fn ca(kept: Option<&PersistentService>) -> Moment {
     kept.map_or(Moment(0), |kept| kept.leased_until)
 }
 

@@ -115,27 +115,27 @@ Example:
     Renew,
     /// Make, show or replace the cluster's certificate authority
     #[command(subcommand)]
-    Authority(AuthorityCommand),
+    Ca(CaCommand),
 }
 
-/// The commands of `access authority`.
+/// The commands of `access ca`.
 #[derive(Debug, Subcommand)]
-pub enum AuthorityCommand {
-    /// Write the secret key of a new authority, for `access.authority_file` of all servers
-    #[command(after_help = "Example:\n  tenure access authority new authority.pem")]
+pub enum CaCommand {
+    /// Write the secret key of a new CA, for `access.ca_file` of all servers
+    #[command(after_help = "Example:\n  tenure access ca new ca.pem")]
     New {
         /// File to write the key to; it must not exist yet
         file: PathBuf,
     },
     /// Print the certificates with which other programs verify the servers
-    #[command(after_help = "Example:\n  tenure access authority show > ca.pem")]
+    #[command(after_help = "Example:\n  tenure access ca show > ca.pem")]
     Show,
-    /// Replace the authority, such as after a server was stolen; nothing restarts
+    /// Replace the CA, such as after a server was stolen; nothing restarts
     #[command(
-        after_help = "Example:\n  tenure access authority rotate\n  tenure access authority rotate --finish"
+        after_help = "Example:\n  tenure access ca rotate\n  tenure access ca rotate --finish"
     )]
     Rotate {
-        /// Stop trusting the old authority, once all nodes have renewed
+        /// Stop trusting the old CA, once all nodes have renewed
         #[arg(long)]
         finish: bool,
         /// Finish even if some nodes are offline; they renew when they return
@@ -236,36 +236,33 @@ pub(super) async fn access(
             access().await?.renew(true).await?;
             context.say("the key was replaced")
         }
-        AccessSubcommand::Authority(AuthorityCommand::New { file }) => {
-            tenure_server::new_authority(&file).map_err(CommandError::local)?;
+        AccessSubcommand::Ca(CaCommand::New { file }) => {
+            tenure_server::new_ca(&file).map_err(CommandError::local)?;
             context.say(&format!(
                 "{} has the key; give it to the servers alone",
                 file.display()
             ))
         }
-        AccessSubcommand::Authority(AuthorityCommand::Show) => {
+        AccessSubcommand::Ca(CaCommand::Show) => {
             let none = || {
                 CommandError::invalid(
                     "there is no credentials file here: run `tenure join`, or give --credentials",
                 )
             };
             let credentials = Reach::find(&context.global).await?.credentials()?;
-            let pem = credentials.ok_or_else(none)?.authorities_pem();
+            let pem = credentials.ok_or_else(none)?.cas_pem();
             context
                 .out
                 .show(&json!({ "pem": pem }), || pem)
                 .map(|()| Exit::Ok)
         }
-        AccessSubcommand::Authority(AuthorityCommand::Rotate { finish: false, .. }) => {
-            let what = "the new authority signs now; run this again with --finish in some seconds";
-            context.done(&DoneView::new(
-                what,
-                access().await?.rotate_authority().await?,
-            ))
+        AccessSubcommand::Ca(CaCommand::Rotate { finish: false, .. }) => {
+            let what = "the new CA signs now; run this again with --finish in some seconds";
+            context.done(&DoneView::new(what, access().await?.rotate_ca().await?))
         }
-        AccessSubcommand::Authority(AuthorityCommand::Rotate { force, .. }) => {
+        AccessSubcommand::Ca(CaCommand::Rotate { force, .. }) => {
             let done = access().await?.finish_rotation(force).await?;
-            context.done(&DoneView::new("the old authority is retired", done))
+            context.done(&DoneView::new("the old CA is retired", done))
         }
     }
 }

@@ -29,7 +29,7 @@ Example:
 pub struct BackupArgs {
     /// File of the backup
     file: PathBuf,
-    /// Add the authority's key, encrypted with the passphrase in this file
+    /// Add the CA's key, encrypted with the passphrase in this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     /// Check the file, and the passphrase if one is given; this needs no cluster
@@ -62,12 +62,12 @@ pub struct RestoreArgs {
     /// Without a configuration: name of the cluster of a topology file
     #[arg(long, value_name = "NAME")]
     cluster: Option<NodeName>,
-    /// File with the passphrase of the authority's key in the backup
+    /// File with the passphrase of the CA's key in the backup
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// The authority's key is lost: make a new one; every node and user must join again
+    /// The CA's key is lost: make a new one; every node and user must join again
     #[arg(long, conflicts_with = "passphrase_file")]
-    new_authority: bool,
+    new_ca: bool,
     /// Restore without asking
     #[arg(short, long)]
     yes: bool,
@@ -81,7 +81,7 @@ struct Contents {
     revision: u64,
     nodes: usize,
     services: usize,
-    has_authority_key: bool,
+    has_ca_key: bool,
 }
 
 impl Contents {
@@ -92,7 +92,7 @@ impl Contents {
             revision: state.revision().0,
             nodes: state.nodes().values().filter(|it| it.is_present()).count(),
             services: state.services().len(),
-            has_authority_key: !label.keys.is_empty(),
+            has_ca_key: !label.keys.is_empty(),
         }
     }
 
@@ -140,9 +140,9 @@ pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, 
     context.out.show(&contents, || {
         format!("{} is intact\n{}", args.file.display(), contents.text())
     })?;
-    if !contents.has_authority_key && !backup.state.access().authorities.is_empty() {
+    if !contents.has_ca_key && !backup.state.access().cas.is_empty() {
         output::remark(
-            "it lacks the authority's key: keep a server's access/authority.pem, or back up with --passphrase-file",
+            "it lacks the CA's key: keep a server's access/ca.pem, or back up with --passphrase-file",
         );
     }
     Ok(Exit::Ok)
@@ -175,8 +175,8 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
         passphrase: passphrase(args.passphrase_file.as_ref())?,
         file: source
             .is_dir()
-            .then(|| ServerConfig::authority_keys_file_in(source)),
-        is_new: args.new_authority || (config.is_none() && is_topology(source)),
+            .then(|| ServerConfig::ca_keys_file_in(source)),
+        is_new: args.new_ca || (config.is_none() && is_topology(source)),
     };
     let mut plan = vec![format!("restores {}", Contents::of(&backup).text())];
     let (config, text) = match config {
@@ -273,7 +273,7 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
             "{service} serves no item until its ledger has the later writes: `tenure copies rebuild --service {service}`"
         ));
     }
-    if state.access().authorities.is_empty() {
+    if state.access().cas.is_empty() {
         all.extend(is_secure.then(|| {
             "every node and user must join again: `tenure invite`, and `tenure join --again`"
                 .to_owned()

@@ -26,7 +26,7 @@ const PLEDGE_PORT: u16 = 7421;
 /// A new cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-This makes the cluster's authority, and writes server.toml. Root's files go to /etc/tenure and
+This makes the cluster's CA, and writes server.toml. Root's files go to /etc/tenure and
 /var/lib/tenure, those of other users below their home. TENURE_DIR names another directory for both.
 
 Example:
@@ -85,8 +85,8 @@ pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandEr
     }
     check_free(&[raft, api])?;
     // An interrupted run may have left the key.
-    if !config.authority_keys_file().exists() {
-        tenure_server::new_authority(&config.authority_keys_file()).map_err(CommandError::local)?;
+    if !config.ca_keys_file().exists() {
+        tenure_server::new_ca(&config.ca_keys_file()).map_err(CommandError::local)?;
     }
     create(&home.server(), &text)?;
     let next = &format!(

@@ -77,7 +77,7 @@ impl Invitation {
     }
 
     /// Makes a key, registers it with the cluster, and writes the credentials file to `path`. Only a server of the join token's
-    /// authority gets the secret.
+    /// CA gets the secret.
     ///
     /// # Errors
     /// [`Error::Refused`] if the join token is used up or has expired. A retry is safe, also after a crash. The key is

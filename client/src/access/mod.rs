@@ -76,7 +76,7 @@ pub struct Entry {
     pub role: String,
     /// The services that the node may run, or whose items the user may write.
     pub services: Vec<String>,
-    /// `valid`, `old-authority`, `revoked` or `ended`.
+    /// `valid`, `old-ca`, `revoked` or `ended`.
     pub standing: String,
     /// When the cluster accepted the identity's key, in milliseconds since 1970.
     pub key_since_ms: Option<Timestamp>,
@@ -171,15 +171,15 @@ impl Access {
         Ok(entries.collect())
     }
 
-    /// Adds a new authority. The old one stays trusted until [`Access::finish_rotation`].
+    /// Adds a new CA. The old one stays trusted until [`Access::finish_rotation`].
     ///
     /// # Errors
-    /// After [`Error::OutcomeUnknown`], check the status: a retry adds one more authority.
-    pub async fn rotate_authority(&self) -> Result<Done, Error> {
+    /// After [`Error::OutcomeUnknown`], check the status: a retry adds one more CA.
+    pub async fn rotate_ca(&self) -> Result<Done, Error> {
         self.rotate(false, false).await
     }
 
-    /// Retires all authorities but the newest.
+    /// Retires all CAs but the newest.
     ///
     /// # Errors
     /// [`Error::Rejected`] names the nodes that have not renewed, unless `force` is set. A retry is safe.
@@ -196,7 +196,7 @@ impl Access {
         call::ask(
             &self.shared,
             &plan,
-            v1::RotateAuthorityRequest {
+            v1::RotateCaRequest {
                 finish,
                 force,
                 actor,

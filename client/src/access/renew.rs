@@ -55,7 +55,7 @@ impl Access {
         })
     }
 
-    /// Updates the authorities and servers in the credentials file. Replaces the key if that is due, or if `now` is set. A
+    /// Updates the CAs and servers in the credentials file. Replaces the key if that is due, or if `now` is set. A
     /// replacement takes two seconds. Returns whether the key was replaced.
     ///
     /// # Errors
@@ -80,7 +80,7 @@ impl Access {
         match on_disk(move || lock_file(&path)).await {
             Ok(_lock) => self.renew_locked(credentials, now).await,
             Err(error) => {
-                // This process must stop trusting a retired authority, even if the file cannot change.
+                // This process must stop trusting a retired CA, even if the file cannot change.
                 trusting
                     .map(|it| credentials.tls_identity().replace(it))
                     .transpose()
@@ -134,7 +134,7 @@ fn is_waiting(credentials: &Credentials, standing: &v1::StandingResponse) -> boo
     standing.next_key[..] == credentials.tls_identity().own().key.0
 }
 
-/// The file with the cluster's authorities and servers. None if it has them already.
+/// The file with the cluster's CAs and servers. None if it has them already.
 fn with_new_trust(
     credentials: &Credentials,
     standing: &v1::StandingResponse,

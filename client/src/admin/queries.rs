@@ -155,7 +155,7 @@ impl Admin {
     }
 
     /// Fetches a backup, and passes the bytes of its file to `write`, in order. It needs no quorum. With a `passphrase`
-    /// the keys of the authorities go along, encrypted.
+    /// the keys of the CAs go along, encrypted.
     ///
     /// # Errors
     /// As for [`Admin::status`], or the error of `write`. The file is incomplete then. A retry is safe.

@@ -1,6 +1,6 @@
-//! Commands on identities, invites and authorities. A retry is harmless, so these commands have no request id.
+//! Commands on identities, invites and CAs. A retry is harmless, so these commands have no request id.
 
-use super::{Authority, Fingerprint, JoinTokenRecord, KeyEntry, Principal, Rights};
+use super::{Ca, Fingerprint, JoinTokenRecord, KeyEntry, Principal, Rights};
 use crate::{Endpoint, NodeId, NodeName, Revision, ServerId};
 use minicbor::{Decode, Encode};
 
@@ -9,11 +9,11 @@ use minicbor::{Decode, Encode};
 #[allow(missing_docs, reason = "the comment of a variant explains its values")]
 #[rustfmt::skip]
 pub enum AccessCommand {
-    /// Adds the authority that signs from now on. `succeeds` must be the key of the newest authority so far.
-    #[n(0)] AddAuthority { #[n(0)] succeeds: Option<Fingerprint>, #[n(1)] authority: Authority },
-    /// Retires all authorities but the newest, `keep`. Without `force`, every node must have renewed.
-    #[n(1)] RetireAuthorities { #[n(0)] keep: Fingerprint, #[n(1)] force: bool },
-    /// Records the key of a server that started from the authority's file.
+    /// Adds the CA that signs from now on. `succeeds` must be the key of the newest CA so far.
+    #[n(0)] AddCa { #[n(0)] succeeds: Option<Fingerprint>, #[n(1)] ca: Ca },
+    /// Retires all CAs but the newest, `keep`. Without `force`, every node must have renewed.
+    #[n(1)] RetireCas { #[n(0)] keep: Fingerprint, #[n(1)] force: bool },
+    /// Records the key of a server that started from the CA's file.
     #[n(2)] BindServer { #[n(0)] id: ServerId, #[n(1)] key: KeyEntry },
     /// Adds a join token.
     #[n(3)] Invite(#[n(0)] JoinTokenRecord),
@@ -36,6 +36,6 @@ pub enum AccessCommand {
     #[n(8)] Revoke { #[n(0)] of: Principal, #[n(1)] now: bool },
     /// Changes the rights of an identity that is still at the revision `expected`.
     #[n(9)] SetRights { #[n(0)] of: Principal, #[n(1)] expected: Revision, #[n(2)] rights: Rights },
-    /// Replaces an identity's key by one that the authority signed at the revision `since`, in a part of the log that is lost.
+    /// Replaces an identity's key by one that the CA signed at the revision `since`, in a part of the log that is lost.
     #[n(10)] Readmit { #[n(0)] of: Principal, #[n(1)] since: Revision, #[n(2)] key: KeyEntry },
 }

@@ -14,7 +14,7 @@ pub use command::AccessCommand;
 pub use principal::{Fingerprint, Principal};
 pub use reasons::{AccessProblem, Denied};
 pub use records::{
-    AccessKey, AccessRecord, AccessRole, Authority, Identity, JoinTokenRecord, KeyEntry, Rights,
+    AccessKey, AccessRecord, AccessRole, Ca, Identity, JoinTokenRecord, KeyEntry, Rights,
 };
 pub use registry::Registry;
 
@@ -24,8 +24,8 @@ use crate::Millis;
 pub const DAY: Millis = Millis(86_400_000);
 /// The longest time for which a join token is valid.
 pub const JOIN_TOKEN_LASTS_MAX: Millis = Millis(7 * DAY.0);
-/// The maximum number of authorities in the state. A longer chain of endorsements cannot be verified.
-pub const AUTHORITIES_MAX: usize = 6;
+/// The maximum number of CAs in the state. A longer chain of endorsements cannot be verified.
+pub const CAS_MAX: usize = 6;
 /// The maximum number of join tokens that have not expired.
 pub const INVITES_MAX: usize = 10_000;
 /// The maximum number of identities, revoked ones included.

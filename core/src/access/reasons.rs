@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub enum Denied {
     /// The caller showed no certificate.
     #[n(0)] Stranger,
-    /// No authority of this cluster signed the caller's certificate.
+    /// No CA of this cluster signed the caller's certificate.
     #[n(1)] Foreign,
     /// The state has no identity of the caller's name.
     #[n(2)] UnknownIdentity,
@@ -39,7 +39,7 @@ pub enum Denied {
     #[n(12)] JoinTokenUsed,
     /// The join token does not cover this name, or this kind of identity.
     #[n(13)] NotInvited,
-    /// These nodes still have a certificate of an old authority.
+    /// These nodes still have a certificate of an old CA.
     #[n(14)] NotRenewed { #[n(0)] count: u64, #[n(1)] first: Vec<NodeName> },
 }
 
@@ -56,7 +56,7 @@ pub enum AccessProblem {
     OldKey { days: u64 },
     /// A join token still lets several machines join.
     JoinTokenForMany { id: String, uses: u32 },
-    /// An old authority is still trusted.
+    /// An old CA is still trusted.
     RotationUnfinished,
     /// The server has refused many calls lately, most of them from this address.
     Refusals { count: u64, from: String },

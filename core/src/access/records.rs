@@ -1,4 +1,4 @@
-//! The records of identities, invites and authorities.
+//! The records of identities, invites and CAs.
 
 use super::{DAY, Fingerprint, Principal};
 use crate::{Millis, Revision, ServiceName, Timestamp, UserName};
@@ -79,8 +79,8 @@ pub struct Rights {
 pub struct KeyEntry {
     /// The fingerprint of the public key.
     #[n(0)] pub key: Fingerprint,
-    /// The authority that signed its certificate.
-    #[n(1)] pub authority: Fingerprint,
+    /// The CA that signed its certificate.
+    #[n(1)] pub ca: Fingerprint,
     /// When the leader accepted the key.
     #[n(2)] pub since: Timestamp,
 }
@@ -115,7 +115,7 @@ pub struct Identity {
     #[n(4)] pub until: Option<Timestamp>,
     /// The record of a revoked identity stays, so that its owner learns why it is refused.
     #[n(5)] pub revoked: bool,
-    /// The join token with which the identity joined. None for a server that had the authority's file.
+    /// The join token with which the identity joined. None for a server that had the CA's file.
     #[n(6)] pub invite: Option<Fingerprint>,
     /// The revision that last changed the identity.
     #[n(7)] pub modified: Revision,
@@ -152,15 +152,15 @@ pub struct JoinTokenRecord {
 /// A certificate authority of the cluster. Its private key is not in the state.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
-pub struct Authority {
-    /// The fingerprint of the authority's public key.
+pub struct Ca {
+    /// The fingerprint of the CA's public key.
     #[n(0)] pub key: Fingerprint,
     /// Its self-signed certificate, as DER.
     #[cbor(n(1), with = "minicbor::bytes")] pub certificate: Vec<u8>,
-    /// A certificate of the same key, signed by the authority before it. So a machine that missed the rotation
-    /// can verify the servers. The first authority signs its own.
+    /// A certificate of the same key, signed by the CA before it. So a machine that missed the rotation
+    /// can verify the servers. The first CA signs its own.
     #[cbor(n(2), with = "minicbor::bytes")] pub endorsement: Vec<u8>,
-    /// False once a rotation has retired this authority.
+    /// False once a rotation has retired this CA.
     #[n(3)] pub trusted: bool,
 }
 
@@ -168,8 +168,8 @@ pub struct Authority {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AccessKey {
-    /// All authorities.
-    Authorities,
+    /// All CAs.
+    Cas,
     /// An identity.
     Identity(Principal),
     /// A join token, by the bytes of its id.
@@ -179,7 +179,7 @@ pub enum AccessKey {
 impl fmt::Display for AccessKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Authorities => write!(f, "authorities"),
+            Self::Cas => write!(f, "cas"),
             Self::Identity(principal) => write!(f, "identity {principal}"),
             Self::Invite(id) => write!(f, "invite {}", Fingerprint(*id)),
         }
@@ -189,8 +189,8 @@ impl fmt::Display for AccessKey {
 /// A record about access.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccessRecord {
-    /// All authorities, oldest first.
-    Authorities(Arc<Vec<Authority>>),
+    /// All CAs, oldest first.
+    Cas(Arc<Vec<Ca>>),
     /// An identity.
     Identity(Arc<Identity>),
     /// A join token.
@@ -202,7 +202,7 @@ impl AccessRecord {
     #[must_use]
     pub fn key(&self) -> AccessKey {
         match self {
-            Self::Authorities(_) => AccessKey::Authorities,
+            Self::Cas(_) => AccessKey::Cas,
             Self::Identity(identity) => AccessKey::Identity(identity.principal.clone()),
             Self::Invite(invite) => AccessKey::Invite(invite.id.0),
         }

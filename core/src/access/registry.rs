@@ -1,15 +1,13 @@
 //! The part of the state that is about access.
 
-use super::{
-    AccessKey, AccessRecord, Authority, Fingerprint, Identity, JoinTokenRecord, Principal,
-};
+use super::{AccessKey, AccessRecord, Ca, Fingerprint, Identity, JoinTokenRecord, Principal};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Authorities, identities and join tokens. Empty in an open cluster.
+/// CAs, identities and join tokens. Empty in an open cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Registry {
-    /// The authorities, oldest first. The last one signs.
-    pub authorities: Arc<Vec<Authority>>,
+    /// The CAs, oldest first. The last one signs.
+    pub cas: Arc<Vec<Ca>>,
     /// The identities, revoked ones included.
     pub identities: BTreeMap<Principal, Arc<Identity>>,
     /// The join tokens. Each new join token removes the expired ones.
@@ -26,8 +24,8 @@ impl Registry {
 
     pub(crate) fn get(&self, key: &AccessKey) -> Option<AccessRecord> {
         match key {
-            AccessKey::Authorities if self.authorities.is_empty() => None,
-            AccessKey::Authorities => Some(AccessRecord::Authorities(self.authorities.clone())),
+            AccessKey::Cas if self.cas.is_empty() => None,
+            AccessKey::Cas => Some(AccessRecord::Cas(self.cas.clone())),
             AccessKey::Identity(name) => self
                 .identities
                 .get(name)
@@ -43,7 +41,7 @@ impl Registry {
 
     pub(crate) fn put(&mut self, record: AccessRecord) {
         match record {
-            AccessRecord::Authorities(all) => self.authorities = all,
+            AccessRecord::Cas(all) => self.cas = all,
             AccessRecord::Identity(it) => drop(self.identities.insert(it.principal.clone(), it)),
             AccessRecord::Invite(it) => drop(self.invites.insert(it.id, it)),
         }
@@ -51,7 +49,7 @@ impl Registry {
 
     pub(crate) fn delete(&mut self, key: &AccessKey) {
         match key {
-            AccessKey::Authorities => self.authorities = Arc::default(),
+            AccessKey::Cas => self.cas = Arc::default(),
             AccessKey::Identity(name) => drop(self.identities.remove(name)),
             AccessKey::Invite(id) => drop(self.invites.remove(&Fingerprint(*id))),
         }
@@ -59,14 +57,13 @@ impl Registry {
 
     /// Every record, in key order.
     pub(crate) fn records(&self) -> impl Iterator<Item = AccessRecord> {
-        let authorities = self.get(&AccessKey::Authorities).into_iter();
-        authorities
-            .chain(
-                self.identities
-                    .values()
-                    .cloned()
-                    .map(AccessRecord::Identity),
-            )
-            .chain(self.invites.values().cloned().map(AccessRecord::Invite))
+        let cas = self.get(&AccessKey::Cas).into_iter();
+        cas.chain(
+            self.identities
+                .values()
+                .cloned()
+                .map(AccessRecord::Identity),
+        )
+        .chain(self.invites.values().cloned().map(AccessRecord::Invite))
     }
 }

@@ -1,9 +1,9 @@
-//! Commands on identities, invites and authorities.
+//! Commands on identities, invites and CAs.
 
 use super::{ApplyResult, at_most, node, server, unchanged, within_limit};
 use crate::access::{
-    AUTHORITIES_MAX, AccessCommand, AccessKey, AccessRecord, AccessRole, Authority, Denied,
-    Fingerprint, IDENTITIES_MAX, INVITES_MAX, Identity, JoinTokenRecord, KeyEntry, Principal,
+    AccessCommand, AccessKey, AccessRecord, AccessRole, CAS_MAX, Ca, Denied, Fingerprint,
+    IDENTITIES_MAX, INVITES_MAX, Identity, JoinTokenRecord, KeyEntry, Principal,
     RIGHTS_SERVICES_MAX, Rights,
 };
 use crate::{
@@ -17,11 +17,8 @@ const USUAL_WEIGHT: u32 = 100;
 
 pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessCommand) -> ApplyResult {
     match command {
-        AccessCommand::AddAuthority {
-            succeeds,
-            authority,
-        } => add_authority(change, *succeeds, authority),
-        AccessCommand::RetireAuthorities { keep, force } => retire(change, now, *keep, *force),
+        AccessCommand::AddCa { succeeds, ca } => add_ca(change, *succeeds, ca),
+        AccessCommand::RetireCas { keep, force } => retire(change, now, *keep, *force),
         AccessCommand::BindServer { id, key } => bind(change, *id, *key),
         AccessCommand::Invite(new) => invite(change, now, new),
         AccessCommand::Withdraw(id) => {
@@ -47,7 +44,7 @@ pub(super) fn run(change: &mut Change<'_>, now: Timestamp, command: &AccessComma
             let (subject, mut identity) = changeable(change, of)?;
             if identity
                 .next
-                .is_none_or(|next| (next.key, next.authority) != (key.key, key.authority))
+                .is_none_or(|next| (next.key, next.ca) != (key.key, key.ca))
             {
                 // A late renewal would replace the key that the owner has already saved. So check the revision.
                 unchanged(&subject, *expected, identity.modified)?;
@@ -128,51 +125,47 @@ fn put(change: &mut Change<'_>, identity: Identity) -> ApplyResult {
     Ok(None)
 }
 
-/// Returns all authorities. Rejects the command if `newest` is no longer the key of the newest authority.
-fn authorities(change: &Change<'_>, newest: Option<Fingerprint>) -> Result<Vec<Authority>, Reject> {
-    let all = &change.state.access.authorities;
+/// Returns all CAs. Rejects the command if `newest` is no longer the key of the newest CA.
+fn cas(change: &Change<'_>, newest: Option<Fingerprint>) -> Result<Vec<Ca>, Reject> {
+    let all = &change.state.access.cas;
     if all.last().map(|it| it.key) != newest {
-        return Err(Reject::new(RejectCode::Changed, Subject::Authority));
+        return Err(Reject::new(RejectCode::Changed, Subject::Ca));
     }
     Ok(all.to_vec())
 }
 
-fn add_authority(
-    change: &mut Change<'_>,
-    succeeds: Option<Fingerprint>,
-    new: &Authority,
-) -> ApplyResult {
-    let mut all = authorities(change, succeeds)?;
-    if all.len() >= AUTHORITIES_MAX && !all[0].trusted {
+fn add_ca(change: &mut Change<'_>, succeeds: Option<Fingerprint>, new: &Ca) -> ApplyResult {
+    let mut all = cas(change, succeeds)?;
+    if all.len() >= CAS_MAX && !all[0].trusted {
         all.remove(0);
     }
-    within_limit(Subject::Authority, all.len(), AUTHORITIES_MAX)?;
+    within_limit(Subject::Ca, all.len(), CAS_MAX)?;
     all.push(new.clone());
-    change.put(Record::Access(AccessRecord::Authorities(Arc::new(all))));
+    change.put(Record::Access(AccessRecord::Cas(Arc::new(all))));
     Ok(None)
 }
 
-/// Retires all authorities but `keep`. Other agents would refuse the pledges of a node that has not renewed its
+/// Retires all CAs but `keep`. Other agents would refuse the pledges of a node that has not renewed its
 /// certificate. So such a node blocks the command, unless `force` is set. A user never blocks it.
 fn retire(change: &mut Change<'_>, now: Timestamp, keep: Fingerprint, force: bool) -> ApplyResult {
-    let mut all = authorities(change, Some(keep))?;
+    let mut all = cas(change, Some(keep))?;
     let state = &*change.state;
     let is_behind = |id| {
         state
             .identity(&Principal::Node(id), now)
-            .is_ok_and(|it| it.key.authority != keep)
+            .is_ok_and(|it| it.key.ca != keep)
     };
     let behind = state.nodes.values().filter(|it| is_behind(it.id));
     let behind: Vec<&NodeName> = behind.map(|it| &it.name).collect();
     if !force && !behind.is_empty() {
         let (count, first) = (behind.len() as u64, Detail::first(behind));
-        let reject = Reject::new(RejectCode::TransitionNotAllowed, Subject::Authority);
+        let reject = Reject::new(RejectCode::TransitionNotAllowed, Subject::Ca);
         return Err(reject.detail(Detail::Denied(Denied::NotRenewed { count, first })));
     }
-    for authority in &mut all {
-        authority.trusted = authority.key == keep;
+    for ca in &mut all {
+        ca.trusted = ca.key == keep;
     }
-    change.put(Record::Access(AccessRecord::Authorities(Arc::new(all))));
+    change.put(Record::Access(AccessRecord::Cas(Arc::new(all))));
     Ok(None)
 }
 

@@ -243,7 +243,7 @@ pub struct Restore {
     pub actor: Note,
     /// The wall clock. Of two restored clusters, agents follow the one with the later time.
     pub stamp: Timestamp,
-    /// Whether the keys of the authorities are lost. Everybody must then join again.
+    /// Whether the keys of the CAs are lost. Everybody must then join again.
     pub forgets_access: bool,
 }
 

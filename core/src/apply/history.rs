@@ -105,9 +105,9 @@ fn event(state: &State, command: &Command) -> Option<Event> {
 
 fn access_event(state: &State, what: &AccessCommand) -> Option<Event> {
     Some(match what {
-        AccessCommand::AddAuthority { succeeds: None, .. } => Event::Added(Subject::Authority),
-        AccessCommand::AddAuthority { .. } => Event::Changed(Subject::Authority),
-        AccessCommand::RetireAuthorities { .. } => Event::RotationFinished,
+        AccessCommand::AddCa { succeeds: None, .. } => Event::Added(Subject::Ca),
+        AccessCommand::AddCa { .. } => Event::Changed(Subject::Ca),
+        AccessCommand::RetireCas { .. } => Event::RotationFinished,
         AccessCommand::BindServer { id, .. } => Event::Enrolled(Subject::Server(*id)),
         AccessCommand::Invite(it) => Event::Invited {
             role: it.rights.role,

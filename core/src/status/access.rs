@@ -1,4 +1,4 @@
-//! Findings about identities, invites and authorities.
+//! Findings about identities, invites and CAs.
 
 use super::{Finding, Problem, Severity};
 use crate::access::{AccessProblem, AccessRole, DAY, Identity};
@@ -34,7 +34,7 @@ pub(super) fn concern(identity: &Identity, now: Timestamp) -> Option<AccessProbl
             return Some(AccessProblem::UserExpires(left));
         }
     }
-    // Replacing a server's key would protect nothing, because the authority's key is on the same disk.
+    // Replacing a server's key would protect nothing, because the CA's key is on the same disk.
     let days = identity.next.unwrap_or(identity.key).days(now);
     (days >= OLD_KEY_DAYS && identity.rights.role != AccessRole::Server)
         .then_some(AccessProblem::OldKey { days })

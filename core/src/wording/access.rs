@@ -11,7 +11,7 @@ impl fmt::Display for Denied {
             Self::Stranger => write!(f, "it has no client certificate; {JOIN}"),
             Self::Foreign => write!(
                 f,
-                "its certificate is not signed by this cluster's authority; {JOIN}"
+                "its certificate is not signed by this cluster's CA; {JOIN}"
             ),
             Self::UnknownIdentity => write!(f, "the cluster does not know it; {JOIN}"),
             Self::UnknownKey => write!(
@@ -49,7 +49,7 @@ impl fmt::Display for Denied {
             ),
             Self::NotRenewed { count, first } => write!(
                 f,
-                "{count} node(s) still trust the old authority; start their agents, or use --force: {}",
+                "{count} node(s) still trust the old CA; start their agents, or use --force: {}",
                 super::join(first, ", ")
             ),
         }
@@ -75,7 +75,7 @@ impl fmt::Display for AccessProblem {
             ),
             Self::RotationUnfinished => write!(
                 f,
-                "the old authority is still trusted; run `tenure access authority rotate --finish`"
+                "the old CA is still trusted; run `tenure access ca rotate --finish`"
             ),
             Self::Refusals { count, from } => {
                 write!(f, "has refused {count} calls lately, most from {from}")

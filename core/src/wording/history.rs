@@ -84,7 +84,7 @@ impl fmt::Display for HistoryEvent {
                 f,
                 "{subject} came with a key that is newer than the restored log"
             ),
-            Self::RotationFinished => write!(f, "the old authorities were retired"),
+            Self::RotationFinished => write!(f, "the old CAs were retired"),
             Self::Accepted {
                 service,
                 items,

@@ -40,7 +40,7 @@ impl fmt::Display for Subject {
             Self::Candidates => write!(f, "the candidates"),
             Self::User(name) => write!(f, "user {name}"),
             Self::Invite => write!(f, "the join token"),
-            Self::Authority => write!(f, "the authority"),
+            Self::Ca => write!(f, "the CA"),
             Self::Caller => write!(f, "the caller"),
         }
     }

@@ -4,8 +4,8 @@ mod table;
 
 use crate::fixture::{World, add_instance, add_node, endpoint, envelope, join, node_name, service};
 use tenure_core::access::{
-    AUTHORITIES_MAX, AccessCommand as Access, AccessProblem, AccessRole, Authority, DAY, Denied,
-    Fingerprint, JoinTokenRecord, KeyEntry, Principal, Rights,
+    AccessCommand as Access, AccessProblem, AccessRole, CAS_MAX, Ca, DAY, Denied, Fingerprint,
+    JoinTokenRecord, KeyEntry, Principal, Rights,
 };
 use tenure_core::{
     Command, Created, Detail, Done, Envelope, Millis, Problem, Reject, RejectCode, RequestId,
@@ -26,21 +26,21 @@ fn hash(number: u8) -> Fingerprint {
 fn key(number: u8) -> KeyEntry {
     KeyEntry {
         key: hash(number),
-        authority: hash(0),
+        ca: hash(0),
         since: NOW,
     }
 }
 
-fn authority(number: u8) -> Access {
-    let authority = Authority {
+fn ca(number: u8) -> Access {
+    let ca = Ca {
         key: hash(number),
         certificate: vec![1],
         endorsement: vec![2],
         trusted: true,
     };
-    Access::AddAuthority {
+    Access::AddCa {
         succeeds: number.checked_sub(1).map(hash),
-        authority,
+        ca,
     }
 }
 
@@ -85,14 +85,14 @@ fn code(result: Result<Done, Reject>) -> RejectCode {
     result.expect_err("rejected").code
 }
 
-/// The small world with an authority, and with root on server 1.
+/// The small world with a CA, and with root on server 1.
 #[derive(Clone)]
 struct Secure(World);
 
 impl Secure {
     fn new() -> Self {
         let mut world = Self(World::small());
-        world.lead(authority(0)).expect("an authority");
+        world.lead(ca(0)).expect("a CA");
         world
             .lead(Access::BindServer {
                 id: ServerId(1),
@@ -301,12 +301,12 @@ fn a_late_renewal_does_not_replace_a_newer_one() {
 }
 
 #[test]
-fn the_state_keeps_a_few_authorities() {
+fn the_state_keeps_a_few_cas() {
     let mut world = Secure::new();
     world.enrol(invite(1, AccessRole::Node, "a", &[]));
-    (1..6).for_each(|number| _ = world.lead(authority(number)).unwrap());
-    assert_eq!(code(world.lead(authority(6))), RejectCode::LimitReached);
-    let retire = |force| Access::RetireAuthorities {
+    (1..6).for_each(|number| _ = world.lead(ca(number)).unwrap());
+    assert_eq!(code(world.lead(ca(6))), RejectCode::LimitReached);
+    let retire = |force| Access::RetireCas {
         keep: hash(5),
         force,
     };
@@ -315,9 +315,9 @@ fn the_state_keeps_a_few_authorities() {
         Denied::NotRenewed { count: 1, .. }
     ));
     world.lead(retire(true)).unwrap();
-    world.lead(authority(6)).unwrap();
-    assert_eq!(code(world.lead(authority(6))), RejectCode::Changed);
-    assert_eq!(world.0.state.access().authorities.len(), AUTHORITIES_MAX);
+    world.lead(ca(6)).unwrap();
+    assert_eq!(code(world.lead(ca(6))), RejectCode::Changed);
+    assert_eq!(world.0.state.access().cas.len(), CAS_MAX);
 }
 
 #[test]

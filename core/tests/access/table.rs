@@ -80,7 +80,7 @@ fn all() -> Vec<(String, Command)> {
     ];
     let invite = invite(99, AccessRole::Admin, "x", &[]);
     let access = [
-        authority(1), Access::RetireAuthorities { keep: hash(0), force: true },
+        ca(1), Access::RetireCas { keep: hash(0), force: true },
         Access::BindServer { id: ServerId(3), key: key(9) }, redeem(1, 1, None),
         Access::Invite(invite.clone()), Access::Withdraw(hash(1)), revoke("node/1"),
         Access::Renew { of: of(), expected, key: key(9) }, Access::Confirm { of: of(), key: hash(9) },

@@ -2937,7 +2937,7 @@ pub struct RaftStatusResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupRequest {
-    /// The keys of the authorities go along, encrypted with this. Empty leaves them out.
+    /// The keys of the CAs go along, encrypted with this. Empty leaves them out.
     #[prost(string, tag = "1")]
     pub passphrase: ::prost::alloc::string::String,
 }
@@ -7414,7 +7414,7 @@ pub struct EnrolRequest {
 /// A certificate for the key of the request.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Issued {
-    /// The certificate, then the endorsements of the authorities. All are DER.
+    /// The certificate, then the endorsements of the CAs. All are DER.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub chain: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(message, optional, tag = "2")]
@@ -7426,9 +7426,9 @@ pub struct Issued {
 /// What a client needs to find and verify the servers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Trust {
-    /// The certificates of the trusted authorities, as DER.
+    /// The certificates of the trusted CAs, as DER.
     #[prost(bytes = "bytes", repeated, tag = "1")]
-    pub authorities: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    pub cas: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// The API addresses of the servers.
     #[prost(string, repeated, tag = "2")]
     pub servers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -7442,7 +7442,7 @@ pub struct StandingResponse {
     /// The revision of the caller's identity.
     #[prost(uint64, tag = "2")]
     pub modified: u64,
-    /// Whether the caller should call Renew, because its key or the key's authority is old.
+    /// Whether the caller should call Renew, because its key or the key's CA is old.
     #[prost(bool, tag = "3")]
     pub due: bool,
     /// The SHA-256 of the key that waits for Confirm. Empty if there is none.
@@ -7548,7 +7548,7 @@ pub mod who_response {
         pub role: ::prost::alloc::string::String,
         #[prost(string, repeated, tag = "4")]
         pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-        /// "valid", "old-authority", "revoked" or "ended".
+        /// "valid", "old-ca", "revoked" or "ended".
         #[prost(string, tag = "5")]
         pub standing: ::prost::alloc::string::String,
         /// When the key was accepted, and when a user or join token expires: milliseconds since 1970.
@@ -7562,8 +7562,8 @@ pub mod who_response {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RotateAuthorityRequest {
-    /// False adds a new authority. True retires all but the newest.
+pub struct RotateCaRequest {
+    /// False adds a new CA. True retires all but the newest.
     #[prost(bool, tag = "1")]
     pub finish: bool,
     /// Finish although some nodes have not renewed.
@@ -7682,7 +7682,7 @@ pub mod access_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "Enrol"));
             self.inner.unary(req, path, codec).await
         }
-        /// Tells the caller whether to renew its key, and which authorities to trust.
+        /// Tells the caller whether to renew its key, and which CAs to trust.
         pub async fn standing(
             &mut self,
             request: impl tonic::IntoRequest<super::StandingRequest>,
@@ -7823,10 +7823,10 @@ pub mod access_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "Who"));
             self.inner.unary(req, path, codec).await
         }
-        /// Adds a new authority, or retires the old ones.
-        pub async fn rotate_authority(
+        /// Adds a new CA, or retires the old ones.
+        pub async fn rotate_ca(
             &mut self,
-            request: impl tonic::IntoRequest<super::RotateAuthorityRequest>,
+            request: impl tonic::IntoRequest<super::RotateCaRequest>,
         ) -> std::result::Result<tonic::Response<super::AccessChanged>, tonic::Status> {
             self.inner
                 .ready()
@@ -7838,11 +7838,10 @@ pub mod access_client {
                 })?;
             let codec = crate::codec::Small::default();
             let path = http::uri::PathAndQuery::from_static(
-                "/tenure.v1.Access/RotateAuthority",
+                "/tenure.v1.Access/RotateCa",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tenure.v1.Access", "RotateAuthority"));
+            req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Access", "RotateCa"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -7865,7 +7864,7 @@ pub mod access_server {
             &self,
             request: tonic::Request<super::EnrolRequest>,
         ) -> std::result::Result<tonic::Response<super::Issued>, tonic::Status>;
-        /// Tells the caller whether to renew its key, and which authorities to trust.
+        /// Tells the caller whether to renew its key, and which CAs to trust.
         async fn standing(
             &self,
             request: tonic::Request<super::StandingRequest>,
@@ -7903,10 +7902,10 @@ pub mod access_server {
             &self,
             request: tonic::Request<super::WhoRequest>,
         ) -> std::result::Result<tonic::Response<super::WhoResponse>, tonic::Status>;
-        /// Adds a new authority, or retires the old ones.
-        async fn rotate_authority(
+        /// Adds a new CA, or retires the old ones.
+        async fn rotate_ca(
             &self,
-            request: tonic::Request<super::RotateAuthorityRequest>,
+            request: tonic::Request<super::RotateCaRequest>,
         ) -> std::result::Result<tonic::Response<super::AccessChanged>, tonic::Status>;
     }
     #[derive(Debug)]
@@ -8329,13 +8328,11 @@ pub mod access_server {
                     };
                     Box::pin(fut)
                 }
-                "/tenure.v1.Access/RotateAuthority" => {
+                "/tenure.v1.Access/RotateCa" => {
                     #[allow(non_camel_case_types)]
-                    struct RotateAuthoritySvc<T: Access>(pub Arc<T>);
-                    impl<
-                        T: Access,
-                    > tonic::server::UnaryService<super::RotateAuthorityRequest>
-                    for RotateAuthoritySvc<T> {
+                    struct RotateCaSvc<T: Access>(pub Arc<T>);
+                    impl<T: Access> tonic::server::UnaryService<super::RotateCaRequest>
+                    for RotateCaSvc<T> {
                         type Response = super::AccessChanged;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -8343,11 +8340,11 @@ pub mod access_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::RotateAuthorityRequest>,
+                            request: tonic::Request<super::RotateCaRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as Access>::rotate_authority(&inner, request).await
+                                <T as Access>::rotate_ca(&inner, request).await
                             };
                             Box::pin(fut)
                         }
@@ -8358,7 +8355,7 @@ pub mod access_server {
                     let max_encoding_message_size = self.max_encoding_message_size;
                     let inner = self.inner.clone();
                     let fut = async move {
-                        let method = RotateAuthoritySvc(inner);
+                        let method = RotateCaSvc(inner);
                         let codec = crate::codec::Small::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_core::access::{AUTHORITIES_MAX, Fingerprint, Principal};
+use tenure_core::access::{CAS_MAX, Fingerprint, Principal};
 use tenure_core::{NodeName, Revision};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
@@ -23,20 +23,20 @@ pub struct Presented {
     pub key: Fingerprint,
     /// The revision at which the key entered the state. A server behind that revision cannot check the key.
     pub since: Revision,
-    /// Whether a trusted authority signed the certificate, itself or through endorsements.
+    /// Whether a trusted CA signed the certificate, itself or through endorsements.
     pub vouched: bool,
 }
 
 impl Presented {
     /// Reads the first certificate of a chain. None if it is not a certificate of Tenure.
     #[must_use]
-    pub fn of(chain: &[Vec<u8>], authorities: &[Vec<u8>]) -> Option<Self> {
-        let (chain, authorities) = (certificates(chain), certificates(authorities));
+    pub fn of(chain: &[Vec<u8>], cas: &[Vec<u8>]) -> Option<Self> {
+        let (chain, cas) = (certificates(chain), certificates(cas));
         let (own, endorsements) = chain.split_first()?;
         let own = EndEntityCert::try_from(own).ok()?;
         let uri = own.valid_uri_names().next()?;
         let (cluster, principal) = uri.strip_prefix("spiffe://")?.split_once('/')?;
-        let anchors = authorities
+        let anchors = cas
             .iter()
             .filter_map(|it| anchor_from_trusted_cert(it).ok());
         let anchors: Vec<_> = anchors.collect();
@@ -55,7 +55,7 @@ impl Presented {
 
 /// A stranger could send a long chain that is slow to verify. So this truncates the chain.
 fn certificates(all: &[Vec<u8>]) -> Vec<CertificateDer<'_>> {
-    let first = all.iter().take(AUTHORITIES_MAX + 1);
+    let first = all.iter().take(CAS_MAX + 1);
     first.map(|der| der.as_slice().into()).collect()
 }
 

@@ -12,17 +12,17 @@ use crate::{secret, v1};
 
 const FIRST_LINE: &str = "# Tenure credentials file, version 1. Keep this file secret.\n";
 const SERVER: &str = "# server ";
-const AUTHORITY: &str = "# authority ";
+const CA: &str = "# CA ";
 
 /// Everything that a server, node or user needs to connect.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CredentialsFile {
     /// The identity's private key.
     pub key: PrivateKey,
-    /// The identity's certificate, then the endorsements of the authorities. All are DER.
+    /// The identity's certificate, then the endorsements of the CAs. All are DER.
     pub chain: Vec<Vec<u8>>,
-    /// The certificates of the trusted authorities.
-    pub authorities: Vec<Vec<u8>>,
+    /// The certificates of the trusted CAs.
+    pub cas: Vec<Vec<u8>>,
     /// The API addresses of the servers.
     pub servers: Vec<Endpoint>,
 }
@@ -35,19 +35,19 @@ impl CredentialsFile {
         let file = Self {
             key,
             chain,
-            authorities: Vec::new(),
+            cas: Vec::new(),
             servers: Vec::new(),
         };
         file.trusting(issued.trust.unwrap_or_default())
     }
 
-    /// The same identity with other authorities and servers.
+    /// The same identity with other CAs and servers.
     #[must_use]
     pub fn trusting(self, trust: v1::Trust) -> Self {
         let servers = trust.servers.iter().filter_map(|it| Endpoint::new(it).ok());
         Self {
             servers: servers.collect(),
-            authorities: trust.authorities.into_iter().map(Into::into).collect(),
+            cas: trust.cas.into_iter().map(Into::into).collect(),
             ..self
         }
     }
@@ -57,10 +57,10 @@ impl CredentialsFile {
     /// # Errors
     /// The parts do not fit together.
     pub fn own(&self) -> io::Result<Presented> {
-        let own = Presented::of(&self.chain, &self.authorities);
+        let own = Presented::of(&self.chain, &self.cas);
         let own = own.filter(|own| own.key == self.key.public().fingerprint());
-        let own = own.filter(|_| !self.authorities.is_empty());
-        own.ok_or_else(|| invalid("it lacks an authority, or a certificate for its key"))
+        let own = own.filter(|_| !self.cas.is_empty());
+        own.ok_or_else(|| invalid("it lacks a CA, or a certificate for its key"))
     }
 
     /// Reads the text of a file.
@@ -76,11 +76,11 @@ impl CredentialsFile {
         })?;
         let after = |start: &'static str| text.lines().filter_map(move |it| it.strip_prefix(start));
         let chain = CertificateDer::pem_slice_iter(bytes).map(|der| der.map(|der| der.to_vec()));
-        let authorities = after(AUTHORITY).map(|it| BASE64_STANDARD.decode(it));
+        let cas = after(CA).map(|it| BASE64_STANDARD.decode(it));
         let file = Self {
             key: PrivateKey::all_in(bytes)?.remove(0),
             chain: chain.collect::<Result<_, _>>().map_err(invalid)?,
-            authorities: authorities.collect::<Result<_, _>>().map_err(invalid)?,
+            cas: cas.collect::<Result<_, _>>().map_err(invalid)?,
             servers: after(SERVER)
                 .map(Endpoint::new)
                 .collect::<Result<_, _>>()
@@ -90,20 +90,20 @@ impl CredentialsFile {
         Ok(file)
     }
 
-    /// The text of the file. It lists the authorities in comments, or other programs would send them in the chain.
+    /// The text of the file. It lists the CAs in comments, or other programs would send them in the chain.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = FIRST_LINE.to_owned();
         text.extend(self.servers.iter().map(|it| format!("{SERVER}{it}\n")));
-        let authorities = self.authorities.iter().map(|it| BASE64_STANDARD.encode(it));
-        text.extend(authorities.map(|it| format!("{AUTHORITY}{it}\n")));
+        let cas = self.cas.iter().map(|it| BASE64_STANDARD.encode(it));
+        text.extend(cas.map(|it| format!("{CA}{it}\n")));
         text + &pem(&self.chain) + &self.key.pem()
     }
 
-    /// The trusted authorities as PEM, for other programs. They are no secret.
+    /// The trusted CAs as PEM, for other programs. They are no secret.
     #[must_use]
-    pub fn authorities_pem(&self) -> String {
-        pem(&self.authorities)
+    pub fn cas_pem(&self) -> String {
+        pem(&self.cas)
     }
 
     /// Reads a file.

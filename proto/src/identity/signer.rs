@@ -1,4 +1,4 @@
-//! An authority with its private key.
+//! A CA with its private key.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use rcgen::{
     Issuer, KeyUsagePurpose, SanType, date_time_ymd,
 };
 use tenure_core::Revision;
-use tenure_core::access::{Authority, Fingerprint, Principal};
+use tenure_core::access::{Ca, Fingerprint, Principal};
 
 use super::{PrivateKey, PublicKey, invalid};
 
@@ -16,25 +16,25 @@ use super::{PrivateKey, PublicKey, invalid};
 pub struct Signer {
     /// The cluster's name.
     pub cluster: String,
-    /// The authority's key.
+    /// The CA's key.
     pub key: PrivateKey,
 }
 
 impl Signer {
-    /// The hash of the authority's key.
+    /// The hash of the CA's key.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         self.key.public().fingerprint()
     }
 
-    /// The authority's record, endorsed by the authority before it. The first one endorses itself.
+    /// The CA's record, endorsed by the CA before it. The first one endorses itself.
     ///
     /// # Errors
     /// The system has no random numbers.
-    pub fn authority(&self, before: Option<&Signer>) -> io::Result<Authority> {
+    pub fn ca(&self, before: Option<&Signer>) -> io::Result<Ca> {
         let (params, key) = (self.params(), self.key.public());
         let certificate = self.sign(&params, &key)?;
-        Ok(Authority {
+        Ok(Ca {
             key: self.fingerprint(),
             endorsement: match before {
                 Some(before) => before.sign(&params, &key)?,
@@ -90,9 +90,9 @@ impl Signer {
             .to_vec())
     }
 
-    /// Verifiers find an authority by its name. So the name contains the key's hash.
+    /// Verifiers find a CA by its name. So the name contains the key's hash.
     fn params(&self) -> CertificateParams {
-        let mut params = undated(&format!("Tenure authority {}", self.fingerprint()));
+        let mut params = undated(&format!("Tenure CA {}", self.fingerprint()));
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         params

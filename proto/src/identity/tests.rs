@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use tenure_core::access::{AUTHORITIES_MAX, AccessRole, Principal};
+use tenure_core::access::{AccessRole, CAS_MAX, Principal};
 use tenure_core::{Endpoint, NodeId, Revision};
 use tenure_garble::{frugally, garbled, garbled_text};
 
@@ -23,7 +23,7 @@ fn credentials(by: &Signer) -> CredentialsFile {
     CredentialsFile {
         key,
         chain: vec![own.unwrap()],
-        authorities: vec![by.authority(None).unwrap().certificate],
+        cas: vec![by.ca(None).unwrap().certificate],
         servers: vec![Endpoint::new("[::1]:7400").unwrap()],
     }
 }
@@ -42,27 +42,19 @@ static LOGIN: std::sync::LazyLock<CredentialsFile> =
     std::sync::LazyLock::new(|| credentials(&signer()));
 
 #[test]
-fn the_oldest_authority_vouches_for_the_newest_and_not_the_reverse() {
-    let all: Vec<Signer> = (0..=AUTHORITIES_MAX).map(|_| signer()).collect();
-    let (mut oldest, mut newest) = (credentials(&all[0]), credentials(&all[AUTHORITIES_MAX]));
-    assert!(
-        !Presented::of(&newest.chain, &oldest.authorities)
-            .unwrap()
-            .vouched
-    );
+fn the_oldest_ca_vouches_for_the_newest_and_not_the_reverse() {
+    let all: Vec<Signer> = (0..=CAS_MAX).map(|_| signer()).collect();
+    let (mut oldest, mut newest) = (credentials(&all[0]), credentials(&all[CAS_MAX]));
+    assert!(!Presented::of(&newest.chain, &oldest.cas).unwrap().vouched);
     for pair in all.windows(2).rev() {
         newest
             .chain
-            .push(pair[1].authority(Some(&pair[0])).unwrap().endorsement);
+            .push(pair[1].ca(Some(&pair[0])).unwrap().endorsement);
     }
-    let found = Presented::of(&newest.chain, &oldest.authorities).unwrap();
+    let found = Presented::of(&newest.chain, &oldest.cas).unwrap();
     assert_eq!((found.vouched, found.since), (true, Revision(5)));
     oldest.chain.extend_from_slice(&newest.chain[1..]);
-    assert!(
-        !Presented::of(&oldest.chain, &newest.authorities)
-            .unwrap()
-            .vouched
-    );
+    assert!(!Presented::of(&oldest.chain, &newest.cas).unwrap().vouched);
 }
 
 #[test]
@@ -77,7 +69,7 @@ fn a_node_cannot_sign_certificates() {
     )];
     let forged = params.signed_by(&signer().key.public(), &issuer).unwrap();
     let chain = [forged.der().to_vec(), LOGIN.chain[0].clone()];
-    assert!(!Presented::of(&chain, &LOGIN.authorities).unwrap().vouched);
+    assert!(!Presented::of(&chain, &LOGIN.cas).unwrap().vouched);
 }
 
 proptest! {
@@ -97,7 +89,7 @@ proptest! {
 
     #[test]
     fn garbage_in_a_certificate_changes_no_vouched_claim(bytes in garbled(Just(LOGIN.chain[0].clone()))) {
-        let found = frugally(bytes.len(), || Presented::of(&[bytes], &LOGIN.authorities));
+        let found = frugally(bytes.len(), || Presented::of(&[bytes], &LOGIN.cas));
         if let Some(found) = found.filter(|it| it.vouched) {
             prop_assert_eq!(found, LOGIN.own().unwrap());
         }

@@ -21,7 +21,7 @@ pub struct JoinToken {
     pub named: bool,
     /// The random bytes that the joining side presents to the cluster.
     pub secret: [u8; 16],
-    /// The first half of the hash of the authority's key. Only a server of that authority gets the secret.
+    /// The first half of the hash of the CA's key. Only a server of that CA gets the secret.
     pub pin: [u8; 16],
     /// The API addresses of some servers.
     pub servers: Vec<Endpoint>,
@@ -35,12 +35,12 @@ impl JoinToken {
     pub fn new(
         role: AccessRole,
         named: bool,
-        authority: Fingerprint,
+        ca: Fingerprint,
         servers: Vec<Endpoint>,
     ) -> io::Result<Self> {
         let (mut secret, mut pin) = ([0; 16], [0; 16]);
         super::fill_random(&mut secret)?;
-        pin.copy_from_slice(&authority.0[..16]);
+        pin.copy_from_slice(&ca.0[..16]);
         Ok(Self {
             role,
             named,

@@ -2,7 +2,7 @@
 //!
 //! The handshake proves only that the other end owns its certificate's key. Tenure checks the certificate right after
 //! the handshake, before it sends any data. So a refusal can give its reason, and a key in the state is valid under any
-//! authority.
+//! CA.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -40,7 +40,7 @@ struct Ready {
     own: Presented,
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
-    /// The addresses at which another authority has answered: when, and the error.
+    /// The addresses at which another CA has answered: when, and the error.
     foreign: Mutex<BTreeMap<String, (Instant, String)>>,
 }
 
@@ -65,9 +65,9 @@ impl Ready {
         all
     }
 
-    /// Two clusters may share an authority by mistake. So `vouched` also requires this cluster's name.
+    /// Two clusters may share a CA by mistake. So `vouched` also requires this cluster's name.
     fn examine(&self, session: &CommonState) -> Option<Presented> {
-        let mut presented = Presented::of(&chain_of(session), &self.file.authorities)?;
+        let mut presented = Presented::of(&chain_of(session), &self.file.cas)?;
         presented.vouched &= presented.cluster == self.own.cluster;
         Some(presented)
     }
@@ -82,7 +82,7 @@ impl TlsIdentity {
         Ok(Self(Arc::new(RwLock::new(Ready::new(file)?))))
     }
 
-    /// Uses another key, certificate or authority for new connections. Open connections stay.
+    /// Uses another key, certificate or CA for new connections. Open connections stay.
     ///
     /// # Errors
     /// As for [`TlsIdentity::new`]. Nothing changes then.
@@ -142,7 +142,7 @@ fn is_server(other: &Presented) -> Result<(), String> {
         (true, Principal::Server(_)) => Ok(()),
         (true, _) => Err(format!("{principal} answers there, but is not a server")),
         (false, _) => Err(format!(
-            "it claims to be {principal} of cluster {cluster}, but has another authority: check the address, and \
+            "it claims to be {principal} of cluster {cluster}, but has another CA: check the address, and \
              which user or join token you use"
         )),
     }
@@ -156,7 +156,7 @@ pub enum Security {
     Plain,
     /// Both ends show a certificate.
     Mutual(TlsIdentity, Expect),
-    /// Only the server shows a certificate. The hash of its authority's key must begin with these bytes.
+    /// Only the server shows a certificate. The hash of its CA's key must begin with these bytes.
     Pinned([u8; 16]),
 }
 

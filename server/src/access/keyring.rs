@@ -1,4 +1,4 @@
-//! A server's secrets, in `access` in its data directory: its own credentials file, and the keys of the authorities.
+//! A server's secrets, in `access` in its data directory: its own credentials file, and the keys of the CAs.
 //!
 //! They never enter log, image or snapshot. Functions that change them wait for the disk.
 
@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use tenure_core::access::{Authority, Fingerprint, Principal};
+use tenure_core::access::{Ca, Fingerprint, Principal};
 use tenure_core::{Endpoint, Revision, ServerId, ServerStatus, State};
 use tenure_proto::identity::{CredentialsFile, PrivateKey, Signer};
 use tenure_proto::net::TlsIdentity;
@@ -15,11 +15,11 @@ use tenure_proto::{secret, v1};
 use crate::config::ServerConfig;
 use crate::lock;
 
-/// Writes the key of a new authority to a file that does not exist yet.
+/// Writes the key of a new CA to a file that does not exist yet.
 ///
 /// # Errors
 /// The file exists, or cannot be written.
-pub fn new_authority(path: &Path) -> io::Result<()> {
+pub fn new_ca(path: &Path) -> io::Result<()> {
     if path.exists() {
         let why = format!("{} exists already", path.display());
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
@@ -27,15 +27,15 @@ pub fn new_authority(path: &Path) -> io::Result<()> {
     secret::write(path, PrivateKey::generate()?.pem().as_bytes())
 }
 
-/// The certificates of the trusted authorities, and the API addresses of the admitted servers.
+/// The certificates of the trusted CAs, and the API addresses of the admitted servers.
 pub(crate) fn trust(state: &State) -> v1::Trust {
-    let trusted = state.access().authorities.iter().filter(|it| it.trusted);
+    let trusted = state.access().cas.iter().filter(|it| it.trusted);
     let admitted = state
         .servers()
         .values()
         .filter(|it| it.status == ServerStatus::Admitted);
     v1::Trust {
-        authorities: trusted.map(|it| it.certificate.clone().into()).collect(),
+        cas: trusted.map(|it| it.certificate.clone().into()).collect(),
         servers: admitted.map(|it| it.api.to_string()).collect(),
     }
 }
@@ -48,19 +48,18 @@ pub(crate) struct Keyring {
     hosts: Vec<String>,
     credentials_file: PathBuf,
     keys_file: PathBuf,
-    /// The keys of authorities that are on disk.
+    /// The keys of CAs that are on disk.
     keys: Mutex<Vec<PrivateKey>>,
     /// Locked during a write to disk. `keys` stays unlocked meanwhile, so that a slow disk delays no request.
     writing: Mutex<()>,
 }
 
 impl Keyring {
-    /// Reads the secrets. A server that has only the authority's key makes its own credentials file. `api` is its address.
+    /// Reads the secrets. A server that has only the CA's key makes its own credentials file. `api` is its address.
     pub(crate) fn open(config: &ServerConfig, api: &str) -> io::Result<Keyring> {
-        let (credentials_file, keys_file) =
-            (config.credentials_file(), config.authority_keys_file());
+        let (credentials_file, keys_file) = (config.credentials_file(), config.ca_keys_file());
         let is_new = !credentials_file.exists();
-        let given = config.access.authority_file.as_ref().filter(|_| is_new);
+        let given = config.access.ca_file.as_ref().filter(|_| is_new);
         let source = given.or(keys_file.exists().then_some(&keys_file));
         let keys = source
             .map(|it| read_keys(it))
@@ -78,12 +77,12 @@ impl Keyring {
                 cluster: cluster.clone(),
                 key: key.clone(),
             };
-            let (authority, key) = (signer.authority(None)?, PrivateKey::generate()?);
+            let (ca, key) = (signer.ca(None)?, PrivateKey::generate()?);
             let certificate = signer.issue(&own, &key.public(), Revision(0), &hosts)?;
             let file = CredentialsFile {
                 key,
-                chain: vec![certificate, authority.endorsement],
-                authorities: vec![authority.certificate],
+                chain: vec![certificate, ca.endorsement],
+                cas: vec![ca.certificate],
                 servers: Endpoint::new(api).into_iter().collect(),
             };
             file.write(&credentials_file)?;
@@ -110,7 +109,7 @@ impl Keyring {
         })
     }
 
-    /// The authorities whose keys this server has, oldest first.
+    /// The CAs whose keys this server has, oldest first.
     pub(crate) fn signers(&self) -> Vec<Signer> {
         let signer = |key: &PrivateKey| Signer {
             cluster: self.cluster.clone(),
@@ -119,19 +118,17 @@ impl Keyring {
         lock(&self.keys).iter().map(signer).collect()
     }
 
-    pub(crate) fn holds(&self, authority: Fingerprint) -> Option<Signer> {
-        self.signers()
-            .into_iter()
-            .find(|it| it.fingerprint() == authority)
+    pub(crate) fn holds(&self, ca: Fingerprint) -> Option<Signer> {
+        self.signers().into_iter().find(|it| it.fingerprint() == ca)
     }
 
-    /// The newest trusted authority whose key this server has.
-    pub(crate) fn signer(&self, authorities: &[Authority]) -> Option<Signer> {
-        let mut trusted = authorities.iter().rev().filter(|it| it.trusted);
+    /// The newest trusted CA whose key this server has.
+    pub(crate) fn signer(&self, cas: &[Ca]) -> Option<Signer> {
+        let mut trusted = cas.iter().rev().filter(|it| it.trusted);
         trusted.find_map(|it| self.holds(it.key))
     }
 
-    /// Adds the key of an authority. It is on disk when this returns.
+    /// Adds the key of a CA. It is on disk when this returns.
     pub(crate) fn add(&self, key: PrivateKey) -> io::Result<()> {
         let _writing = lock(&self.writing);
         let mut keys = lock(&self.keys).clone();
@@ -142,14 +139,14 @@ impl Keyring {
         Ok(())
     }
 
-    /// Updates the server's credentials file for these authorities. New connections use the new credentials file even if the disk fails.
-    pub(crate) fn follow(&self, authorities: &[Authority], trust: v1::Trust) -> io::Result<()> {
+    /// Updates the server's credentials file for these CAs. New connections use the new credentials file even if the disk fails.
+    pub(crate) fn follow(&self, cas: &[Ca], trust: v1::Trust) -> io::Result<()> {
         let mut file = self.tls_identity.file().trusting(trust);
-        if let Some(signer) = self.signer(authorities) {
+        if let Some(signer) = self.signer(cas) {
             let own = Principal::Server(self.id);
             file.chain = vec![signer.issue(&own, &file.key.public(), Revision(0), &self.hosts)?];
             file.chain
-                .extend(authorities.iter().rev().map(|it| it.endorsement.clone()));
+                .extend(cas.iter().rev().map(|it| it.endorsement.clone()));
         }
         self.tls_identity.replace(file.clone())?;
         file.write(&self.credentials_file)

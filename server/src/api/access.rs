@@ -1,4 +1,4 @@
-//! The Access service: invites, identities, and the authority.
+//! The Access service: invites, identities, and the CA.
 
 mod admin;
 mod keys;
@@ -45,14 +45,14 @@ impl Service {
         Ok(access)
     }
 
-    /// The authority with which this leader signs.
+    /// The CA with which this leader signs.
     async fn signer(&self) -> Result<Signer, Status> {
         let keyring = &self.lead().await?.keyring;
         let signer = self
             .consensus
             .reader()
-            .read(|state| keyring.signer(&state.access().authorities));
-        signer.ok_or_else(|| refusal::no_quorum("the leader does not have the authority's key yet"))
+            .read(|state| keyring.signer(&state.access().cas));
+        signer.ok_or_else(|| refusal::no_quorum("the leader does not have the CA's key yet"))
     }
 
     async fn commit(&self, author: &Author, what: AccessCommand) -> Result<Revision, Status> {
@@ -144,15 +144,12 @@ impl v1::access_server::Access for Service {
         Ok(Response::new(v1::WhoResponse { entries }))
     }
 
-    async fn rotate_authority(
-        &self,
-        request: Request<v1::RotateAuthorityRequest>,
-    ) -> Reply<v1::AccessChanged> {
+    async fn rotate_ca(&self, request: Request<v1::RotateCaRequest>) -> Reply<v1::AccessChanged> {
         let author = parse::author(&request, &request.get_ref().actor)?;
         let what = if request.get_ref().finish {
             self.retirement(request.get_ref().force).await?
         } else {
-            self.next_authority().await?
+            self.next_ca().await?
         };
         self.change(&author, what).await
     }

@@ -98,7 +98,7 @@ impl Gate {
             let is_certain = matches!(caught_up, Ok(Ok(_))) && !self.is_unbound_server(who);
             if verdict.as_ref().is_err_and(is_unknown) && !is_certain {
                 // Clients must still find their primary (promise 7 in ARCHITECTURE.md).
-                // So a key that the authority signed may read. The connection keeps the limits of a stranger.
+                // So a key that the CA signed may read. The connection keeps the limits of a stranger.
                 if who.vouched && ask == Some(Ask::Read) {
                     return Ok(());
                 }
@@ -150,22 +150,22 @@ impl Gate {
 
     /// Takes back a key that was renewed after the backup from which the cluster was restored. Returns whether it tried.
     async fn readmit(&self, who: &Presented) -> Result<bool, Status> {
-        let authority = self.consensus.reader().read(|state| {
+        let ca = self.consensus.reader().read(|state| {
             let is_lost = who.vouched && state.may_have_lost_key(&who.principal, who.since);
             state
                 .access()
-                .authorities
+                .cas
                 .last()
                 .map(|it| it.key)
                 .filter(|_| is_lost)
         });
-        let Some(authority) = authority else {
+        let Some(ca) = ca else {
             return Ok(false);
         };
         refusal::unless_leading(&self.consensus)?;
         let key = KeyEntry {
             key: who.key,
-            authority,
+            ca,
             since: clock::wall(),
         };
         let readmit = AccessCommand::Readmit {

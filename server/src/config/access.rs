@@ -21,7 +21,7 @@ pub(crate) enum Surface {
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct AccessConfig {
     pub(crate) open: bool,
-    pub(crate) authority_file: Option<PathBuf>,
+    pub(crate) ca_file: Option<PathBuf>,
     pub(crate) strangers_may_see: Vec<Surface>,
 }
 
@@ -29,9 +29,9 @@ impl ServerConfig {
     /// Whether the server has an identity, or makes one at its start. This reads the data directory.
     #[must_use]
     pub fn is_secure(&self) -> bool {
-        self.access.authority_file.is_some()
+        self.access.ca_file.is_some()
             || self.credentials_file().exists()
-            || self.authority_keys_file().exists()
+            || self.ca_keys_file().exists()
     }
 
     /// The server's own credentials file. Its owner is an admin.
@@ -46,16 +46,16 @@ impl ServerConfig {
         data_dir.join("access/credentials.pem")
     }
 
-    /// Where the server keeps the private keys of the authorities.
+    /// Where the server keeps the private keys of the CAs.
     #[must_use]
-    pub fn authority_keys_file(&self) -> PathBuf {
-        ServerConfig::authority_keys_file_in(&self.data_dir)
+    pub fn ca_keys_file(&self) -> PathBuf {
+        ServerConfig::ca_keys_file_in(&self.data_dir)
     }
 
-    /// Where a server with this data directory keeps the private keys of the authorities.
+    /// Where a server with this data directory keeps the private keys of the CAs.
     #[must_use]
-    pub fn authority_keys_file_in(data_dir: &Path) -> PathBuf {
-        data_dir.join("access/authority.pem")
+    pub fn ca_keys_file_in(data_dir: &Path) -> PathBuf {
+        data_dir.join("access/ca.pem")
     }
 
     /// Whether other machines can reach a port of the server.

@@ -37,7 +37,7 @@ pub(crate) struct Sentinel {
 pub(crate) struct SentinelTls {
     pub(crate) cert_file: PathBuf,
     pub(crate) key_file: PathBuf,
-    /// With this file, each client needs a certificate from one of its authorities.
+    /// With this file, each client needs a certificate from one of its CAs.
     pub(crate) ca_file: Option<PathBuf>,
 }
 

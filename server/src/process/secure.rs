@@ -17,7 +17,7 @@ pub(super) async fn access(
 ) -> Result<Option<Arc<Access>>, StartError> {
     let file = config.credentials_file();
     let file = file.display();
-    let was_secure = reader.read(|state| !state.access().authorities.is_empty());
+    let was_secure = reader.read(|state| !state.access().cas.is_empty());
     let why = match (config.is_secure(), config.access.open) {
         (true, false) => {
             return open(config.clone(), api.to_owned(), reader.clone())
@@ -25,7 +25,7 @@ pub(super) async fn access(
                 .map(Some);
         }
         (true, true) => {
-            "access.open = true, but this server has an identity or an authority: remove that line"
+            "access.open = true, but this server has an identity or a CA: remove that line"
                 .to_owned()
         }
         (false, _) if was_secure => format!(
@@ -33,7 +33,7 @@ pub(super) async fn access(
         ),
         (false, false) if config.is_exposed() => format!(
             "other machines can reach this server, and it has no identity in {file}. Run `tenure init` or \
-             `tenure join`, or set access.authority_file. To let everybody do everything, set access.open = true"
+             `tenure join`, or set access.ca_file. To let everybody do everything, set access.open = true"
         ),
         (false, _) => return Ok(None),
     };

@@ -83,7 +83,7 @@ pub(super) async fn hello(
     Ok((client, hello))
 }
 
-/// Connects, and asks which keys of authorities the server has.
+/// Connects, and asks which keys of CAs the server has.
 pub(super) async fn keys(
     peers: &Peers,
     target: u64,

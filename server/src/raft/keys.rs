@@ -1,4 +1,4 @@
-//! Passes the keys of authorities from server to server.
+//! Passes the keys of CAs from server to server.
 
 use tenure_core::Subject;
 use tenure_core::access::{Denied, Principal};
@@ -10,7 +10,7 @@ use crate::caller::Caller;
 use crate::clock;
 
 /// Answers only a server whose key is recorded in the state. If a signature were enough, a thief of the old
-/// authority's key would get the new key.
+/// CA's key would get the new key.
 pub(super) fn answer(
     peers: &Peers,
     caller: &Caller,
@@ -27,17 +27,17 @@ pub(super) fn answer(
     if let Err(why) = counts {
         access
             .audit
-            .refused(from, &Subject::Caller, "the authority's key", &why);
+            .refused(from, &Subject::Caller, "the CA's key", &why);
         return Err(Status::permission_denied(why.to_string()));
     }
     let signers = access.keyring.signers();
     let given = signers.iter().find(|it| it.fingerprint().0 == wanted);
-    if let Some(authority) = given.map(|it| it.fingerprint()) {
-        tracing::info!(target: "audit", %from, "{} gets the key of authority {authority}", who.principal);
+    if let Some(ca) = given.map(|it| it.fingerprint()) {
+        tracing::info!(target: "audit", %from, "{} gets the key of CA {ca}", who.principal);
     }
     Ok(pb::KeysResponse {
         key: given.map(|it| it.key.pem()).unwrap_or_default(),
-        authorities: signers
+        cas: signers
             .iter()
             .map(|it| it.fingerprint().0.to_vec().into())
             .collect(),

@@ -76,7 +76,7 @@ impl Links {
         Ok(hello)
     }
 
-    /// Asks a server which keys of authorities it has, and for the key `wanted`.
+    /// Asks a server which keys of CAs it has, and for the key `wanted`.
     pub(crate) async fn keys(
         &self,
         of: &Peer,

@@ -12,7 +12,7 @@
 //! | `snapshot` | sends snapshots in chunks, beside the stream |
 //! | `rollback`, `positions` | keep a server from running on an old data directory |
 //! | `relay` | carries heartbeats from followers to the leader, and grants back |
-//! | `keys` | hands the keys of authorities to other servers |
+//! | `keys` | hands the keys of CAs to other servers |
 //! | `leadership` | the current leader, as plain values |
 //! | `read_index` | confirms that this server leads, for linearizable reads |
 

@@ -29,7 +29,7 @@ const DELIVERY: u8 = 60;
 const FLOOR: u8 = 61;
 
 /// The records about access, in the order of the core's keys.
-const AUTHORITIES: u8 = 1;
+const CAS: u8 = 1;
 const SERVER_IDENTITY: u8 = 2;
 const NODE_IDENTITY: u8 = 3;
 const USER: u8 = 4;
@@ -75,7 +75,7 @@ pub fn encode_key(key: &Key) -> Vec<u8> {
 
 fn encode_access(key: &AccessKey) -> Vec<u8> {
     match key {
-        AccessKey::Authorities => vec![AUTHORITIES],
+        AccessKey::Cas => vec![CAS],
         AccessKey::Identity(Principal::Server(id)) => number(SERVER_IDENTITY, id.0),
         AccessKey::Identity(Principal::Node(id)) => number(NODE_IDENTITY, id.0),
         AccessKey::Identity(Principal::User(name)) => {
@@ -158,7 +158,7 @@ impl<'a> Unread<'a> {
     fn access(&mut self) -> Result<AccessKey, FormatError> {
         let what = "rest of a key about access";
         Ok(AccessKey::Identity(match self.bytes(what)? {
-            [AUTHORITIES] => return Ok(AccessKey::Authorities),
+            [CAS] => return Ok(AccessKey::Cas),
             [INVITE] => return self.bytes(what).map(AccessKey::Invite),
             [SERVER_IDENTITY] => Principal::Server(ServerId(self.number()?)),
             [NODE_IDENTITY] => Principal::Node(NodeId(self.number()?)),

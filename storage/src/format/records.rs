@@ -28,7 +28,7 @@ pub fn encode_record(record: &Record) -> Vec<u8> {
         Record::Floor(record) => seal(&**record),
         Record::Rebalance(record) => seal(&**record),
         Record::Item(record) => seal(&**record),
-        Record::Access(AccessRecord::Authorities(record)) => seal(&**record),
+        Record::Access(AccessRecord::Cas(record)) => seal(&**record),
         Record::Access(AccessRecord::Identity(record)) => seal(&**record),
         Record::Access(AccessRecord::Invite(record)) => seal(&**record),
     }
@@ -58,7 +58,7 @@ pub fn decode_record(key: &Key, bytes: &[u8]) -> Result<Record, FormatError> {
         Key::Rebalance(_) => Record::Rebalance(Arc::new(open(bytes)?)),
         Key::Item(..) => Record::Item(Arc::new(open(bytes)?)),
         Key::Access(key) => Record::Access(match key {
-            AccessKey::Authorities => AccessRecord::Authorities(Arc::new(open(bytes)?)),
+            AccessKey::Cas => AccessRecord::Cas(Arc::new(open(bytes)?)),
             AccessKey::Identity(_) => AccessRecord::Identity(Arc::new(open(bytes)?)),
             AccessKey::Invite(_) => AccessRecord::Invite(Arc::new(open(bytes)?)),
         }),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tenure_core::access::{
-    AccessCommand, AccessRecord, AccessRole, Authority, Fingerprint, Identity, JoinTokenRecord,
-    KeyEntry, Principal, Rights,
+    AccessCommand, AccessRecord, AccessRole, Ca, Fingerprint, Identity, JoinTokenRecord, KeyEntry,
+    Principal, Rights,
 };
 use tenure_core::{
     ClientId, ClientRecord, Command, Created, Detail, Done, Endpoint, Epoch, LogIndex, Millis,
@@ -15,12 +15,12 @@ use tenure_core::{
 const HASH: Fingerprint = Fingerprint([1; 32]);
 const KEY: KeyEntry = KeyEntry {
     key: Fingerprint([2; 32]),
-    authority: HASH,
+    ca: HASH,
     since: Timestamp(3),
 };
 
-fn authority() -> Authority {
-    Authority {
+fn ca() -> Ca {
+    Ca {
         key: HASH,
         certificate: vec![4],
         endorsement: vec![5],
@@ -49,8 +49,8 @@ pub fn commands() -> Vec<(&'static str, Command)> {
     let (of, expected) = (|| Principal::Node(NodeId(8)), Revision(9));
     let addresses = Endpoint::new("a:1").ok().zip(Endpoint::new("a:2").ok());
     [
-        ("add authority", AccessCommand::AddAuthority { succeeds: Some(KEY.key), authority: authority() }),
-        ("retire authorities", AccessCommand::RetireAuthorities { keep: HASH, force: true }),
+        ("add CA", AccessCommand::AddCa { succeeds: Some(KEY.key), ca: ca() }),
+        ("retire CAs", AccessCommand::RetireCas { keep: HASH, force: true }),
         ("bind key", AccessCommand::BindServer { id: ServerId(2), key: KEY }),
         ("invite", AccessCommand::Invite(invite())),
         ("withdraw", AccessCommand::Withdraw(HASH)),
@@ -76,7 +76,7 @@ pub fn records() -> Vec<Record> {
         }))
     };
     let all = [
-        AccessRecord::Authorities(Arc::new(vec![authority()])),
+        AccessRecord::Cas(Arc::new(vec![ca()])),
         identity(Principal::Server(ServerId(2))),
         identity(Principal::Node(NodeId(1))),
         identity(invite().by),

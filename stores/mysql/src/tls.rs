@@ -32,9 +32,9 @@ pub(crate) fn client_options(tls: &Tls, host: &str) -> SslOpts {
         .as_ref()
         .map(|name| name.to_str().into_owned());
     SslOpts::default()
-        // Without this, the client would trust every public authority too.
+        // Without this, the client would trust every public CA too.
         .with_disable_built_in_roots(true)
-        .with_root_certs(vec![pem.authorities.into()])
+        .with_root_certs(vec![pem.cas.into()])
         .with_client_identity(identity)
         // The agent connects by address. The client still verifies the certificate, by this name.
         .with_danger_tls_hostname_override(Some(name.unwrap_or_else(|| host.to_owned())))

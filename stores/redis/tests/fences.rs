@@ -12,7 +12,7 @@ use super::setup::{FENCE, Group, PLAIN, position};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Nothing,
-    /// The driver's fence when a primary's authority ends.
+    /// The driver's fence when a primary's CA ends.
     Fence,
     /// The pause of writes before an orderly fence.
     Pause,

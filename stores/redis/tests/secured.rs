@@ -100,14 +100,12 @@ fn write_certificate(directory: &Path, issuer: &CertifiedIssuer<'_, KeyPair>) {
     std::fs::write(directory.join("ca"), issuer.pem()).unwrap();
 }
 
-fn authority() -> CertifiedIssuer<'static, KeyPair> {
+fn ca() -> CertifiedIssuer<'static, KeyPair> {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     // Otherwise issuer and certificate would share a name, and the certificate would look
     // self-signed.
-    params
-        .distinguished_name
-        .push(DnType::CommonName, "authority");
+    params.distinguished_name.push(DnType::CommonName, "ca");
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
@@ -161,7 +159,7 @@ fn files(directory: &Path) -> String {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn everything_goes_over_tls_the_tail_too() {
-    let issuer = authority();
+    let issuer = ca();
     let (old, old_at) = secured(&issuer);
     let (new, new_at) = secured(&issuer);
     let mut first = driver_of(&old, &old_at, &files(old.path()));
@@ -203,10 +201,10 @@ async fn everything_goes_over_tls_the_tail_too() {
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn a_certificate_from_another_authority_is_refused() {
-    let (server, at) = secured(&authority());
+async fn a_certificate_from_another_ca_is_refused() {
+    let (server, at) = secured(&ca());
     let stranger = tempfile::tempdir().unwrap();
-    write_certificate(stranger.path(), &authority());
+    write_certificate(stranger.path(), &ca());
     let mut driver = driver_of(&server, &at, &files(stranger.path()));
     let seen = driver.observe().await;
     assert_eq!(
@@ -222,7 +220,7 @@ async fn a_certificate_from_another_authority_is_refused() {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn expiring_certificates_and_plain_replication_are_named() {
-    let (server, at) = secured(&authority());
+    let (server, at) = secured(&ca());
     let plain = ["CONFIG", "SET", "tls-replication", "no"];
     assert!(server.client().ask(&plain).is("OK"));
     let seen = driver_of(&server, &at, &files(server.path()))
@@ -244,7 +242,7 @@ async fn expiring_certificates_and_plain_replication_are_named() {
 fn a_secret_that_others_can_read_is_refused() {
     use std::os::unix::fs::PermissionsExt as _;
     let directory = tempfile::tempdir().unwrap();
-    write_certificate(directory.path(), &authority());
+    write_certificate(directory.path(), &ca());
     let [config, password, key] =
         ["agent.toml", "password", "key"].map(|it| directory.path().join(it));
     write_secret(&password, SECRET);

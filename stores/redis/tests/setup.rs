@@ -10,7 +10,7 @@ use super::server::Server;
 
 pub const BOUND: Duration = Duration::from_secs(20);
 
-/// The fence when a primary's authority ends.
+/// The fence when a primary's CA ends.
 pub const FENCE: Action = Action::Fence { orderly: false };
 /// The fence during a switchover.
 pub const ORDERLY: Action = Action::Fence { orderly: true };

@@ -98,7 +98,7 @@ async fn blocked_writers_of_a_demoted_primary_are_closed_and_write_nothing() {
         blocked.push(client);
     }
     assert!(multi.is_silent());
-    // Fence first, as the agent does when the primary's authority ends.
+    // Fence first, as the agent does when the primary's CA ends.
     assert_eq!(position(drivers[0].act(ORDERLY).await), at);
     let late: [&[&str]; 4] = [
         commands[0],

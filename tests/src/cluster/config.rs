@@ -77,17 +77,17 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Reserves the servers' ports. For a secure cluster, also writes the authority's key into `dir`.
+    /// Reserves the servers' ports. For a secure cluster, also writes the CA's key into `dir`.
     pub(super) fn create(options: &Options, dir: &Path) -> Result<Self, Error> {
         let hosts = (1..).zip(&options.hosts);
         let forming: Result<_, _> = hosts.map(|(id, host)| Listed::on(host, id)).collect();
         let access = match options.access {
             Access::Open => "access.open = true\n".to_owned(),
             Access::Secure => {
-                let file = dir.join("authority.pem");
-                tenure_server::new_authority(&file).map_err(Error::file("write", &file))?;
+                let file = dir.join("ca.pem");
+                tenure_server::new_ca(&file).map_err(Error::file("write", &file))?;
                 let public = options.public;
-                format!("access.authority_file = {file:?}\naccess.strangers_may_see = {public:?}\n")
+                format!("access.ca_file = {file:?}\naccess.strangers_may_see = {public:?}\n")
             }
         };
         Ok(Self {

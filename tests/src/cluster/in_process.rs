@@ -23,7 +23,7 @@ pub struct Servers {
 impl Servers {
     /// Starts the servers with their data below `dir`, and waits until they have formed a cluster.
     pub async fn new(options: Options, dir: &Path) -> Self {
-        let layout = Layout::create(&options, dir).expect("ports and an authority");
+        let layout = Layout::create(&options, dir).expect("ports and a CA");
         let mut configs = Vec::new();
         let mut running = BTreeMap::new();
         for (at, own) in layout.forming.iter().enumerate() {

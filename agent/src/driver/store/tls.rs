@@ -26,7 +26,7 @@ const WARNED_DAYS: i64 = 14;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsSettings {
-    /// The certificates of the authorities that the agent trusts.
+    /// The certificates of the CAs that the agent trusts.
     ca_file: PathBuf,
     /// The agent's own certificate, where the instance asks for one.
     cert_file: Option<PathBuf>,
@@ -50,7 +50,7 @@ pub struct Tls {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pem {
     /// The certificates that the agent trusts.
-    pub authorities: Vec<u8>,
+    pub cas: Vec<u8>,
     /// The agent's certificate and its key.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
 }
@@ -115,7 +115,7 @@ impl Tls {
 
 impl TlsSettings {
     fn read(&self) -> Result<Pem, SettingsError> {
-        let authorities = read("tls.ca_file", &self.ca_file)?;
+        let cas = read("tls.ca_file", &self.ca_file)?;
         let identity = match (&self.cert_file, &self.key_file) {
             (None, None) => None,
             (Some(cert), Some(key)) => Some((
@@ -125,10 +125,7 @@ impl TlsSettings {
             (Some(_), None) => return Err(lonely("cert_file", "key_file")),
             (None, Some(_)) => return Err(lonely("key_file", "cert_file")),
         };
-        Ok(Pem {
-            authorities,
-            identity,
-        })
+        Ok(Pem { cas, identity })
     }
 
     /// The files that are set, by their kind: `ca`, `cert` and `key`.
@@ -151,7 +148,7 @@ impl TlsSettings {
 
     fn connector(&self, pem: &Pem) -> Result<TlsConnector, SettingsError> {
         let mut roots = RootCertStore::empty();
-        for certificate in certificates(&pem.authorities).map_err(|why| self.refused("ca", why))? {
+        for certificate in certificates(&pem.cas).map_err(|why| self.refused("ca", why))? {
             roots
                 .add(certificate)
                 .map_err(|why| self.refused("ca", why))?;
@@ -223,12 +220,9 @@ impl TlsCheck {
         self.at = Some(Instant::now());
         self.remarks = Vec::from_iter(tls.read_again().err().map(|why| why.to_string()));
         let pem = tls.pem();
-        // During a rotation the file has the old authority too. Its expiry must not cause a warning.
-        let authorities = certificates(&pem.authorities).unwrap_or_default();
-        self.expiry(
-            "tls.ca_file",
-            authorities.iter().filter_map(days_left).max(),
-        );
+        // During a rotation the file has the old CA too. Its expiry must not cause a warning.
+        let cas = certificates(&pem.cas).unwrap_or_default();
+        self.expiry("tls.ca_file", cas.iter().filter_map(days_left).max());
         let chain = pem
             .identity
             .and_then(|(chain, _)| certificates(&chain).ok());

@@ -12,10 +12,10 @@ use crate::identity::{PrivateKey, Signer};
 use crate::net::{Connection, Connections};
 
 fn file() -> CredentialsFile {
-    let [authority, key] = [(); 2].map(|()| PrivateKey::generate().unwrap());
+    let [ca, key] = [(); 2].map(|()| PrivateKey::generate().unwrap());
     let signer = Signer {
         cluster: "x".to_owned(),
-        key: authority,
+        key: ca,
     };
     let own = signer.issue(
         &Principal::Server(ServerId(1)),
@@ -23,11 +23,11 @@ fn file() -> CredentialsFile {
         Revision(0),
         &[],
     );
-    let authorities = vec![signer.authority(None).unwrap().certificate];
+    let cas = vec![signer.ca(None).unwrap().certificate];
     CredentialsFile {
         key,
         chain: vec![own.unwrap()],
-        authorities,
+        cas,
         servers: Vec::new(),
     }
 }

@@ -34,19 +34,14 @@ impl Service {
         if !(1..=JOIN_TOKEN_LASTS_MAX.0).contains(&request.valid_ms) {
             return Err(refusal::invalid("valid_ms: must be from 1 ms to a week"));
         }
-        let authority = self.signer().await?.fingerprint();
+        let ca = self.signer().await?.fingerprint();
         let mut group = self.consensus.group().servers;
         group.sort_by_key(|it| (!it.leader, !it.voter));
         let servers = group
             .iter()
             .filter_map(|it| Endpoint::new(&it.peer.api).ok());
-        let line = JoinToken::new(
-            role,
-            name.is_some(),
-            authority,
-            servers.take(ADDRESSES).collect(),
-        )
-        .map_err(failed)?;
+        let line = JoinToken::new(role, name.is_some(), ca, servers.take(ADDRESSES).collect())
+            .map_err(failed)?;
         let invite = JoinTokenRecord {
             id: fingerprint(&line.secret),
             name,
@@ -66,27 +61,24 @@ impl Service {
     fn newest(&self) -> Option<Fingerprint> {
         self.consensus
             .reader()
-            .read(|state| Some(state.access().authorities.last()?.key))
+            .read(|state| Some(state.access().cas.last()?.key))
     }
 
-    /// Makes a new authority. Its key is on this server's disk before the log names it.
-    pub(super) async fn next_authority(&self) -> Result<AccessCommand, Status> {
+    /// Makes a new CA. Its key is on this server's disk before the log names it.
+    pub(super) async fn next_ca(&self) -> Result<AccessCommand, Status> {
         let before = self.signer().await?;
         let key = PrivateKey::generate().map_err(failed)?;
         let next = Signer {
             key: key.clone(),
             ..before.clone()
         };
-        let authority = next.authority(Some(&before)).map_err(failed)?;
+        let ca = next.ca(Some(&before)).map_err(failed)?;
         let (access, succeeds) = (self.access()?.clone(), self.newest());
         work::blocking(move || access.keyring.add(key))
             .await
             .map_err(failed)?
             .map_err(failed)?;
-        Ok(AccessCommand::AddAuthority {
-            succeeds,
-            authority,
-        })
+        Ok(AccessCommand::AddCa { succeeds, ca })
     }
 
     /// Every server must have the new key first. Otherwise the loss of one disk could lock everybody out.
@@ -94,22 +86,22 @@ impl Service {
         let access = self.lead().await?;
         let keep = self
             .newest()
-            .ok_or_else(|| refusal::no_quorum("the cluster has no authority yet"))?;
+            .ok_or_else(|| refusal::no_quorum("the cluster has no CA yet"))?;
         for peer in self.consensus.group().servers.into_iter().map(|it| it.peer) {
             let has_it = if peer.id == self.consensus.id() {
                 access.keyring.holds(keep).is_some()
             } else {
                 let answer = self.consensus.links().keys(&peer, None).await;
-                answer.is_ok_and(|it| it.authorities.iter().any(|key| key[..] == keep.0))
+                answer.is_ok_and(|it| it.cas.iter().any(|key| key[..] == keep.0))
             };
             if !has_it {
                 return Err(refusal::membership(MembershipError::Invalid(format!(
-                    "server {} does not have the new authority's key yet: start it, or remove it",
+                    "server {} does not have the new CA's key yet: start it, or remove it",
                     peer.id
                 ))));
             }
         }
-        Ok(AccessCommand::RetireAuthorities { keep, force })
+        Ok(AccessCommand::RetireCas { keep, force })
     }
 }
 

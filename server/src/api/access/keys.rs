@@ -73,13 +73,13 @@ impl Service {
             .ok_or_else(|| failed("the gate admitted a caller without an identity"))
     }
 
-    /// A stale state would make the caller trust a retired authority again. So the read is linearizable.
+    /// A stale state would make the caller trust a retired CA again. So the read is linearizable.
     pub(super) async fn standing_of(&self, caller: Caller) -> Result<v1::StandingResponse, Status> {
         let (who, keyring) = (self.owner(&caller)?, &self.access()?.keyring);
         let look = |state: &State| {
             let identity = state.access().identities.get(&who.principal)?;
-            let newest = state.access().authorities.last()?.key;
-            let is_rotated = identity.key.authority != newest && keyring.holds(newest).is_some();
+            let newest = state.access().cas.last()?.key;
+            let is_rotated = identity.key.ca != newest && keyring.holds(newest).is_some();
             let is_due = is_rotated || identity.key.is_due(clock::wall());
             Some(v1::StandingResponse {
                 trust: Some(trust(state)),
@@ -131,7 +131,7 @@ impl Service {
         Ok(self.consensus.reader().read(|state| {
             let endorsements = state
                 .access()
-                .authorities
+                .cas
                 .iter()
                 .rev()
                 .map(|it| it.endorsement.clone());
@@ -165,7 +165,7 @@ fn public_key(point: &[u8]) -> Result<PublicKey, Status> {
 fn entry(key: &PublicKey, signer: &Signer) -> KeyEntry {
     KeyEntry {
         key: key.fingerprint(),
-        authority: signer.fingerprint(),
+        ca: signer.fingerprint(),
         since: clock::wall(),
     }
 }

@@ -45,7 +45,7 @@ pub(in crate::api) fn start(consensus: Consensus, reads: Reads) {
         tokio::select! {
             () = this.consensus.closed() => {}
             () = this.cut_connections() => {}
-            () = this.follow_authorities() => {}
+            () = this.follow_cas() => {}
             () = this.record_servers() => {}
             () = this.add_servers() => {}
             () = this.compare_clocks() => {}
@@ -114,21 +114,20 @@ impl Upkeep {
         }
     }
 
-    /// Fetches the newest authority's key, and updates this server's certificate and trust to match the state.
-    async fn follow_authorities(&self) {
+    /// Fetches the newest CA's key, and updates this server's certificate and trust to match the state.
+    async fn follow_cas(&self) {
         let mut followed = None;
         loop {
             sleep(ROUND).await;
-            // A server that replays its log would trust retired authorities again. So wait for a current state.
+            // A server that replays its log would trust retired CAs again. So wait for a current state.
             if !self.is_current() {
                 continue;
             }
-            let (all, trust) =
-                self.read(|state| (state.access().authorities.clone(), trust(state)));
+            let (all, trust) = self.read(|state| (state.access().cas.clone(), trust(state)));
             let Some(newest) = all.last().map(|it| it.key) else {
                 continue;
             };
-            // The newest key may be lost with its leader. Then fetch an older key, to endorse the next authority.
+            // The newest key may be lost with its leader. Then fetch an older key, to endorse the next CA.
             for wanted in all.iter().rev().filter(|it| it.trusted) {
                 if self.access.keyring.holds(wanted.key).is_some() || self.fetch(wanted.key).await {
                     break;
@@ -173,7 +172,7 @@ impl Upkeep {
         matches!(written, Ok(Ok(())))
     }
 
-    /// As leader, records the first authority, and the keys of servers that started from the authority's file.
+    /// As leader, records the first CA, and the keys of servers that started from the CA's file.
     async fn record_servers(&self) {
         loop {
             let due = (self.consensus.leads() && self.is_current()).then(|| self.unrecorded());
@@ -194,17 +193,14 @@ impl Upkeep {
         let mut seen = lock(&self.access.seen).clone();
         seen.insert(keyring.id, keyring.tls_identity.own().key);
         self.read(|state| {
-            let Some(newest) = state.access().authorities.last() else {
+            let Some(newest) = state.access().cas.last() else {
                 // After this entry, the cluster refuses a server without a record. So wait until every server has one.
                 group
                     .iter()
                     .all(|it| state.servers().contains_key(&it.peer.id))
                     .then_some(())?;
-                let authority = keyring.signers().last()?.authority(None).ok()?;
-                return Some(AccessCommand::AddAuthority {
-                    succeeds: None,
-                    authority,
-                });
+                let ca = keyring.signers().last()?.ca(None).ok()?;
+                return Some(AccessCommand::AddCa { succeeds: None, ca });
             };
             let (id, key) = seen.into_iter().find(|(id, _)| {
                 state
@@ -218,7 +214,7 @@ impl Upkeep {
             })?;
             let key = KeyEntry {
                 key,
-                authority: newest.key,
+                ca: newest.key,
                 since: clock::wall(),
             };
             Some(AccessCommand::BindServer { id, key })

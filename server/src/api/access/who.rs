@@ -19,14 +19,14 @@ pub(super) fn named(state: &State, who: &Principal) -> (&'static str, String) {
 
 pub(super) fn entries(state: &State, places: &BTreeMap<Principal, BTreeSet<String>>) -> Vec<Entry> {
     let (registry, now) = (state.access(), clock::wall());
-    let newest = registry.authorities.last().map(|it| it.key);
+    let newest = registry.cas.last().map(|it| it.key);
     let mut entries = Vec::new();
     for (who, identity) in &registry.identities {
         // A server renews its own certificate without telling the state. So a server never counts as outdated.
         let is_behind =
-            Some(identity.key.authority) != newest && identity.rights.role != AccessRole::Server;
+            Some(identity.key.ca) != newest && identity.rights.role != AccessRole::Server;
         let standing = match state.identity(who, now) {
-            Ok(_) if is_behind => "old-authority",
+            Ok(_) if is_behind => "old-ca",
             Ok(_) => "valid",
             Err(Denied::Revoked) => "revoked",
             Err(Denied::Ended { .. }) => "ended",

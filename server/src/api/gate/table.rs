@@ -42,7 +42,7 @@ pub(super) fn rule(path: &str) -> Option<Rule> {
         | ("tenure.v1.Copies", "Verify" | "Rebalance" | "EmptyHolder" | "Accept")
         | ("tenure.v1.Access", "Who") => Rule::Needs(Ask::Operate),
         ("tenure.v1.Admin", "AddServer" | "RemoveServer" | "Backup")
-        | ("tenure.v1.Access", "Invite" | "Revoke" | "SetRights" | "RotateAuthority") => {
+        | ("tenure.v1.Access", "Invite" | "Revoke" | "SetRights" | "RotateCa") => {
             Rule::Needs(Ask::Administer)
         }
         ("envoy.service.endpoint.v3.EndpointDiscoveryService", "StreamEndpoints") => {
