@@ -194,10 +194,12 @@ async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
         state_dir: deployment.directory.path().join(cluster),
         ..deployment.agent_config(3)
     };
-    let stranger = deployment
+    let anonymous_client = deployment
         .other_agent(config("elsewhere"), deployment.address(3))
         .await;
-    let ended = timeout(BOUND, stranger.ended()).await.expect("it ends");
+    let ended = timeout(BOUND, anonymous_client.ended())
+        .await
+        .expect("it ends");
     let error = ended.expect_err("it is refused").to_string();
     let expected = "the servers belong to cluster \"test\", the configuration says \"elsewhere\"";
     assert!(error.starts_with(expected), "{error}");

@@ -1,6 +1,7 @@
-//! Bad input from people, disks and strangers. Each case must give a clear error, with no loss,
+//! Bad input from people, disks and anonymous clients. Each case must give a clear error, with no loss,
 //! change or panic.
 
+mod anonymous_clients;
 mod attempt;
 mod configuration;
 mod directories;
@@ -10,7 +11,6 @@ mod image;
 mod peers;
 mod requests;
 mod secrets;
-mod strangers;
 mod wire;
 
 use testkit::cluster::{Cluster, Options};

@@ -87,7 +87,7 @@ impl Startup {
         let context = Arc::new(CheckContext {
             cluster: self.config.cluster.clone(),
             node: self.config.node.as_str().to_owned(),
-            strangers_may_see: self.config.strangers_may_see.clone(),
+            anonymous_may_see: self.config.anonymous_may_see.clone(),
             proxies: self.lasting.counters.clone(),
             joined: OnceLock::new(),
         });

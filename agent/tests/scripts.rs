@@ -265,14 +265,14 @@ async fn the_output_must_be_valid_and_bounded() {
     let mut talker = store("#!/bin/sh\nhead -c 100000 /dev/zero\n", "");
     let said = talker.fails(Action::Measure).await;
     assert!(said.contains("printed more than 65536 bytes"), "{said}");
-    let mut stranger = store("#!/bin/sh\necho colour=red\n", "");
-    let said = stranger.fails(Action::Measure).await;
+    let mut non_member = store("#!/bin/sh\necho colour=red\n", "");
+    let said = non_member.fails(Action::Measure).await;
     assert!(
         said.contains("\"colour\" is not one of: history, offset"),
         "{said}"
     );
-    std::fs::remove_file(stranger.directory.path().join("store")).unwrap();
-    let said = stranger.fails(Action::Measure).await;
+    std::fs::remove_file(non_member.directory.path().join("store")).unwrap();
+    let said = non_member.fails(Action::Measure).await;
     assert!(said.contains("cannot start"), "{said}");
 }
 

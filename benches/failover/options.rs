@@ -15,7 +15,7 @@ pub struct Options {
     #[arg(long, value_enum, default_value_t = StoreKind::Redis)]
     pub store: StoreKind,
     /// Measure redis-py, ioredis, node-redis and redis-rs in their Sentinel mode.
-    #[arg(long, conflicts_with_all = ["store", "json", "svg", "tls", "strangers"])]
+    #[arg(long, conflicts_with_all = ["store", "json", "svg", "tls", "anonymous_clients"])]
     pub clients: bool,
     /// With --clients: share the rounds of each fault among this many deployments, because Sentinel's rounds are slow.
     #[arg(long, value_name = "N", default_value_t = 2)]
@@ -87,9 +87,9 @@ pub struct Options {
     /// Also measure Tenure with TLS and identities.
     #[arg(long)]
     pub tls: bool,
-    /// Also measure it with TLS while this many strangers flood all its ports. Everything runs on loopback then.
+    /// Also measure it with TLS while this many anonymous clients flood all its ports. Everything runs on loopback then.
     #[arg(long, value_name = "N")]
-    pub strangers: Option<usize>,
+    pub anonymous_clients: Option<usize>,
     /// Run one round, as a smoke test.
     #[arg(long)]
     pub quick: bool,
@@ -110,7 +110,7 @@ pub enum StoreKind {
 /// A system with its settings: one column of the report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setup {
-    Secure { strangers: usize },
+    Secure { anonymous_clients: usize },
     Sentinel { down_after: u64 },
     Valkey { node_timeout: u64 },
     Tenure,
@@ -123,7 +123,9 @@ impl Setup {
             Self::Sentinel { down_after } => format!("sentinel-{down_after}"),
             Self::Valkey { node_timeout } => format!("valkey-{node_timeout}"),
             Self::Tenure => "tenure".to_owned(),
-            Self::Secure { strangers: 0 } => "tenure-tls".to_owned(),
+            Self::Secure {
+                anonymous_clients: 0,
+            } => "tenure-tls".to_owned(),
             Self::Secure { .. } => "tenure-flooded".to_owned(),
         }
     }
@@ -191,8 +193,8 @@ impl Options {
     /// Applies `--quick`.
     #[must_use]
     pub fn effective(mut self) -> Self {
-        // Each stranger needs its own source address, and only loopback provides that many.
-        if self.strangers.is_some() {
+        // Each anonymous client needs its own source address, and only loopback provides that many.
+        if self.anonymous_clients.is_some() {
             self.namespaces = Namespaces::Never;
         }
         if self.quick {
@@ -227,8 +229,12 @@ impl Options {
         if !self.skip.contains(&System::Tenure) {
             setups.push(Setup::Tenure);
         }
-        let floods = self.tls.then_some(0).into_iter().chain(self.strangers);
-        setups.extend(floods.map(|strangers| Setup::Secure { strangers }));
+        let floods = self
+            .tls
+            .then_some(0)
+            .into_iter()
+            .chain(self.anonymous_clients);
+        setups.extend(floods.map(|anonymous_clients| Setup::Secure { anonymous_clients }));
         setups
     }
 

@@ -33,9 +33,9 @@ pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
             };
             turn.progress("starting");
             match setup {
-                Setup::Secure { strangers } => {
+                Setup::Secure { anonymous_clients } => {
                     let stack = Tenure::<S>::start(context, &launcher, Access::Secure).await?;
-                    let _flood = flood(stack.ports()?, strangers).await?;
+                    let _flood = flood(stack.ports()?, anonymous_clients).await?;
                     turn.run(stack, &mut report).await?;
                 }
                 Setup::Sentinel { down_after } => {
@@ -57,16 +57,16 @@ pub async fn run<S: Measured>(context: &Context<'_>) -> Result<Report, Error> {
     Ok(report)
 }
 
-/// Returns once every stranger has connected.
-async fn flood(ports: Vec<SocketAddr>, strangers: usize) -> Result<Flood, Error> {
-    let flood = Flood::start(ports, strangers)
+/// Returns once every anonymous client has connected.
+async fn flood(ports: Vec<SocketAddr>, anonymous_clients: usize) -> Result<Flood, Error> {
+    let flood = Flood::start(ports, anonymous_clients)
         .await
         .map_err(Error::failed("starting the flood"))?;
     let all = async || match flood.connected() {
-        count if count == strangers => Ok(()),
+        count if count == anonymous_clients => Ok(()),
         count => Err(format!("{count} have connected")),
     };
-    SETTLE.until("all strangers", all).await?;
+    SETTLE.until("all anonymous clients", all).await?;
     Ok(flood)
 }
 
@@ -78,8 +78,8 @@ fn conditions<S: Measured>(context: &Context<'_>) -> Result<Conditions, Error> {
             Setup::Sentinel { down_after } => sentinel::describe(options, down_after),
             Setup::Valkey { node_timeout } => valkey::describe(options, node_timeout)?,
             Setup::Tenure => tenure::describe(options)?,
-            Setup::Secure { strangers } => format!(
-                "{}; mutual TLS; {strangers} strangers",
+            Setup::Secure { anonymous_clients } => format!(
+                "{}; mutual TLS; {anonymous_clients} anonymous clients",
                 tenure::describe(options)?
             ),
         };

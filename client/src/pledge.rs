@@ -39,9 +39,9 @@ const KEEPALIVE_ANSWER: Duration = Duration::from_secs(1);
 
 /// Maximum number of agents with an open connection.
 const CONNECTIONS_MAX: usize = 1_024;
-/// Maximum number of connections of all strangers together. `PER_AGENT_MAX` limits those of each agent.
+/// Maximum number of connections of all anonymous clients together. `PER_AGENT_MAX` limits those of each agent.
 #[cfg(feature = "tls")]
-const STRANGERS_MAX: usize = 128;
+const ANONYMOUS_CLIENTS_MAX: usize = 128;
 #[cfg(feature = "tls")]
 const PER_AGENT_MAX: usize = 64;
 
@@ -97,7 +97,7 @@ pub async fn serve_as(
 ) -> io::Result<PledgeListener> {
     let acceptor = credentials.map(|credentials| Acceptor {
         tls_identity: credentials.tls_identity().clone(),
-        connections: Connections::new(STRANGERS_MAX, PER_AGENT_MAX),
+        connections: Connections::new(ANONYMOUS_CLIENTS_MAX, PER_AGENT_MAX),
         admit: Box::new(|remote| match remote.presented().and_then(node_of) {
             Some(_) => Admission::Known,
             None => Admission::Refused,

@@ -241,7 +241,7 @@ fn setting_the_in_sync_set() {
             Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
         ),
         (
-            "with a stranger",
+            "with an anonymous client",
             set_in_sync("sql", 1, at, &[1, 5]),
             Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
         ),

@@ -81,7 +81,7 @@ fn invalid_members_are_rejected() {
                 bad(of_service("sql")),
             ),
             (
-                "a stranger",
+                "an anonymous client",
                 set("sql", 1, at, &[1], &[5]),
                 bad(of_service("sql")),
             ),

@@ -97,7 +97,7 @@ pub const ASSIGNMENTS: &[Plant] = &[
     (&[4], "the primary is not in sync", |state| {
         sql(state, |it| it.in_sync = [NodeId(2)].into());
     }),
-    (&[4], "a stranger is in sync", |state| {
+    (&[4], "an anonymous client is in sync", |state| {
         sql(state, |it| it.in_sync = [NodeId(1), NodeId(5)].into());
     }),
     (&[4], "in sync without a primary", |state| {
@@ -273,7 +273,7 @@ pub const DECISIONS: &[Plant] = &[
     (&[17], "both in sync and syncing", |state| {
         sql(state, |it| it.syncing = [NodeId(2), NodeId(3)].into());
     }),
-    (&[17], "a stranger is syncing", |state| {
+    (&[17], "an anonymous client is syncing", |state| {
         sql(state, |it| it.syncing = [NodeId(5)].into());
     }),
     (&[20], "the longest lease is forgotten", |state| {

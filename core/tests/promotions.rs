@@ -225,12 +225,12 @@ fn a_promotion_names_the_replicas() {
                 Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
             ),
             (
-                "with a stranger in sync",
+                "with an anonymous client in sync",
                 with(|it| it.in_sync = vec![2, 5]),
                 Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
             ),
             (
-                "with a stranger syncing",
+                "with an anonymous client syncing",
                 with(|it| it.syncing = vec![9]),
                 Rejects(RejectCode::BadInSyncSet, of_service("sql"), None),
             ),

@@ -208,7 +208,7 @@ impl Service<Uri> for Open {
     }
 }
 
-/// Listens with a large backlog. With the usual 128, a burst of strangers makes the kernel drop other connections.
+/// Listens with a large backlog. With the usual 128, a burst of anonymous clients makes the kernel drop other connections.
 fn listen_tcp(at: SocketAddr) -> io::Result<TcpListener> {
     let socket = if at.is_ipv4() {
         TcpSocket::new_v4()?

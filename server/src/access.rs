@@ -33,7 +33,7 @@ pub(crate) struct Access {
     pub(crate) keyring: Keyring,
     pub(crate) budgets: crate::api::budget::Budgets,
     pub(crate) audit: Audit,
-    pub(crate) strangers_may_see: Vec<Surface>,
+    pub(crate) anonymous_may_see: Vec<Surface>,
     /// The connections to the API.
     pub(crate) api: Arc<Connections>,
     /// The connections to the port for servers.
@@ -48,20 +48,20 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// `strangers` limits the connections of strangers at the API. The port for servers keeps at most 128.
+    /// `anonymous_clients` limits the connections of anonymous clients at the API. The port for servers keeps at most 128.
     pub(crate) fn new(
         keyring: Keyring,
         reader: StateReader,
-        strangers_may_see: Vec<Surface>,
-        strangers: usize,
+        anonymous_may_see: Vec<Surface>,
+        anonymous_clients: usize,
     ) -> Arc<Access> {
         Arc::new(Access {
             keyring,
             budgets: Default::default(),
             audit: Audit::default(),
-            strangers_may_see,
-            api: Connections::new(strangers, API_PER_KEY),
-            raft: Connections::new(strangers.min(128), RAFT_PER_KEY),
+            anonymous_may_see,
+            api: Connections::new(anonymous_clients, API_PER_KEY),
+            raft: Connections::new(anonymous_clients.min(128), RAFT_PER_KEY),
             seen: Mutex::default(),
             clocks: Mutex::default(),
             is_current: AtomicBool::new(false),
@@ -78,12 +78,12 @@ impl Access {
         })
     }
 
-    /// The API serves strangers too: they may join, and they learn why they are refused.
+    /// The API serves anonymous clients too: they may join, and they learn why they are refused.
     pub(crate) fn api_acceptor(self: &Arc<Self>) -> Acceptor {
         self.acceptor(&self.api, |access, remote| {
             match remote.presented().map(|who| access.identify(who)) {
                 Some(Ok(())) => Admission::Known,
-                Some(Err(_)) | None => Admission::Stranger,
+                Some(Err(_)) | None => Admission::AnonymousClient,
             }
         })
     }
@@ -95,15 +95,15 @@ impl Access {
                 Some((who, Principal::Server(id))) => match access.is_server(*id, who) {
                     // A removed server may stay only while its vote is needed. The handler decides that.
                     Ok(()) if access.identify(who) == Err(Denied::Removed) => {
-                        return Admission::Stranger;
+                        return Admission::AnonymousClient;
                     }
                     Ok(()) => return Admission::Known,
                     // A server that has lost its disk must learn that from `Hello`.
-                    Err(_) if who.vouched => return Admission::Stranger,
+                    Err(_) if who.vouched => return Admission::AnonymousClient,
                     Err(why) => why,
                 },
                 Some(_) => Denied::NotOwn,
-                None => Denied::Stranger,
+                None => Denied::Anonymous,
             };
             access.audit.refused(
                 remote.address(),

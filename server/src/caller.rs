@@ -11,7 +11,7 @@ use tonic::Request;
 
 use crate::permit::Permit;
 
-/// The other end of a request's connection. Each request has it among its extensions. The default is a stranger.
+/// The other end of a request's connection. Each request has it among its extensions. The default is an anonymous client.
 #[derive(Clone, Default)]
 pub(crate) struct Caller {
     pub(crate) permit: Option<Permit>,
@@ -19,7 +19,7 @@ pub(crate) struct Caller {
     pub(crate) remote: Option<Arc<Remote>>,
     /// The caller's display name. The gate sets it after accepting the caller's key.
     pub(crate) name: Arc<OnceLock<String>>,
-    /// Whether `strangers_may_see` makes this caller a reader.
+    /// Whether `anonymous_may_see` makes this caller a reader.
     pub(crate) is_anonymous: bool,
     /// The certificate and the address of a caller for whom a server speaks. Such a caller has no `remote`.
     pub(crate) named: Option<Arc<(Presented, IpAddr)>>,
@@ -57,7 +57,7 @@ impl Caller {
             .map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.address())
     }
 
-    /// The caller's display name, such as "user ann". None for strangers, and in an open cluster.
+    /// The caller's display name, such as "user ann". None for anonymous clients, and in an open cluster.
     pub(crate) fn name(&self) -> Option<&str> {
         self.name.get().map(String::as_str)
     }

@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 /// How long a temporary slot lasts. That is long enough for an operator's command.
 pub(crate) const TEMPORARY_LASTS: Duration = Duration::from_secs(10);
 
-/// The temporary slots of one port. On a full port a new connection replaces the oldest one. So silent strangers cannot
+/// The temporary slots of one port. On a full port a new connection replaces the oldest one. So silent anonymous clients cannot
 /// keep a client out.
 pub(crate) struct TemporarySlots {
     most: usize,
@@ -44,7 +44,7 @@ impl TemporarySlots {
 
 /// One connection's claim to a permanent slot. Each request carries the permit of its connection.
 ///
-/// The limiter checks no identity, so it cannot tell agents and servers from strangers. The handler of a request
+/// The limiter checks no identity, so it cannot tell agents and servers from anonymous clients. The handler of a request
 /// knows the caller, and uses the permit.
 #[derive(Clone)]
 pub(crate) struct Permit(Arc<Claim>);

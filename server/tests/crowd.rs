@@ -29,20 +29,20 @@ fn limit_files(current: Option<u64>) {
 }
 
 /// Opens connections that each send the first byte of HTTP/2, and nothing more.
-async fn strangers(address: &str, count: usize) -> Vec<TcpStream> {
-    let mut strangers = Vec::new();
+async fn anonymous_clients(address: &str, count: usize) -> Vec<TcpStream> {
+    let mut anonymous_clients = Vec::new();
     for _ in 0..count {
-        let mut stranger = TcpStream::connect(address).await.expect("connected");
-        stranger.write_all(b"P").await.expect("written");
-        strangers.push(stranger);
+        let mut anonymous_client = TcpStream::connect(address).await.expect("connected");
+        anonymous_client.write_all(b"P").await.expect("written");
+        anonymous_clients.push(anonymous_client);
     }
-    strangers
+    anonymous_clients
 }
 
 /// Waits until the server has closed a connection.
-async fn closed(stranger: &mut TcpStream) {
+async fn closed(anonymous_client: &mut TcpStream) {
     let mut greeting = Vec::new();
-    let end = timeout(BOUND, stranger.read_to_end(&mut greeting)).await;
+    let end = timeout(BOUND, anonymous_client.read_to_end(&mut greeting)).await;
     // A reset counts as closed.
     let _reset = end.expect("closed in time");
 }
@@ -58,9 +58,9 @@ async fn an_agent_gets_in_and_stays_although_the_port_is_full() {
     limit_files(usual);
     member.cut(1);
     let api = cluster.running[&1].api_addr().to_string();
-    let _crowd = strangers(&api, 160).await;
+    let _crowd = anonymous_clients(&api, 160).await;
     let (mut session, _) = Session::welcomed(&api, hello(member.node, member.session)).await;
-    let mut newer = strangers(&api, 64).await;
+    let mut newer = anonymous_clients(&api, 64).await;
     // This client connected after the agent. Newer clients have evicted it, but the agent stays.
     closed(&mut newer[0]).await;
     assert!(session.beat(beat(member.session + 1, 1)).await);
@@ -70,7 +70,7 @@ async fn an_agent_gets_in_and_stays_although_the_port_is_full() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_raft_port_drops_strangers_and_keeps_servers() {
+async fn the_raft_port_drops_anonymous_clients_and_keeps_servers() {
     let _alone = LIMIT.lock().await;
     let usual = getrlimit(Resource::Nofile).current;
     limit_files(Some(FILES));
@@ -99,8 +99,8 @@ async fn the_raft_port_drops_strangers_and_keeps_servers() {
     let mut answers = opened.expect("accepted").into_inner();
     limit_files(usual);
 
-    let mut strangers = strangers(&address, 64).await;
-    closed(&mut strangers[0]).await;
+    let mut anonymous_clients = anonymous_clients(&address, 64).await;
+    closed(&mut anonymous_clients[0]).await;
     let ask = pb::LinkRequest {
         call: 7,
         body: Some(link_request::Body::Reached(true)),

@@ -60,7 +60,11 @@ async fn an_invite_admits_one_key() {
             .await,
         "has another CA",
     );
-    assert_eq!(applied().await, before, "a stranger has written to the log");
+    assert_eq!(
+        applied().await,
+        before,
+        "an anonymous client has written to the log"
+    );
 
     // The role in the join token is only a hint for `tenure join`. Editing the role gives no more rights.
     let ann = join(

@@ -1,4 +1,4 @@
-//! A Redis under a secure cluster keeps serving: with forgers, during a rotation, and in a flood of strangers.
+//! A Redis under a secure cluster keeps serving: with forgers, during a rotation, and in a flood of anonymous clients.
 
 use std::cell::Cell;
 
@@ -172,17 +172,19 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
     WAIT.eventually("a failover", moved).await;
 }
 
-/// `cargo xtask bench failover --strangers N` measures the times, and counts elections.
+/// `cargo xtask bench failover --anonymous-clients N` measures the times, and counts elections.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs redis-server"]
-async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
-    const STRANGERS: usize = 2_000;
+async fn a_failover_and_a_join_succeed_among_anonymous_clients_on_every_port() {
+    const ANONYMOUS_CLIENTS: usize = 2_000;
     let mut deployment = deployment(Options::default().production_timing()).await;
     let ports = deployment.cluster.ports().expect("ports");
     assert_eq!(ports.len(), 12);
-    let flood = Flood::start(ports, STRANGERS).await.expect("a flood");
-    WAIT.eventually("all strangers", async || {
-        (flood.connected() == STRANGERS).then_some(())
+    let flood = Flood::start(ports, ANONYMOUS_CLIENTS)
+        .await
+        .expect("a flood");
+    WAIT.eventually("all anonymous clients", async || {
+        (flood.connected() == ANONYMOUS_CLIENTS).then_some(())
     })
     .await;
 
@@ -203,9 +205,10 @@ async fn a_failover_and_a_join_succeed_among_strangers_on_every_port() {
         (receipt.epoch, receipt.account.cause),
         (Epoch(2), tenure_core::Cause::Exited)
     );
-    WAIT.eventually("the end of each stranger's connection", async || {
-        (flood.thrown_out() == STRANGERS).then_some(())
-    })
+    WAIT.eventually(
+        "the end of each anonymous client's connection",
+        async || (flood.thrown_out() == ANONYMOUS_CLIENTS).then_some(()),
+    )
     .await;
     for server in deployment.cluster.processes() {
         server.check().expect("it runs");

@@ -307,8 +307,8 @@ async fn every_call_with_every_identity() {
     )
     .expect("a line");
     let mut callers = vec![
-        ("stranger", Security::Plain),
-        ("stranger with TLS", Security::Pinned(line.pin)),
+        ("anonymous_client", Security::Plain),
+        ("anonymous client with TLS", Security::Pinned(line.pin)),
     ];
     callers.extend(
         logins
@@ -332,7 +332,7 @@ async fn every_call_with_every_identity() {
     let mut table = format!("{LEGEND}\n");
     for (column, (name, security)) in callers.iter().enumerate() {
         table += &format!("{}{name}\n", "| ".repeat(column));
-        // Each handshake of a stranger waits for its turn, so the calls to the API share a connection.
+        // Each handshake of an anonymous client waits for its turn, so the calls to the API share a connection.
         let shared = raw::channel(api, security);
         for (row, method) in rows.iter_mut().zip(&methods) {
             let channel = match method.split_once('/').map(|(service, _)| service) {

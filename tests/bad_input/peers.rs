@@ -76,12 +76,15 @@ async fn a_server_of_another_cluster_is_kept_out_and_both_say_why() {
     )
     .await;
     logged(&cluster, 2, "correct the address or the cluster's name").await;
-    let stranger = cluster
+    let anonymous_client = cluster
         .calls(2)
         .digest()
         .await
         .expect("it answers for itself");
-    assert_eq!(stranger.applied, 0, "it has nothing of this cluster");
+    assert_eq!(
+        anonymous_client.applied, 0,
+        "it has nothing of this cluster"
+    );
     let (revision, _) = list(&client).await.expect("a list");
     assert!(revision >= written);
 

@@ -62,7 +62,7 @@ fn compare_with_the_files(scrapes: &[String]) {
     assert!(missing.is_empty(), "no scrape has {missing:?}");
 }
 
-/// A secure server refuses a stranger's scrape, unless its file allows that. Returns a scrape that shows a refusal.
+/// A secure server refuses an anonymous client's scrape, unless its file allows that. Returns a scrape that shows a refusal.
 async fn secure_server() -> String {
     let closed = Cluster::start(Options::servers(1)).await.expect("a server");
     let refusal = get(closed.apis()[0], "/metrics").await;
@@ -70,9 +70,13 @@ async fn secure_server() -> String {
 
     let cluster = servers(Options::servers(1), "").await;
     let api = &cluster.endpoints()[0];
-    let stranger = Calls::new(ServerId(1), api, &Security::Plain);
-    stranger.raft_status().await.expect_err("a refusal");
-    shows(api, &[r#"access_refusals_total{reason="stranger"} > 0"#]).await
+    let anonymous_client = Calls::new(ServerId(1), api, &Security::Plain);
+    anonymous_client.raft_status().await.expect_err("a refusal");
+    shows(
+        api,
+        &[r#"access_refusals_total{reason="anonymous_client"} > 0"#],
+    )
+    .await
 }
 
 /// Restarts an agent with a proxy. Returns its scrape once a client has connected.

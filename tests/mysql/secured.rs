@@ -57,7 +57,7 @@ impl Deployment {
         let instance = InstanceAt {
             service: service(),
             endpoint: Endpoint::new(&self.address(1).to_string()).expect("an address"),
-            directory: self.directory.path().join("stranger"),
+            directory: self.directory.path().join("non_member"),
         };
         let settings = format!(
             "password = {:?}\nconnect_within = '10s'\n{tls}",

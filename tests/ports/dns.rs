@@ -52,9 +52,9 @@ async fn names_have_the_records_of_usable_instances() {
     let server = rig.dns[0];
 
     let _silent: Vec<Raw> = (0..200).map(|_| Raw::open(server)).collect();
-    let stranger = UdpSocket::bind("127.0.0.1:0").expect("a socket");
+    let anonymous_client = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     for garbage in [&[][..], &[0xff; 9], &[1; 9_000]] {
-        stranger.send_to(garbage, server).expect("sent");
+        anonymous_client.send_to(garbage, server).expect("sent");
     }
     let check = |arguments: &str, wanted: &str| {
         let output = dig(server, arguments);

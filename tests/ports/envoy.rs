@@ -100,7 +100,7 @@ async fn a_server_without_a_quorum_answers_but_never_with_older_endpoints() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_secure_cluster_gives_a_stranger_no_endpoints() {
+async fn a_secure_cluster_gives_a_anonymous_client_no_endpoints() {
     let rig = Rig::start(Options::servers(1), "").await;
     assert_eq!(
         watch(rig.cluster.apis()[0], "").await.err(),

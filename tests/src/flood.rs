@@ -1,4 +1,4 @@
-//! Strangers that hold connections open: silent, slow, with garbage, or with unfinished handshakes.
+//! Anonymous clients that hold connections open: silent, slow, with garbage, or with unfinished handshakes.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-/// The strangers' first connections are spread over this time. A stranger also waits this long before it reconnects.
+/// The anonymous clients' first connections are spread over this time. An anonymous client also waits this long before it reconnects.
 const PACE: Duration = Duration::from_secs(2);
 const KINDS: usize = 7;
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -25,7 +25,7 @@ pub struct Flood {
     _stop: oneshot::Sender<()>,
 }
 
-/// Counts of strangers. A stranger that reconnects is not counted again.
+/// Counts of anonymous clients. An anonymous client that reconnects is not counted again.
 #[derive(Debug, Default)]
 struct Counts {
     connected: AtomicUsize,
@@ -33,12 +33,12 @@ struct Counts {
 }
 
 impl Flood {
-    /// Spreads this many strangers over the targets. They run on a thread of their own, with a low priority, because
-    /// real strangers use their own processors.
+    /// Spreads this many anonymous clients over the targets. They run on a thread of their own, with a low priority, because
+    /// real anonymous clients use their own processors.
     ///
     /// # Errors
     /// The system's error.
-    pub async fn start(targets: Vec<SocketAddr>, strangers: usize) -> io::Result<Self> {
+    pub async fn start(targets: Vec<SocketAddr>, anonymous_clients: usize) -> io::Result<Self> {
         let limit = getrlimit(Resource::Nofile);
         setrlimit(
             Resource::Nofile,
@@ -52,11 +52,11 @@ impl Flood {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        for number in 0..strangers {
+        for number in 0..anonymous_clients {
             let target = targets[number / KINDS % targets.len()];
             let (hello, counts) = (hello.clone(), counts.clone());
             runtime.spawn(async move {
-                sleep(PACE.mul_f64(number as f64 / strangers as f64)).await;
+                sleep(PACE.mul_f64(number as f64 / anonymous_clients as f64)).await;
                 let mut first = Some(&*counts);
                 loop {
                     if visit(target, number, &hello, first).await.is_ok() {
@@ -74,13 +74,13 @@ impl Flood {
         Ok(Self { counts, _stop })
     }
 
-    /// How many strangers have connected.
+    /// How many anonymous clients have connected.
     #[must_use]
     pub fn connected(&self) -> usize {
         self.counts.connected.load(Ordering::Relaxed)
     }
 
-    /// How many strangers have seen the other end close their connection.
+    /// How many anonymous clients have seen the other end close their connection.
     #[must_use]
     pub fn thrown_out(&self) -> usize {
         self.counts.thrown_out.load(Ordering::Relaxed)

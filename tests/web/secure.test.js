@@ -20,7 +20,7 @@ before(async () => {
   }
 });
 
-test('a stranger gets only the checks', async () => {
+test('an anonymous client gets only the checks', async () => {
   for (const server of [base, dev.follower]) {
     for (const [path, code] of [['/status', 200], ['/', 403], ['/v1/cluster', 403], ['/v1/watch', 403], ['/page/live', 403]]) {
       assert.equal((await kit.request(server + path, { ca })).code, code, server + path);
@@ -87,10 +87,10 @@ test('a revocation ends an open stream', async () => {
   assert.equal((await kit.request(`${base}/v1/cluster`, as('reader'))).code, 403);
 });
 
-test('a stranger who may see the web UI may not act', async () => {
+test('an anonymous client who may see the web UI may not act', async () => {
   await admin('pause', '--cluster', '--reason', 'there must be a pause to end');
   const config = `${dev.dir}/server-3.toml`;
-  fs.writeFileSync(config, fs.readFileSync(config, 'utf8').replace('strangers_may_see = []', 'strangers_may_see = ["ui"]'));
+  fs.writeFileSync(config, fs.readFileSync(config, 'utf8').replace('anonymous_may_see = []', 'anonymous_may_see = ["ui"]'));
   process.kill(dev.pidOf('server', 3), 'SIGKILL');
   const plain = `http://${dev.servers[2]}`;
   await kit.until('server 3 is back', async () => (await kit.request(`${plain}/ready`).catch(() => ({}))).code === 200);

@@ -47,13 +47,13 @@ const REQUEST_WITHIN: Duration = Duration::from_secs(2);
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// The answer of `/status` to another machine.
-const HIDDEN_STATUS: &str = r#"{"hidden": "ask over loopback, or set strangers_may_see"}"#;
+const HIDDEN_STATUS: &str = r#"{"hidden": "ask over loopback, or set anonymous_may_see"}"#;
 
 /// The data from which the agent answers health checks.
 pub(crate) struct CheckContext {
     pub(crate) cluster: String,
     pub(crate) node: String,
-    pub(crate) strangers_may_see: Vec<Page>,
+    pub(crate) anonymous_may_see: Vec<Page>,
     pub(crate) proxies: Vec<Arc<Counters>>,
     /// Set when the node has joined.
     pub(crate) joined: OnceLock<Joined>,
@@ -171,7 +171,7 @@ async fn respond<B>(
     }
     if path == "/metrics" {
         if !context.shows(Page::Metrics, caller) {
-            let line = "ask over loopback, or add \"metrics\" to strangers_may_see";
+            let line = "ask over loopback, or add \"metrics\" to anonymous_may_see";
             return plain(&Answer {
                 status: 403,
                 ..Answer::no(line)
@@ -218,7 +218,7 @@ fn response(status: u16, kind: &'static str, body: Bytes) -> Response<Full<Bytes
 impl CheckContext {
     /// Whether this caller may see a page.
     fn shows(&self, page: Page, caller: IpAddr) -> bool {
-        caller.to_canonical().is_loopback() || self.strangers_may_see.contains(&page)
+        caller.to_canonical().is_loopback() || self.anonymous_may_see.contains(&page)
     }
 
     fn check(&self, path: &str) -> Answer {

@@ -96,7 +96,7 @@ fn context(shared: Option<Arc<SharedState>>) -> Arc<CheckContext> {
     Arc::new(CheckContext {
         cluster: "prod-1".to_owned(),
         node: "db-1".to_owned(),
-        strangers_may_see: Vec::new(),
+        anonymous_may_see: Vec::new(),
         proxies: Vec::new(),
         joined,
     })
@@ -257,7 +257,7 @@ async fn another_machine_sees_no_details_unless_that_is_set() {
         ("10.0.0.9", vec![Page::Status], true),
     ] {
         let scrapes = pages != [Page::Status];
-        context.strangers_may_see = pages;
+        context.anonymous_may_see = pages;
         let request = Request::get("/metrics").body(()).unwrap();
         let answer = respond(&context, caller.parse().unwrap(), &request).await;
         assert_eq!(answer.status(), if scrapes { 200 } else { 403 });

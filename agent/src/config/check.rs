@@ -51,7 +51,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<AgentConfig> {
             None => None,
         },
         weight: checker.weight(file.weight)?,
-        strangers_may_see: file.strangers_may_see,
+        anonymous_may_see: file.anonymous_may_see,
         agent_check: match &file.agent_check {
             Some(check) => Some(checker.address("agent_check.listen", &check.listen)?),
             None => None,

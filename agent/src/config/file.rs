@@ -22,7 +22,7 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) services: Vec<Service>,
     #[serde(default)]
-    pub(super) strangers_may_see: Vec<Page>,
+    pub(super) anonymous_may_see: Vec<Page>,
     pub(super) agent_check: Option<AgentCheck>,
     #[serde(default)]
     pub(super) proxies: Vec<Proxy>,

@@ -166,7 +166,7 @@ pub struct AgentConfig {
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) pledge: Option<PledgeAddress>,
     pub(crate) services: Vec<ServiceConfig>,
-    pub(crate) strangers_may_see: Vec<Page>,
+    pub(crate) anonymous_may_see: Vec<Page>,
     pub(crate) agent_check: Option<SocketAddr>,
     pub(crate) proxies: Vec<ProxyConfig>,
 }

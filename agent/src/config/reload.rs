@@ -24,7 +24,7 @@ impl AgentConfig {
             listen,
             pledge,
             services,
-            strangers_may_see,
+            anonymous_may_see,
             agent_check,
             proxies,
         } = new;
@@ -40,17 +40,17 @@ impl AgentConfig {
                 .cloned()
                 .collect(),
             servers,
-            strangers_may_see,
+            anonymous_may_see,
             ..self.clone()
         };
         let is_outdated = |it| self.settings_for(it) != merged.settings_for(it);
         let is_gone = |it| successor(it, &services).is_none();
         let described = (&self.zone, &self.labels, self.weight);
-        let strangers = self.strangers_may_see != merged.strangers_may_see;
+        let anonymous_clients = self.anonymous_may_see != merged.anonymous_may_see;
         let live = [
             ("services", self.services != merged.services),
             ("servers", self.servers != merged.servers),
-            ("strangers_may_see", strangers),
+            ("anonymous_may_see", anonymous_clients),
         ];
         let fixed = [
             (OF_A_SERVICE, self.services.iter().any(is_gone)),

@@ -486,7 +486,7 @@ fn may_pass(why: &Error) -> bool {
             Hold::NoSuchNode { .. }
                 | Hold::NoInstance { .. }
                 | Hold::NotRunning { .. }
-                | Hold::FirstHasStrangers { .. }
+                | Hold::FirstHasNonMembers { .. }
                 | Hold::FirstIsUnhealthy {
                     health: tenure_core::Health::Starting,
                     ..

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[rustfmt::skip]
 pub enum Denied {
     /// The caller showed no certificate.
-    #[n(0)] Stranger,
+    #[n(0)] Anonymous,
     /// No CA of this cluster signed the caller's certificate.
     #[n(1)] Foreign,
     /// The state has no identity of the caller's name.

@@ -234,7 +234,7 @@ impl Agent {
 
     /// Whether the instance pledges to refuse promotion.
     ///
-    /// A pledge to a stranger would block every failover. So the leader's latest directive must name the
+    /// A pledge to an anonymous client would block every failover. So the leader's latest directive must name the
     /// holder and the epoch, and no pledge lasts longer than a lease. After a survey the instance pledges
     /// nothing more for that epoch. So repeated requests delay a failover by `fast_lease` at most.
     fn pledge(&mut self, now: Moment, request: &PledgeRequest) -> bool {

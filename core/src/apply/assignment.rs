@@ -160,11 +160,11 @@ fn set_in_sync(
         }
         Some(_) => {}
     }
-    let stranger = in_sync
+    let non_member = in_sync
         .iter()
         .find(|node| change.state.instance(name, **node).is_none());
-    if let Some(stranger) = stranger {
-        return bad(Detail::NoInstance(*stranger));
+    if let Some(non_member) = non_member {
+        return bad(Detail::NoInstance(*non_member));
     }
     if *in_sync != now.in_sync {
         let next = Assignment {

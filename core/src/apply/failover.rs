@@ -252,7 +252,7 @@ pub(super) fn check_members(
     }
     let mut all = in_sync.union(syncing);
     match all.find(|node| change.state.instance(name, **node).is_none()) {
-        Some(stranger) => bad(Detail::NoInstance(*stranger)),
+        Some(non_member) => bad(Detail::NoInstance(*non_member)),
         None => Ok(()),
     }
 }

@@ -96,7 +96,7 @@ pub enum Hold {
     /// The instance named as first primary still follows another, which may take writes.
     FirstFollows { node: NodeName },
     /// The instance named as first primary has `attached` replicas, and agents report only `heard` of them.
-    FirstHasStrangers { node: NodeName, attached: u32, heard: u32 },
+    FirstHasNonMembers { node: NodeName, attached: u32, heard: u32 },
     /// A switchover needs a primary that serves.
     NotServing { service: ServiceName, node: NodeName },
     /// No operator has acknowledged the failover to `epoch`. `left` is the rest of the anti-flap window.
@@ -174,7 +174,7 @@ impl Hold {
             | Self::NotRunning { .. }
             | Self::FirstIsEmpty { .. }
             | Self::FirstFollows { .. }
-            | Self::FirstHasStrangers { .. }
+            | Self::FirstHasNonMembers { .. }
             | Self::FirstIsUnhealthy { .. }
             | Self::NotServing { .. } => HoldCode::NotThatOne,
             Self::AntiFlap { .. } => HoldCode::AntiFlap,

@@ -8,7 +8,7 @@ impl fmt::Display for Denied {
         const JOIN: &str =
             "get a join token from an admin (`tenure invite`), and run `tenure join`";
         match self {
-            Self::Stranger => write!(f, "it has no client certificate; {JOIN}"),
+            Self::Anonymous => write!(f, "it has no client certificate; {JOIN}"),
             Self::Foreign => write!(
                 f,
                 "its certificate is not signed by this cluster's CA; {JOIN}"

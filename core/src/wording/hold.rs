@@ -58,7 +58,7 @@ impl Display for Why<'_> {
                 f,
                 "{node} is a replica, so the latest writes of its primary would be lost; start on that primary, or give --accept-loss"
             ),
-            Hold::FirstHasStrangers {
+            Hold::FirstHasNonMembers {
                 node,
                 attached,
                 heard,

@@ -120,8 +120,8 @@ fn wanted(wire: Option<v1::directive::Wanted>) -> Result<DesiredRole, ParseError
 fn primary(wire: v1::directive::Primary) -> Result<DesiredRole, ParseError> {
     let members = members(wire.members)?;
     let detached = nodes("detached", wire.detached)?;
-    if let Some(stranger) = detached.iter().find(|node| !members.contains_key(node)) {
-        let why = format!("names node {stranger}, which is not a member");
+    if let Some(non_member) = detached.iter().find(|node| !members.contains_key(node)) {
+        let why = format!("names node {non_member}, which is not a member");
         return Err(ParseError::new("detached", why));
     }
     Ok(DesiredRole::Primary {

@@ -7663,7 +7663,7 @@ pub mod access_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Turns a join token into an identity. A stranger may call this. A retry with the same key is safe.
+        /// Turns a join token into an identity. An anonymous client may call this. A retry with the same key is safe.
         pub async fn enrol(
             &mut self,
             request: impl tonic::IntoRequest<super::EnrolRequest>,
@@ -7859,7 +7859,7 @@ pub mod access_server {
     /// Generated trait containing gRPC methods that should be implemented for use with AccessServer.
     #[async_trait]
     pub trait Access: std::marker::Send + std::marker::Sync + 'static {
-        /// Turns a join token into an identity. A stranger may call this. A retry with the same key is safe.
+        /// Turns a join token into an identity. An anonymous client may call this. A retry with the same key is safe.
         async fn enrol(
             &self,
             request: tonic::Request<super::EnrolRequest>,

@@ -53,7 +53,7 @@ impl Presented {
     }
 }
 
-/// A stranger could send a long chain that is slow to verify. So this truncates the chain.
+/// An anonymous client could send a long chain that is slow to verify. So this truncates the chain.
 fn certificates(all: &[Vec<u8>]) -> Vec<CertificateDer<'_>> {
     let first = all.iter().take(CAS_MAX + 1);
     first.map(|der| der.as_slice().into()).collect()

@@ -1,4 +1,4 @@
-//! The entrance of a secure port. It runs the TLS handshakes, and limits the resources that strangers can use.
+//! The entrance of a secure port. It runs the TLS handshakes, and limits the resources that anonymous clients can use.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +17,7 @@ use super::{Connection, Connections, Remote, TlsIdentity, Wire};
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
 /// The most concurrent handshakes from one address. Further handshakes wait.
 const TURNS: usize = 32;
-/// A stranger's handshake keeps its turn for this long. So one address gets only [`TURNS`] handshakes in this time.
+/// An anonymous client's handshake keeps its turn for this long. So one address gets only [`TURNS`] handshakes in this time.
 const PENALTY: Duration = Duration::from_secs(1);
 /// Pause when the system has run out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -30,7 +30,7 @@ pub enum Admission {
     /// The connection has no limit of time or bytes.
     Known,
     /// The port serves the connection for a short time and a few bytes.
-    Stranger,
+    AnonymousClient,
     /// The port closes the connection.
     Refused,
 }

@@ -15,10 +15,10 @@ use tonic::transport::server::Connected;
 use super::connections::Entry;
 use super::{Remote, Wire};
 
-/// How long a stranger's connection lasts. This limit stops slow attacks such as Slowloris.
-const STRANGER_LASTS: Duration = Duration::from_secs(10);
-/// The most bytes that a port reads from a stranger. A join needs a few hundred.
-const STRANGER_BYTES: usize = 32 << 10;
+/// How long an anonymous client's connection lasts. This limit stops slow attacks such as Slowloris.
+const ANONYMOUS_CLIENT_LASTS: Duration = Duration::from_secs(10);
+/// The most bytes that a port reads from an anonymous client. A join needs a few hundred.
+const ANONYMOUS_CLIENT_BYTES: usize = 32 << 10;
 /// The first message of a TLS client fits into this many bytes.
 const AHEAD_BYTES: usize = 4 << 10;
 
@@ -32,7 +32,7 @@ pub struct Connection {
     guard: Option<Guard>,
 }
 
-/// Ends a connection that was cut, or that is beyond the limits for strangers.
+/// Ends a connection that was cut, or that is beyond the limits for anonymous clients.
 struct Guard {
     entry: Entry,
     until: Pin<Box<Sleep>>,
@@ -54,7 +54,7 @@ impl Connection {
 
     pub(super) fn admitted(wire: Box<dyn Wire>, entry: Entry) -> Self {
         let address = entry.remote.address();
-        let until = Box::pin(sleep(STRANGER_LASTS));
+        let until = Box::pin(sleep(ANONYMOUS_CLIENT_LASTS));
         let guard = Guard {
             entry,
             until,
@@ -102,7 +102,7 @@ impl Connection {
         std::future::pending().await
     }
 
-    /// The underlying stream, or an error once the connection is cut or a stranger's time is up.
+    /// The underlying stream, or an error once the connection is cut or an anonymous client's time is up.
     /// Writes check this too. Otherwise a caller that never reads could stay connected.
     fn wire(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Box<dyn Wire>>> {
         if let Some(guard) = &mut self.guard {
@@ -142,7 +142,7 @@ impl AsyncRead for Connection {
         if let Some(guard) = self
             .guard
             .as_ref()
-            .filter(|it| it.received > STRANGER_BYTES)
+            .filter(|it| it.received > ANONYMOUS_CLIENT_BYTES)
         {
             ready!(guard.entry.remote.poll_stays(cx));
         }

@@ -19,7 +19,7 @@ pub struct Remote {
     address: IpAddr,
     #[cfg(feature = "tls")]
     pub(super) presented: std::sync::OnceLock<Presented>,
-    /// Whether the limits of time and bytes for strangers are lifted.
+    /// Whether the limits of time and bytes for anonymous clients are lifted.
     stays: AtomicBool,
     /// Wakes the paused read when `stays` becomes true.
     paused: Mutex<Option<Waker>>,
@@ -48,7 +48,7 @@ impl Remote {
         lock(&self.open).take();
     }
 
-    /// Lets a stranger's connection stay, until newer strangers need its place.
+    /// Lets an anonymous client's connection stay, until newer anonymous clients need its place.
     pub fn let_stay(&self) {
         self.stays.store(true, Ordering::Relaxed);
         if let Some(reader) = lock(&self.paused).take() {
@@ -78,7 +78,7 @@ impl Remote {
         self.known.load(Ordering::Relaxed)
     }
 
-    /// Marks the connection's key as valid. From now on no stranger can evict the connection.
+    /// Marks the connection's key as valid. From now on no anonymous client can evict the connection.
     #[cfg(feature = "tls")]
     pub fn welcome(&self) {
         if self.is_known() {
@@ -89,7 +89,10 @@ impl Remote {
             return;
         };
         let mut lists = lock(&connections.lists);
-        let Some(this) = lists.strangers.remove(network(self.address), self.number) else {
+        let Some(this) = lists
+            .anonymous_clients
+            .remove(network(self.address), self.number)
+        else {
             return;
         };
         self.known.store(true, Ordering::Relaxed);
@@ -111,7 +114,7 @@ pub(super) fn network(address: IpAddr) -> IpAddr {
 /// The open connections of one secure port.
 #[derive(Debug)]
 pub struct Connections {
-    strangers_max: usize,
+    anonymous_clients_max: usize,
     per_key: usize,
     lists: Mutex<Lists>,
 }
@@ -119,21 +122,21 @@ pub struct Connections {
 #[derive(Debug)]
 struct Lists {
     numbered: u64,
-    strangers: Groups<IpAddr>,
+    anonymous_clients: Groups<IpAddr>,
     known: Groups<Fingerprint>,
 }
 
 impl Connections {
-    /// `strangers_max` limits the connections of all strangers together. `per_key` limits those of each known key.
+    /// `anonymous_clients_max` limits the connections of all anonymous clients together. `per_key` limits those of each known key.
     #[must_use]
-    pub fn new(strangers_max: usize, per_key: usize) -> Arc<Self> {
+    pub fn new(anonymous_clients_max: usize, per_key: usize) -> Arc<Self> {
         let lists = Mutex::new(Lists {
             numbered: 0,
-            strangers: Groups::new(),
+            anonymous_clients: Groups::new(),
             known: Groups::new(),
         });
         Arc::new(Self {
-            strangers_max,
+            anonymous_clients_max,
             per_key,
             lists,
         })
@@ -152,16 +155,16 @@ impl Connections {
             .collect()
     }
 
-    /// Adds a connection as a stranger's. A flood from a few addresses could keep all others out. So on a full port,
-    /// the address with the most strangers loses its oldest connection.
+    /// Adds a connection as an anonymous client's. A flood from a few addresses could keep all others out. So on a full port,
+    /// the address with the most anonymous clients loses its oldest connection.
     pub(super) fn arrive(self: &Arc<Self>, address: IpAddr) -> Entry {
         let mut lists = lock(&self.lists);
-        if lists.strangers.count >= self.strangers_max {
-            let groups = lists.strangers.groups.iter();
+        if lists.anonymous_clients.count >= self.anonymous_clients_max {
+            let groups = lists.anonymous_clients.groups.iter();
             let largest = groups
                 .max_by_key(|(_, all)| (all.len(), std::cmp::Reverse(all.keys().next().copied())));
             if let Some(largest) = largest.map(|(address, _)| *address) {
-                lists.strangers.cut_oldest(largest);
+                lists.anonymous_clients.cut_oldest(largest);
             }
         }
         lists.numbered += 1;
@@ -177,7 +180,9 @@ impl Connections {
             open: Mutex::new(Some(open)),
             connections: Arc::downgrade(self),
         });
-        lists.strangers.insert(network(address), remote.clone());
+        lists
+            .anonymous_clients
+            .insert(network(address), remote.clone());
         Entry { remote, cut }
     }
 }
@@ -195,7 +200,7 @@ impl Drop for Entry {
         if let Some(connections) = remote.connections.upgrade() {
             let mut lists = lock(&connections.lists);
             lists
-                .strangers
+                .anonymous_clients
                 .remove(network(remote.address), remote.number);
             #[cfg(feature = "tls")]
             if let Some(presented) = remote.presented() {

@@ -19,7 +19,7 @@ use crate::access::Access;
 use crate::caller::{Author, Caller};
 use crate::consensus::Consensus;
 
-/// Largest request, in bytes. Strangers may call this service.
+/// Largest request, in bytes. Anonymous clients may call this service.
 pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Service {

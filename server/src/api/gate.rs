@@ -51,7 +51,7 @@ impl Gate {
         routes.into_axum_router().layer(layer).into()
     }
 
-    /// Admits a caller to a surface that `strangers_may_see` can open. Use the returned caller for the request.
+    /// Admits a caller to a surface that `anonymous_may_see` can open. Use the returned caller for the request.
     pub(super) async fn surface(
         &self,
         caller: &Caller,
@@ -60,7 +60,7 @@ impl Gate {
         let is_public = self
             .consensus
             .access()
-            .is_some_and(|it| it.strangers_may_see.contains(&surface));
+            .is_some_and(|it| it.anonymous_may_see.contains(&surface));
         if is_public && caller.presented().is_none() {
             caller.remote.iter().for_each(|it| it.let_stay());
             return Ok(Caller {
@@ -86,7 +86,7 @@ impl Gate {
         }
         let refuse = |who, why| refusal::denied(&self.consensus, caller.address(), who, what, why);
         let Some(who) = caller.presented() else {
-            return Err(refuse(Subject::Caller, Denied::Stranger));
+            return Err(refuse(Subject::Caller, Denied::Anonymous));
         };
         let mut verdict = self.judge(caller, who, ask);
         if verdict == Err(Denied::UnknownKey) && Box::pin(self.readmit(who)).await? {
@@ -98,7 +98,7 @@ impl Gate {
             let is_certain = matches!(caught_up, Ok(Ok(_))) && !self.is_unbound_server(who);
             if verdict.as_ref().is_err_and(is_unknown) && !is_certain {
                 // Clients must still find their primary (promise 7 in ARCHITECTURE.md).
-                // So a key that the CA signed may read. The connection keeps the limits of a stranger.
+                // So a key that the CA signed may read. The connection keeps the limits of an anonymous client.
                 if who.vouched && ask == Some(Ask::Read) {
                     return Ok(());
                 }

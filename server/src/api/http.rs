@@ -39,7 +39,7 @@ pub struct HttpCaller {
     /// In a secure cluster: the user agent that limits the server's credentials file to this caller's rights. Without this user
     /// agent, the caller would get an admin's rights.
     pub user_agent: Option<String>,
-    /// The caller's display name, such as "user ann". None for strangers, and in an open cluster.
+    /// The caller's display name, such as "user ann". None for anonymous clients, and in an open cluster.
     pub name: Option<String>,
     /// The identity and the key in the caller's certificate.
     pub key: Option<(Principal, Fingerprint)>,

@@ -1,6 +1,6 @@
 //! The instances that clients should use. The Sentinel protocol, DNS and Envoy all answer from here.
 //!
-//! The listing cache is a copy of a small part of the state. So a crowd of strangers never holds the state's lock.
+//! The listing cache is a copy of a small part of the state. So a crowd of anonymous clients never holds the state's lock.
 
 mod listing;
 

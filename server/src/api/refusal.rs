@@ -87,7 +87,7 @@ pub(crate) fn unless_allowed(
     let allowed = consensus.reader().read(|state| {
         let who = caller
             .presented()
-            .ok_or((Subject::Caller, Denied::Stranger))?;
+            .ok_or((Subject::Caller, Denied::Anonymous))?;
         let known = state.identify(&who.principal, &who.key, now);
         let allowed = known.and_then(|_| state.may(&who.principal, ask, now));
         allowed.map_err(|why| (state.subject(&who.principal), why))

@@ -22,7 +22,7 @@ pub(crate) enum Surface {
 pub(crate) struct AccessConfig {
     pub(crate) open: bool,
     pub(crate) ca_file: Option<PathBuf>,
-    pub(crate) strangers_may_see: Vec<Surface>,
+    pub(crate) anonymous_may_see: Vec<Surface>,
 }
 
 impl ServerConfig {

@@ -89,10 +89,10 @@ impl Sentinel {
         }
         let is_local = self.listen.ip().is_loopback();
         if self.allow_failover && (secure || !is_local) {
-            let why = "any stranger could move a primary: set sentinel.password_file";
+            let why = "any anonymous client could move a primary: set sentinel.password_file";
             return Some(("sentinel.allow_failover", true.to_string(), why));
         }
-        let why = "any stranger could list the instances: set sentinel.password_file, or sentinel.public = true";
+        let why = "any anonymous client could list the instances: set sentinel.password_file, or sentinel.public = true";
         (secure && !is_local && !self.public)
             .then(|| ("sentinel.listen", format!("\"{}\"", self.listen), why))
     }
@@ -127,8 +127,7 @@ impl Dns {
                 "use whole seconds: DNS has no smaller unit",
             ));
         }
-        let why =
-            "any stranger could list the instances: listen on loopback, or set dns.public = true";
+        let why = "any anonymous client could list the instances: listen on loopback, or set dns.public = true";
         (secure && !self.listen.ip().is_loopback() && !self.public)
             .then(|| ("dns.listen", format!("\"{}\"", self.listen), why))
     }
@@ -139,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_get_only_what_the_operator_has_allowed() {
+    fn anonymous_clients_get_only_what_the_operator_has_allowed() {
         for (ip, more, secure, refused) in [
             ("10.0.0.1", "", false, None),
             ("10.0.0.1", "", true, Some("sentinel.listen")),

@@ -119,7 +119,7 @@ impl Sessions {
     /// with a copied state directory, could take a healthy primary down.
     ///
     /// After a restart this server knows no session, and the first process gets the place. In an open cluster,
-    /// that process may be a stranger. In a secure cluster, the process needs the node's key.
+    /// that process may be an anonymous client. In a secure cluster, the process needs the node's key.
     ///
     /// # Errors
     /// [`Full`](NotOpened::Full) or [`Duplicate`](NotOpened::Duplicate).

@@ -7,7 +7,7 @@
 //! - Beyond the limit a new connection gets a temporary slot.
 //! - Agents and other servers have reserved slots. Otherwise a crowd of clients could keep them out. A
 //!   connection gets such a slot through its [`Permit`], once its caller is known.
-//! - At the port for servers every connection begins in a temporary slot. Otherwise strangers could take all slots.
+//! - At the port for servers every connection begins in a temporary slot. Otherwise anonymous clients could take all slots.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -64,8 +64,8 @@ impl Limit {
         }
     }
 
-    /// How many connections of strangers a secure port keeps. They leave most of the reserve free.
-    pub(super) fn strangers() -> usize {
+    /// How many connections of anonymous clients a secure port keeps. They leave most of the reserve free.
+    pub(super) fn anonymous_clients() -> usize {
         let api = Limit::api();
         (api.known / 3).clamp(16, 1_024)
     }
@@ -85,13 +85,13 @@ impl Limit {
             port: "raft",
             most: 0,
             known: servers,
-            // With few temporary slots, strangers could evict a server's connection before that server is identified.
+            // With few temporary slots, anonymous clients could evict a server's connection before that server is identified.
             temporary: servers,
         }
     }
 }
 
-/// Files kept free for the log, the image, the other servers, temporary slots, and strangers at the servers' port.
+/// Files kept free for the log, the image, the other servers, temporary slots, and anonymous clients at the servers' port.
 fn reserve(files: usize) -> usize {
     (files / 4).clamp(128, 1_024).min(files / 2)
 }
@@ -342,17 +342,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_known_caller_stays_and_strangers_that_spoke_do_not() {
+    async fn a_known_caller_stays_and_anonymous_clients_that_spoke_do_not() {
         let mut limiter = limiter(0);
         let (mut server, mut known) = connect(&mut limiter);
         assert!(known.permit.keep());
-        let mut strangers: Vec<_> = (0..=8).map(|_| connect(&mut limiter)).collect();
-        for (client, _) in &mut strangers {
+        let mut anonymous_clients: Vec<_> = (0..=8).map(|_| connect(&mut limiter)).collect();
+        for (client, _) in &mut anonymous_clients {
             client.write_all(b"x").await.expect("written");
         }
-        let (_, stranger) = &mut strangers[8];
-        assert_eq!(stranger.read_u8().await.expect("served"), b'x');
-        stranger.read_u8().await.expect_err("over");
+        let (_, anonymous_client) = &mut anonymous_clients[8];
+        assert_eq!(anonymous_client.read_u8().await.expect("served"), b'x');
+        anonymous_client.read_u8().await.expect_err("over");
         let waits = tokio::time::timeout(Duration::from_secs(3_600), known.read_u8());
         waits.await.expect_err("it is idle, and stays");
         server.write_all(b"y").await.expect("written");

@@ -45,9 +45,14 @@ async fn open(
     api: String,
     reader: StateReader,
 ) -> Result<Arc<Access>, StartError> {
-    let surfaces = config.access.strangers_may_see.clone();
+    let surfaces = config.access.anonymous_may_see.clone();
     let keyring = work::blocking(move || Keyring::open(&config, &api)).await;
     let keyring = keyring.map_err(|why| StartError::Access(why.to_string()))?;
     let keyring = keyring.map_err(|why| StartError::Access(why.to_string()))?;
-    Ok(Access::new(keyring, reader, surfaces, Limit::strangers()))
+    Ok(Access::new(
+        keyring,
+        reader,
+        surfaces,
+        Limit::anonymous_clients(),
+    ))
 }

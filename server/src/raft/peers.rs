@@ -125,7 +125,7 @@ impl Peers {
         let Some(access) = &self.access else {
             return Ok(());
         };
-        let counts = who.map_or(Err(Denied::Stranger), |who| {
+        let counts = who.map_or(Err(Denied::Anonymous), |who| {
             access.is_server(ServerId(id), who)
         });
         counts.map_err(|why| PeerRefusal::Certificate(id, why))?;

@@ -68,7 +68,7 @@ impl RollbackGuard {
     }
 
     /// Checks the position that another server has seen of this one. `asked` says that this server called the
-    /// other at its own address. Otherwise the report cannot stop this server: it could come from a stranger.
+    /// other at its own address. Otherwise the report cannot stop this server: it could come from an anonymous client.
     ///
     /// # Errors
     /// [`PeerRefusal::Outdated`] when this server's directory does not contain that position. With `asked` this

@@ -63,7 +63,7 @@ impl Service {
             .max_encoding_message_size(MESSAGE_MAX)
     }
 
-    /// Checks the caller. Its connection may stay open only after that, because strangers connect to this port too.
+    /// Checks the caller. Its connection may stay open only after that, because anonymous clients connect to this port too.
     fn admit(&self, identity: Option<&pb::Identity>, caller: Caller) -> Result<u64, Status> {
         let from = identity.map_or(0, |identity| identity.from);
         // A caller with a refused certificate may claim any id. So log the refusal under id 0, not the claimed id.

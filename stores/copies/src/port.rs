@@ -86,7 +86,7 @@ pub(crate) async fn listen(
             admit: Box::new(
                 |remote| match remote.presented().is_some_and(|it| it.vouched) {
                     true => Admission::Known,
-                    false => Admission::Stranger,
+                    false => Admission::AnonymousClient,
                 },
             ),
         })))
@@ -196,10 +196,13 @@ impl Port {
     /// Asks the servers about a caller. While none answers, reads go on for the other holders, and for those who were
     /// admitted before.
     async fn admit(&self, remote: &Remote, reads: bool) -> Result<(), Error> {
-        let stranger = || {
+        let anonymous_client = || {
             ErrorKind::Denied.of("this cluster needs a credentials file: use https, with the credentials file as certificate and key")
         };
-        let (caller, front) = (remote.presented().ok_or_else(stranger)?, &self.holder.front);
+        let (caller, front) = (
+            remote.presented().ok_or_else(anonymous_client)?,
+            &self.holder.front,
+        );
         let key = (caller.principal.clone(), caller.key);
         let known = lock(&self.verdicts).get(&key).cloned();
         let refusal = match known {

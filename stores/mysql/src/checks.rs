@@ -40,7 +40,7 @@ pub(crate) struct Checks {
     /// When accounts, tables and events are read, and what only an operator can do about them.
     pub(crate) catalog: Every,
     pub(crate) remarks: Vec<String>,
-    /// The replicas that were registered when the agent last found no stranger, and when that was.
+    /// The replicas that were registered when the agent last found no non-member, and when that was.
     pub(crate) registered: Option<((u64, Answers), Instant)>,
     pub(crate) tls: TlsCheck,
 }
@@ -73,11 +73,11 @@ impl Checks {
             .map(|it| log_filter(&it).map(remark));
     }
 
-    /// Whether the agent must list the connections to find strangers.
+    /// Whether the agent must list the connections to find non-members.
     ///
     /// MariaDB 10.11 can crash when somebody lists the connections while one of them ends. So the agent lists
     /// them only when the registered replicas have changed, and once a second.
-    pub(crate) async fn may_have_strangers(&mut self, lines: &mut Lines, own: &Status) -> bool {
+    pub(crate) async fn may_have_non_members(&mut self, lines: &mut Lines, own: &Status) -> bool {
         if own.dialect == Dialect::MySql {
             return true;
         }

@@ -114,7 +114,7 @@ pub(crate) struct Primary {
 
 /// A connection that reads the binary log, and must not.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Stranger {
+pub(crate) struct NonMember {
     pub(crate) id: u64,
     pub(crate) name: String,
 }
@@ -171,7 +171,7 @@ pub(crate) struct Facts {
     /// The statements that repair the agent's accounts, and install the plug-in for copies.
     pub(crate) setup: Vec<Statement>,
     /// Read before `own`, so that its position covers all that a detached replica has acknowledged.
-    pub(crate) strangers: Vec<Stranger>,
+    pub(crate) non_members: Vec<NonMember>,
     /// The schemas that not every server has. Read only while the data have no epoch.
     pub(crate) schemas: Option<Vec<String>>,
     pub(crate) events: Events,

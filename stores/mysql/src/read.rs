@@ -15,7 +15,7 @@ use super::comparison::compare;
 use super::connection::{Statement, rows};
 use super::dialect::Dialect;
 use super::errant::ErrantTransactions;
-use super::facts::{Doubt, Facts, Primary, Source, Stranger, Terms, Upkeep};
+use super::facts::{Doubt, Facts, NonMember, Primary, Source, Terms, Upkeep};
 use super::gtid::Gtids;
 use super::lines::On;
 use super::plan::{COPY, REWIND};
@@ -95,7 +95,7 @@ impl Mysql {
             source: self.earlier.source.clone(),
             primary: None,
             setup: Vec::new(),
-            strangers: Vec::new(),
+            non_members: Vec::new(),
             schemas: None,
             events: Events::default(),
             lost_position: None,
@@ -189,11 +189,11 @@ impl Mysql {
         let dialect = self.lines.dialect().await;
         let dialect =
             dialect.map_err(|trouble| self.lines.about("the query for its version", trouble))?;
-        let (mut setup, mut strangers) = (Vec::new(), Vec::new());
+        let (mut setup, mut non_members) = (Vec::new(), Vec::new());
         if let StoreGoal::Members(members) = goal {
             self.members = Some(members.values().cloned().collect());
             setup = self.read_setup(dialect, false).await?;
-            strangers = self.read_strangers(dialect).await?;
+            non_members = self.read_non_members(dialect).await?;
         } else if matches!(goal, StoreGoal::Primary { .. }) && !self.checks.is_set_up {
             setup = self.read_setup(dialect, false).await?;
         }
@@ -201,7 +201,7 @@ impl Mysql {
         let own = own.map_err(|trouble| self.lines.about("the query for its state", trouble))??;
         let mut facts = Facts {
             setup,
-            strangers,
+            non_members,
             ..self.facts(own)
         };
         if matches!(goal, StoreGoal::Primary { .. } | StoreGoal::Replica { .. })
@@ -418,11 +418,11 @@ impl Mysql {
     /// The connections of replicas that are no members. None of them while the members are unknown.
     ///
     /// A reader that acknowledges would let commits succeed that no member has. So if more connections acknowledge
-    /// than members are attached, readers count as strangers too.
-    pub(crate) async fn read_strangers(
+    /// than members are attached, readers count as non-members too.
+    pub(crate) async fn read_non_members(
         &mut self,
         dialect: Dialect,
-    ) -> Result<Vec<Stranger>, DriverError> {
+    ) -> Result<Vec<NonMember>, DriverError> {
         let Some(members) = self.member_accounts() else {
             return Ok(Vec::new());
         };
@@ -441,15 +441,15 @@ impl Mysql {
                 .map_err(|trouble| self.lines.about("the query for its state", trouble))??;
             may_read = usize::try_from(status.semi.clients).is_ok_and(|it| it <= own.len());
         }
-        let strangers = others
+        let non_members = others
             .into_iter()
             .filter(|it| !(may_read && is_reader(it.text("user"))));
-        let stranger = |it: &super::connection::Row| {
-            Some(Stranger {
+        let non_member = |it: &super::connection::Row| {
+            Some(NonMember {
                 id: it.number("id")?,
                 name: format!("{} of {}", it.text("user"), it.text("host")),
             })
         };
-        Ok(strangers.filter_map(stranger).collect())
+        Ok(non_members.filter_map(non_member).collect())
     }
 }

@@ -192,14 +192,14 @@ impl Mysql {
         }
         if !own.read_only
             && self.members.is_some()
-            && self.checks.may_have_strangers(lines, own).await
+            && self.checks.may_have_non_members(lines, own).await
         {
-            let strangers = self.read_strangers(own.dialect).await;
+            let non_members = self.read_non_members(own.dialect).await;
             // The next observation lists them again.
             self.checks
                 .registered
-                .take_if(|_| !strangers.as_ref().is_ok_and(Vec::is_empty));
-            facts.strangers = strangers.unwrap_or_default();
+                .take_if(|_| !non_members.as_ref().is_ok_and(Vec::is_empty));
+            facts.non_members = non_members.unwrap_or_default();
         }
     }
 

@@ -59,7 +59,7 @@ pub(crate) struct Admission {
     /// The connections to close.
     pub(crate) kill: Vec<u64>,
     /// The names of the attached replicas that are no members.
-    pub(crate) strangers: BTreeSet<String>,
+    pub(crate) non_members: BTreeSet<String>,
 }
 
 impl Admission {
@@ -68,7 +68,7 @@ impl Admission {
         self.missing.is_empty()
             && self.stale.is_empty()
             && self.kill.is_empty()
-            && self.strangers.is_empty()
+            && self.non_members.is_empty()
     }
 }
 
@@ -88,7 +88,7 @@ impl Attachments {
             .iter()
             .filter(|it| !is_permitted(it, &self.members));
         let mut it = Admission {
-            strangers: foreign
+            non_members: foreign
                 .map(|it| format!("{}:{}", it.host, it.port))
                 .collect(),
             ..Admission::default()
@@ -100,7 +100,7 @@ impl Attachments {
                     shared_user == Some(&connection.user) || connection.id <= adopted_up_to;
                 if !is_trusted && !it.kill.contains(&connection.id) {
                     it.kill.push(connection.id);
-                    it.strangers
+                    it.non_members
                         .insert(format!("a replica of user {}", connection.user));
                 }
             }
@@ -122,14 +122,14 @@ impl Attachments {
             .cloned()
             .collect();
         let addresses: Members = self.attached.iter().map(Attached::address).collect();
-        let has_members_alone = it.strangers.is_empty()
+        let has_members_alone = it.non_members.is_empty()
             && it.stale.is_empty()
             && addresses.len() == self.connections.len();
         for connection in &self.connections {
             let is_adopted = has_members_alone && connection.id <= adopted_up_to;
             if !is_adopted && !it.accounts.contains(&connection.user) {
                 it.kill.push(connection.id);
-                it.strangers
+                it.non_members
                     .insert(match connection.user.starts_with(PREFIX) {
                         true => replica_of(&connection.user).to_owned(),
                         false => format!("a replica of user {}", connection.user),
@@ -171,16 +171,16 @@ pub(crate) fn clients(list: &str) -> Vec<Client> {
 /// mistake reconnects.
 fn whom_to_kill(attached: &[Attached], connections: &[Client], permits: &Members) -> Vec<u64> {
     let mut ids = BTreeSet::new();
-    for (index, stranger) in attached.iter().enumerate() {
-        if is_permitted(stranger, permits) {
+    for (index, non_member) in attached.iter().enumerate() {
+        if is_permitted(non_member, permits) {
             continue;
         }
         let alone = attached
             .iter()
-            .all(|it| it.host != stranger.host || !is_permitted(it, permits));
+            .all(|it| it.host != non_member.host || !is_permitted(it, permits));
         let by_host = connections
             .iter()
-            .filter(|it| alone && it.host == stranger.host);
+            .filter(|it| alone && it.host == non_member.host);
         let before = ids.len();
         ids.extend(by_host.map(|connection| connection.id));
         if ids.len() == before
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_is_found_by_its_host_or_by_connection_order() {
+    fn a_non_member_is_found_by_its_host_or_by_connection_order() {
         let list = "id=9 addr=10.0.0.3:4 laddr=x name= cmd=replconf\nid=7 addr=10.0.0.2:5 name=\n";
         let found = clients(list);
         let permits = BTreeSet::from([("10.0.0.2".to_owned(), 6379)]);

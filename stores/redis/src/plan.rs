@@ -116,9 +116,9 @@ fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
     if attempt.taken.len() < ADMISSIONS_MAX {
         return Next::Step(Step::Admit(admission));
     }
-    let strangers = Vec::from_iter(admission.strangers).join(", ");
+    let non_members = Vec::from_iter(admission.non_members).join(", ");
     Next::NotYet(format!(
-        "detaching {strangers}: it reconnects each time, because it does not log in with its own account"
+        "detaching {non_members}: it reconnects each time, because it does not log in with its own account"
     ))
 }
 
@@ -348,11 +348,11 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
             .missing
             .iter()
             .map(|it| format!("the account of the replica {it} was missing: recreated"));
-        let strangers = admission
-            .strangers
+        let non_members = admission
+            .non_members
             .iter()
             .map(|it| format!("detached {it}: it is not a member"));
-        let told: Vec<String> = missing.chain(strangers).collect();
+        let told: Vec<String> = missing.chain(non_members).collect();
         repairs.push(
             Repair::new(
                 "replicas that are not members may acknowledge",

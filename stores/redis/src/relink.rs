@@ -117,8 +117,8 @@ impl Loan {
 
     /// Makes a replica that an operator has attached announce its endpoint. Returns whether it had announced another.
     ///
-    /// Otherwise the primary takes it for a stranger, which reconnects at once after each detach. And its own agent gets
-    /// no role before the primary is rid of strangers.
+    /// Otherwise the primary takes it for a non-member, which reconnects at once after each detach. And its own agent gets
+    /// no role before the primary is rid of non-members.
     async fn announce(&mut self) -> Result<bool, DriverError> {
         let (host, port) = host_and_port(&self.replica.connector.endpoint);
         let wanted = [

@@ -122,7 +122,7 @@ async fn nobody_can_log_in_as_a_replica() {
 /// A copy of a replica, started somewhere with the same configuration, says that it is that replica.
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn a_stranger_under_the_address_of_a_member_is_detached() {
+async fn a_non_member_under_the_address_of_a_member_is_detached() {
     let Group {
         servers,
         mut drivers,
@@ -138,7 +138,7 @@ async fn a_stranger_under_the_address_of_a_member_is_detached() {
         assert!(client.ask(words).is("OK"));
     }
     let said = |seen: &Observation| seen.note.as_str().contains("it is not a member");
-    see(&mut *drivers[0], "the stranger", said).await;
+    see(&mut *drivers[0], "the non-member", said).await;
     see_linked(&mut *drivers[1]).await;
 }
 
@@ -202,13 +202,13 @@ async fn a_second_agent_leaves_a_managed_instance_alone() {
     let mut owner = driver(&server, PLAIN);
     lead(owner.as_mut(), 1, &[]).await;
     owner.observe().await;
-    let mut stranger = driver(
+    let mut non_member = driver(
         &other,
         &format!("{PLAIN}\nendpoint = '{}'", server.endpoint()),
     );
-    let seen = stranger.observe().await;
+    let seen = non_member.observe().await;
     assert!(seen.note.as_str().contains("another agent"), "{seen:?}");
-    assert!(stranger.act(following(1, &other)).await.is_err());
+    assert!(non_member.act(following(1, &other)).await.is_err());
     assert_eq!(owner.observe().await.role, Observed::Writable);
 }
 

@@ -77,10 +77,10 @@ async fn a_former_member_is_kept_out_and_acknowledges_nothing() {
 }
 
 /// Attaches an unknown replica by hand, and returns the observation that reports it.
-async fn a_stranger_comes(
+async fn a_non_member_comes(
     drivers: &mut [Box<dyn Driver>],
     servers: &[Server],
-    stranger: &Server,
+    non_member: &Server,
 ) -> Observation {
     let permitted = drivers[0].act(permission(servers)).await;
     assert!(
@@ -89,15 +89,15 @@ async fn a_stranger_comes(
     );
     let port = servers[0].port.to_string();
     assert!(
-        stranger
+        non_member
             .client()
             .ask(&["REPLICAOF", "127.0.0.1", &port])
             .is("OK")
     );
     let said = |seen: &Observation| seen.note.as_str().contains("it is not a member");
-    let seen = see(&mut *drivers[0], "the stranger", said).await;
+    let seen = see(&mut *drivers[0], "the non-member", said).await;
     let until = Instant::now() + BOUND;
-    while lost(&servers[0], stranger) == 0 {
+    while lost(&servers[0], non_member) == 0 {
         assert!(Instant::now() < until, "{}", servers[0].log());
         drivers[0].observe().await;
     }
@@ -114,15 +114,15 @@ async fn an_unknown_replica_is_detached_each_time_it_is_seen() {
         servers,
         mut drivers,
     } = Group::start(2, PLAIN).await;
-    let stranger = Server::start();
-    let seen = a_stranger_comes(&mut drivers, &servers, &stranger).await;
-    let port = stranger.port.to_string();
+    let non_member = Server::start();
+    let seen = a_non_member_comes(&mut drivers, &servers, &non_member).await;
+    let port = non_member.port.to_string();
     assert!(seen.note.as_str().contains(&port), "{seen:?}");
 }
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn with_a_shared_login_strangers_are_recognised_by_address() {
+async fn with_a_shared_login_non_members_are_recognised_by_address() {
     let shared = format!("{PLAIN}\nreplication_username = 'all'\nreplication_password = 'x'");
     let servers: Vec<Server> = (0..2).map(|_| Server::start()).collect();
     for server in &servers {
@@ -142,8 +142,8 @@ async fn with_a_shared_login_strangers_are_recognised_by_address() {
         servers,
         mut drivers,
     } = Group::of(servers, &shared).await;
-    let stranger = Server::start();
-    a_stranger_comes(&mut drivers, &servers, &stranger).await;
+    let non_member = Server::start();
+    a_non_member_comes(&mut drivers, &servers, &non_member).await;
 }
 
 #[tokio::test]

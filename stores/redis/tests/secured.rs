@@ -203,9 +203,9 @@ async fn everything_goes_over_tls_the_tail_too() {
 #[ignore = "needs redis-server"]
 async fn a_certificate_from_another_ca_is_refused() {
     let (server, at) = secured(&ca());
-    let stranger = tempfile::tempdir().unwrap();
-    write_certificate(stranger.path(), &ca());
-    let mut driver = driver_of(&server, &at, &files(stranger.path()));
+    let non_member = tempfile::tempdir().unwrap();
+    write_certificate(non_member.path(), &ca());
+    let mut driver = driver_of(&server, &at, &files(non_member.path()));
     let seen = driver.observe().await;
     assert_eq!(
         (seen.role, seen.health),

@@ -87,7 +87,7 @@ impl Layout {
                 let file = dir.join("ca.pem");
                 tenure_server::new_ca(&file).map_err(Error::file("write", &file))?;
                 let public = options.public;
-                format!("access.ca_file = {file:?}\naccess.strangers_may_see = {public:?}\n")
+                format!("access.ca_file = {file:?}\naccess.anonymous_may_see = {public:?}\n")
             }
         };
         Ok(Self {

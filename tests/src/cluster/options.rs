@@ -85,7 +85,7 @@ pub struct Options {
     pub hosts: Vec<Host>,
     /// Whether callers need an identity.
     pub access: Access,
-    /// The value of `access.strangers_may_see`, such as `["metrics"]`.
+    /// The value of `access.anonymous_may_see`, such as `["metrics"]`.
     pub public: &'static [&'static str],
     /// The leases and timeouts.
     pub timing: Timing,

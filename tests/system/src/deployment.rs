@@ -211,7 +211,7 @@ impl Deployment {
             self.check_promoted(node, *epoch);
         }
         if matches!(action, Action::Permit { .. } | Action::Fence { .. }) {
-            self.detach_strangers(node);
+            self.detach_anonymous_clients(node);
         }
         Ok(done)
     }
@@ -254,7 +254,7 @@ impl Deployment {
         self.broken.get_or_insert(what);
     }
 
-    fn detach_strangers(&mut self, primary: usize) {
+    fn detach_anonymous_clients(&mut self, primary: usize) {
         let Some(permits) = self.stores[primary].permits.clone() else {
             return;
         };

@@ -326,7 +326,7 @@ fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), 
             .filter(serves),
     );
     match heard < view.policy.replicas.min(attached) {
-        true => Err(Hold::FirstHasStrangers {
+        true => Err(Hold::FirstHasNonMembers {
             node,
             attached,
             heard,

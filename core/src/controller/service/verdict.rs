@@ -82,7 +82,7 @@ fn exited(
     let (service, node) = (view.name.clone(), view.ctx.name_of(known.member.node));
     let evidence = match status.presence {
         Presence::Exited if status.report.health == Health::Failing => {
-            // A new agent process may be a stranger that got in while the node's own agent was silent. So
+            // A new agent process may be a non-member that got in while the node's own agent was silent. So
             // the leader believes the linked replicas instead, for the length of the agent's grace.
             let replicas = view.names(view.others().filter(|it| view.is_linked(*it)));
             if known.is_new(view.ctx) && !replicas.is_empty() {

@@ -164,7 +164,7 @@ pub const FAULTS: &[FaultKind] = &[
         world.join_again(node);
         world.impersonate(node, server);
     }),
-    (4, "stranger asks for pledges", |world, node, _| {
+    (4, "non-member asks for pledges", |world, node, _| {
         world.ask_for_pledges(node);
     }),
     (3, "account lost", |world, node, _| world.bar(node)),

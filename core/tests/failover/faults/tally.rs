@@ -60,7 +60,7 @@ pub const SOMETIMES: &[&str] = &[
     "second agent refused",
     "second agent relayed",
     "second agent may not join",
-    "stranger asks for pledges",
+    "non-member asks for pledges",
     "account lost",
     "data rolled back",
     "prober served",

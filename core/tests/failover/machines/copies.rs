@@ -51,11 +51,11 @@ fn a_lost_node_is_repaired_after_its_grace_and_only_exact_copies_count() {
     assert_eq!((order.kind, order.version), (OrderKind::Fetch, 1));
     assert_eq!(order.checksum, sum(1));
     // The leader ignores reports with other data, another version, or no matching order.
-    let stranger = OrderReport {
+    let non_member = OrderReport {
         item: item(999),
         ..report(&order, held(1, 1))
     };
-    bench.beat(node, Presence::Running, vec![stranger]);
+    bench.beat(node, Presence::Running, vec![non_member]);
     bench.beat(node, Presence::Running, vec![report(&order, held(1, 2))]);
     bench.pass(100, &[]);
     assert_eq!(bench.lacking(), lacking);

@@ -216,14 +216,14 @@ fn a_pledge_is_kept_for_longer_than_it_was_asked_for() {
     assert!(waited >= Millis(1_012), "{waited}");
 }
 
-/// Otherwise a stranger could block every failover with two small messages.
+/// Otherwise a non-member could block every failover with two small messages.
 #[test]
 fn an_agent_pledges_only_to_the_primary_of_the_latest_directive() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     let (action, _) = one(&bench.granted(answers, replica(4)));
     bench.acted(action, Ok(ActionResult::Follows(None)));
-    let stranger = Member {
+    let non_member = Member {
         node: NodeId(999),
         incarnation: Incarnation(1),
     };
@@ -233,11 +233,11 @@ fn an_agent_pledges_only_to_the_primary_of_the_latest_directive() {
     };
     let lease = Millis(1_000);
     for (epoch, leaseholder, lasting) in [
-        (4, stranger, lease),
+        (4, non_member, lease),
         (4, earlier_life, lease),
         (3, other(), lease),
         (5, other(), lease),
-        (1_004, stranger, Millis(60_000)),
+        (1_004, non_member, Millis(60_000)),
         (4, other(), Millis(1_001)),
     ] {
         let pledged = bench.pledges_for(epoch, leaseholder, lasting);
@@ -255,11 +255,11 @@ fn a_restarted_agent_pledges_to_the_saved_primary() {
     bench.granted(answers, standby(1));
     let mut next = Bench::with(Some(bench.kept()));
     assert!(next.pledges(1), "the servers may be gone");
-    let stranger = Member {
+    let non_member = Member {
         node: NodeId(999),
         ..other()
     };
-    assert!(!next.pledges_for(1, stranger, Millis(1_000)));
+    assert!(!next.pledges_for(1, non_member, Millis(1_000)));
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn hearing(bench: &Bench, node: u64) -> Hearing {
         .expect("the node was heard")
 }
 
-/// Otherwise one message of a stranger would replace a healthy primary.
+/// Otherwise one message of a non-member would replace a healthy primary.
 #[test]
 fn a_second_process_is_not_believed_while_the_first_is_heard() {
     let mut bench = heard();
@@ -240,7 +240,7 @@ fn short_stalls_of_the_leader_are_subtracted_from_a_silence() {
     assert!(listened >= 1_000, "after {listened} ms");
 }
 
-/// A stranger gets in while the agent is silent, and reports an exit. But the replicas are still
+/// A non-member gets in while the agent is silent, and reports an exit. But the replicas are still
 /// linked to the primary.
 #[test]
 fn a_new_session_is_not_believed_against_the_replicas() {

@@ -345,7 +345,7 @@ impl World {
             self.check_bound(node, service);
         }
         if matches!(what, Action::Permit { .. } | Action::Fence { .. }) {
-            self.detach_strangers(node, service);
+            self.detach_non_members(node, service);
         }
         answered
     }
@@ -386,7 +386,7 @@ impl World {
     }
 
     /// Detaches the replicas that are not permitted, so that they stop acknowledging.
-    fn detach_strangers(&mut self, primary: u64, service: usize) {
+    fn detach_non_members(&mut self, primary: u64, service: usize) {
         let Some(store) = &mut self.node_mut(primary).stores[service] else {
             return;
         };

@@ -10,12 +10,12 @@ mod items;
 mod log;
 mod network;
 mod nodes;
+mod non_members;
 mod prober;
 mod queue;
 mod restores;
 mod servers;
 mod setup;
-mod strangers;
 mod told;
 mod watching;
 

@@ -91,7 +91,7 @@ impl World {
     }
 
     pub fn start_agent(&mut self, node: u64) {
-        // Agents get even session numbers. Strangers get odd numbers.
+        // Agents get even session numbers. Non-members get odd numbers.
         self.session += 2;
         let session = self.session;
         let with_store =

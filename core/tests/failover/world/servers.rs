@@ -1,6 +1,6 @@
 //! Servers: this module delivers each controller's inputs and carries out its outputs.
 
-use super::{Event, Place, World, elections::Voter, strangers::Seat};
+use super::{Event, Place, World, elections::Voter, non_members::Seat};
 use std::{collections::BTreeMap, rc::Rc};
 use tenure_core::decision::Notice;
 use tenure_core::{

@@ -32,7 +32,7 @@ fn file() -> CredentialsFile {
     }
 }
 
-/// Every stranger can get a server's certificate from a handshake.
+/// Every anonymous client can get a server's certificate from a handshake.
 #[tokio::test]
 async fn a_certificate_is_worth_nothing_without_its_key() {
     let real = file();
@@ -91,7 +91,7 @@ fn a_flood_pushes_out_only_its_own_connections() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_port_reads_few_bytes_of_a_stranger_until_it_is_welcomed() {
+async fn a_port_reads_few_bytes_of_a_anonymous_client_until_it_is_welcomed() {
     let (connections, second) = (Connections::new(4, 2), std::time::Duration::from_secs(1));
     for stays in [true, false] {
         let (here, mut there) = duplex(1 << 10);

@@ -37,7 +37,7 @@ impl Service {
         );
         let refuse = |why| refusal::denied(&self.consensus, from, Subject::Invite, "to join", why);
         let reader = self.consensus.reader();
-        // A stranger without a valid invite must not cause an entry in the log.
+        // An anonymous client without a valid invite must not cause an entry in the log.
         let inviter = reader
             .read(|state| inviter(state, &invite, &key))
             .map_err(refuse)?;

@@ -6,7 +6,7 @@ use crate::config::Surface;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Rule {
-    /// Any caller, including strangers.
+    /// Any caller, including anonymous clients.
     Everybody,
     /// Any valid key. The handler checks the rights, which depend on the request.
     Identity,

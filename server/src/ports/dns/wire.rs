@@ -46,7 +46,7 @@ pub(super) fn reply(
 }
 
 /// Whether the message has one question without a pointer, and nothing else but EDNS.
-/// A loop or a panic in a parser would stop the server. So strangers reach only this small part of the library.
+/// A loop or a panic in a parser would stop the server. So anonymous clients reach only this small part of the library.
 fn is_plain(header: &[u8; HEADER_BYTES], mut body: &[u8]) -> bool {
     while let [length @ 1..64, rest @ ..] = body {
         body = rest.get(usize::from(*length)..).unwrap_or_default();

@@ -160,7 +160,7 @@ impl Session {
                 let what = "the Sentinel port, with a wrong password";
                 access
                     .audit
-                    .refused(self.from, &Subject::Caller, what, &Denied::Stranger);
+                    .refused(self.from, &Subject::Caller, what, &Denied::Anonymous);
             }
             tokio::time::sleep(WRONG_PASSWORD_PAUSE).await;
             return Err(WRONG_PASSWORD.into());

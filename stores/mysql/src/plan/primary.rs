@@ -124,22 +124,22 @@ pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next
     }
     if let Some(office) = facts.notes.office().filter(|it| it.is_adopting) {
         let has_gap = own.semi.gap(office.acks).is_some();
-        if own.pause().is_none() && (has_gap || !facts.strangers.is_empty()) {
+        if own.pause().is_none() && (has_gap || !facts.non_members.is_empty()) {
             return Next::Step(Step::Pause(ADOPTION_PAUSE));
         }
         if has_gap {
             return Next::Step(Step::WaitForReplicas(office));
         }
     }
-    if facts.strangers.is_empty() {
+    if facts.non_members.is_empty() {
         return Next::Reached(ActionResult::Permits(facts.position()));
     }
     if attempt.count(|it| matches!(it, Step::EndConnections(_))) < DETACHES_MAX {
         return Next::Step(Step::EndConnections(
-            facts.strangers.iter().map(|it| it.id).collect(),
+            facts.non_members.iter().map(|it| it.id).collect(),
         ));
     }
-    let names = Vec::from_iter(facts.strangers.iter().map(|it| it.name.as_str())).join(", ");
+    let names = Vec::from_iter(facts.non_members.iter().map(|it| it.name.as_str())).join(", ");
     Next::NotYet(format!(
         "detaching {names}: it is still attached, or reconnects each time by another account"
     ))

@@ -37,10 +37,10 @@ fn run(what: &str, text: impl Into<String>) -> Repair<Step> {
     )
 }
 
-/// One sentence for each stranger. An adoption detaches the operator's own replicas, which is no news.
+/// One sentence for each non-member. An adoption detaches the operator's own replicas, which is no news.
 pub(crate) fn detached(facts: &Facts) -> Vec<String> {
     let is_adopting = facts.notes.office().is_some_and(|it| it.is_adopting);
-    let names = facts.strangers.iter().map(|it| it.name.as_str());
+    let names = facts.non_members.iter().map(|it| it.name.as_str());
     let names = names.filter(|it| !is_adopting && !it.starts_with(accounts::REPLICA_PREFIX));
     // The port would make a new sentence of each reconnection.
     let names = names.map(|it| it.rsplit_once(':').map_or(it, |it| it.0));
@@ -65,8 +65,8 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
     if let Some(office) = office {
         repairs.extend(of_the_wait(facts, office).into_iter().map(Repair::of_fence));
     }
-    if !facts.strangers.is_empty() {
-        let step = Step::EndConnections(facts.strangers.iter().map(|it| it.id).collect());
+    if !facts.non_members.is_empty() {
+        let step = Step::EndConnections(facts.non_members.iter().map(|it| it.id).collect());
         repairs.push(
             Repair::new("replicas that are not members may acknowledge", step)
                 .of_fence()
@@ -97,7 +97,7 @@ fn of_the_wait(facts: &Facts, office: Office) -> Vec<Repair<Step>> {
         (Some(_), true) => vec![Step::PauseAndWait(ADOPTION_PAUSE, office)],
         // The operator's replicas may reconnect and acknowledge, but they are about to be detached again.
         (None, true)
-            if own.semi.clients <= facts.strangers.len() as u64 && own.pause().is_some() =>
+            if own.semi.clients <= facts.non_members.len() as u64 && own.pause().is_some() =>
         {
             Vec::new()
         }

@@ -8,7 +8,7 @@ use super::*;
 use crate::connection::Row;
 use crate::dialect::Dialect;
 use crate::errant::ErrantTransactions;
-use crate::facts::{Doubt, Notes, Primary, Role, Source, Stranger, Terms};
+use crate::facts::{Doubt, NonMember, Notes, Primary, Role, Source, Terms};
 use crate::lineage::Lineage;
 use crate::semisync::SemiSync;
 use crate::status::{Replica, Replication, Status};
@@ -118,7 +118,7 @@ fn replica() -> Facts {
             has_twin: false,
         })),
         setup: Vec::new(),
-        strangers: Vec::new(),
+        non_members: Vec::new(),
         schemas: None,
         events: Default::default(),
         lost_position: None,
@@ -316,8 +316,8 @@ fn towards_a_primary() {
 
 #[test]
 fn towards_the_other_goals() {
-    fn stranger(facts: &mut Facts) {
-        facts.strangers.push(Stranger {
+    fn non_member(facts: &mut Facts) {
+        facts.non_members.push(NonMember {
             id: 7,
             name: "x".to_owned(),
         });
@@ -328,7 +328,7 @@ fn towards_the_other_goals() {
         &members,
         &[
             ("alone", |_| (), "Reached(Permits"),
-            ("a stranger", stranger, "EndConnections([7])"),
+            ("a non-member", non_member, "EndConnections([7])"),
         ],
     );
     check(replica, &members, &[("a replica", |_| (), "Held")]);
@@ -388,7 +388,7 @@ fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
         is_adopting: true,
         ..OFFICE
     }));
-    facts.strangers.push(Stranger {
+    facts.non_members.push(NonMember {
         id: 7,
         name: "x".to_owned(),
     });
@@ -401,7 +401,7 @@ fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
     facts.own.values = Row::of(&[("pause", "8")]);
     let resumes = |facts: &Facts| repairs(facts).iter().any(|it| it.step == Step::Resume);
     assert!(!resumes(&facts));
-    facts.strangers.clear();
+    facts.non_members.clear();
     assert!(resumes(&facts));
 }
 

@@ -19,7 +19,7 @@ fn file(text: &str) -> NamedTempFile {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_learns_nothing_without_the_current_password() {
+async fn a_anonymous_client_learns_nothing_without_the_current_password() {
     let passwords = file("old\n\nnew\n");
     let rig = Rig::start(
         Options::servers(1),
@@ -104,13 +104,13 @@ fn send_garbage(rig: &Rig) {
         &endless,
     ];
     for garbage in all {
-        let mut stranger = Raw::open(rig.sentinels[0]);
-        stranger.send(garbage);
+        let mut anonymous_client = Raw::open(rig.sentinels[0]);
+        anonymous_client.send(garbage);
         assert!(
-            stranger.reply().starts_with("-ERR Protocol error"),
+            anonymous_client.reply().starts_with("-ERR Protocol error"),
             "{garbage:?}"
         );
-        assert_eq!(stranger.reply(), "");
+        assert_eq!(anonymous_client.reply(), "");
     }
     let channels: Vec<String> = (0..65).map(|it| it.to_string()).collect();
     let refused = Raw::open(rig.sentinels[0]).ask(&format!("SUBSCRIBE {}", channels.join(" ")));
@@ -122,7 +122,7 @@ fn send_garbage(rig: &Rig) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn five_thousand_subscribers_hear_a_switch_while_strangers_misbehave() {
+async fn five_thousand_subscribers_hear_a_switch_while_anonymous_clients_misbehave() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     assert!(
         maximum.is_none_or(|it| it >= 17_000),

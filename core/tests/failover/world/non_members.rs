@@ -1,4 +1,4 @@
-//! Strangers: second agents under a known name, and forged messages.
+//! Non-members: second agents under a known name, and forged messages.
 
 use super::{Event, World};
 use std::rc::Rc;
@@ -18,7 +18,7 @@ pub struct Seat {
     heard_at: Moment,
 }
 
-/// Whether a session is a stranger's. Agents have even numbers.
+/// Whether a session is a non-member's. Agents have even numbers.
 fn is_strange(session: u64) -> bool {
     session % 2 == 1
 }
@@ -131,8 +131,8 @@ impl World {
 
     /// Whether a heartbeat reaches the leader's controller.
     ///
-    /// While the node's own agent is silent, the controller would believe a stranger. Only certificates prevent
-    /// that. So a stranger's heartbeat arrives only while the leader hears the agent, or for an earlier
+    /// While the node's own agent is silent, the controller would believe a non-member. Only certificates prevent
+    /// that. So a non-member's heartbeat arrives only while the leader hears the agent, or for an earlier
     /// incarnation.
     pub(super) fn is_told(&mut self, leader: u64, via: u64, member: Member, session: u64) -> bool {
         if !is_strange(session) {
@@ -154,7 +154,7 @@ impl World {
         is_heard
     }
 
-    /// Checks that a leader answers no stranger, and records the session of each grant.
+    /// Checks that a leader answers no non-member, and records the session of each grant.
     pub(super) fn check_granted(&mut self, leader: u64, grant: &Grant) {
         let (member, session) = (grant.member, grant.session);
         if is_strange(session) {
@@ -233,7 +233,7 @@ impl World {
         }
     }
 
-    /// A stranger asks every agent for a pledge, in an invented name or in that of a node.
+    /// A non-member asks every agent for a pledge, in an invented name or in that of a node.
     pub fn ask_for_pledges(&mut self, node: u64) {
         let invented = self.dice.percent(60);
         let leaseholder = if invented {

@@ -1,4 +1,4 @@
-//! Strangers on the Raft port of an open cluster. A secure one ends their handshake, which `tests/access` checks.
+//! Anonymous clients on the Raft port of an open cluster. A secure one ends their handshake, which `tests/access` checks.
 
 use futures::stream;
 use tenure_core::Record;
@@ -39,7 +39,7 @@ async fn link(client: &mut RaftClient<Channel>, identity: Option<pb::Identity>) 
     client
         .link(stream::iter([first]))
         .await
-        .expect_err("a stranger is not let in")
+        .expect_err("an anonymous client is not let in")
 }
 
 /// Starts a cluster, and waits until every server is bound to its data directory.
@@ -115,7 +115,7 @@ async fn a_caller_that_is_not_a_server_of_the_cluster_is_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn snapshots_of_strangers_are_refused() {
+async fn snapshots_of_anonymous_clients_are_refused() {
     let mut cluster = start(Options::default()).await;
     let before = cluster
         .wait_for_equal_digests()
@@ -176,7 +176,7 @@ async fn snapshots_of_strangers_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_flood_of_strangers_does_not_stop_the_cluster() {
+async fn a_flood_of_anonymous_clients_does_not_stop_the_cluster() {
     let mut cluster = start(Options::default().production_timing()).await;
     let leader = cluster.wait_for_leader().await.expect("a leader");
     let mut held = vec![];
