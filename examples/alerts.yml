@@ -69,8 +69,8 @@ groups:
           summary: The disk of {{ $labels.subject }} needs care ({{ $labels.code }}).
           description: See `tenure status`.
 
-      - alert: TenureServiceHeld
-        expr: max by (cluster, service, reason) (tenure_service_held{reason!~"watching|no_primary"}) == 1
+      - alert: TenureServiceBlocked
+        expr: max by (cluster, service, reason) (tenure_service_blocked{reason!~"watching|no_primary"}) == 1
         for: 30s
         labels: { severity: critical }
         annotations:

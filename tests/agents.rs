@@ -125,9 +125,9 @@ async fn every_server_shows_the_receipts_and_the_history_names_who_asked() {
     assert!(is_named, "{history:?}");
 
     // The primary has no replica yet.
-    let refused = deployment.switchover(None).await.expect_err("held");
+    let refused = deployment.switchover(None).await.expect_err("blocked");
     assert!(
-        refused.held().is_some_and(|it| it.code.is_some()),
+        refused.blocked().is_some_and(|it| it.code.is_some()),
         "{refused}"
     );
     let (_, forecasts) = admin.what_if_lost(&node(1)).await.expect("a forecast");

@@ -211,10 +211,10 @@ async fn a_topology_file_is_compared_and_applied() {
     text(&dev, 0, &["cluster", "plan", path]);
 
     std::fs::write(&file, &example).unwrap();
-    let held = text(&dev, 1, &["cluster", "plan", path]);
+    let blocked = text(&dev, 1, &["cluster", "plan", path]);
     assert!(
-        held.starts_with("held: node db-4: not in the topology"),
-        "{held}"
+        blocked.starts_with("blocked: node db-4: not in the topology"),
+        "{blocked}"
     );
     let (code, plan) = json(&dev.ask(&["cluster", "apply", path, "--remove", "--yes", "--json"]));
     assert_eq!(

@@ -75,7 +75,7 @@ async fn carry_out(copy_driver: Arc<dyn CopyDriver>, order: Order) {
         } => return,
     };
     match done {
-        Ok(Some(held)) => order.stored(held),
+        Ok(Some(stored)) => order.stored(stored),
         Ok(None) => order.missing(),
         Err(why) => order.failed(why),
     }

@@ -118,13 +118,13 @@ async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
             endpoint: endpoint(),
         }),
     };
-    let held = StoredCopy {
+    let stored = StoredCopy {
         version: 7,
         checksum: Some(checksum),
         size: 5,
     };
     let fetched = copy_driver.carry_out(order(OrderKind::Fetch)).await;
-    assert_eq!(fetched, Ok(Some(held)));
+    assert_eq!(fetched, Ok(Some(stored)));
     let facts = "fetch\nTENURE_CHECKSUM=ab01\nTENURE_ENDPOINT=10.0.0.1:7000\nTENURE_FROM=10.0.0.2:7000\n\
                  TENURE_ITEM=a b/c\nTENURE_SERVICE=store\nTENURE_SIZE=9\nTENURE_VERSION=7\n";
     assert_eq!(store.told("fetch"), facts);

@@ -198,7 +198,7 @@ impl<S: Measured> Stack for Tenure<S> {
             .switchover(&self.deployment.service(), None, reason)
             .await
         {
-            Err(error) if error.held().is_some() => Err(Error::Refused(error.to_string())),
+            Err(error) if error.blocked().is_some() => Err(Error::Refused(error.to_string())),
             moved => moved.map(drop).map_err(Error::failed("the switchover")),
         }
     }

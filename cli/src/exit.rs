@@ -96,7 +96,7 @@ impl From<ops::OpsError> for CommandError {
     fn from(shown: ops::OpsError) -> Self {
         use OpsErrorKind::*;
         let exit = match shown.kind {
-            Rejected | Refused | Denied | Held | NotFound => Exit::Warning,
+            Rejected | Refused | Denied | Blocked | NotFound => Exit::Warning,
             Invalid | Unreachable | Deadline | OutcomeUnknown | Local => Exit::Unknown,
         };
         Self { shown, exit }
@@ -132,7 +132,7 @@ mod tests {
             reason,
             detail: String::new(),
             leader: None,
-            hold: None,
+            blocker: None,
         };
         let table = [
             (
@@ -147,7 +147,7 @@ mod tests {
             (refused(Refusal::NotAllowed), 1),
             (refused(Refusal::NotFound), 1),
             (refused(Refusal::Membership), 1),
-            (refused(Refusal::Held { code: 5 }), 1),
+            (refused(Refusal::Blocked { code: 5 }), 1),
         ];
         for (error, code) in table {
             assert_eq!(

@@ -341,7 +341,7 @@ impl<'a> Run<'a> {
                 reason: Refusal::Other,
                 detail: last,
                 leader: None,
-                hold: None,
+                blocker: None,
             },
             (Route::Leader | Route::Read | Route::Any, _) => Error::Deadline {
                 after: self.began.elapsed(),

@@ -2,7 +2,7 @@
 
 use crate::{Error, Refusal, ServerAddress};
 use std::error::Error as _;
-use tenure_core::{Reject, RejectCode, ServerId, decision::Hold};
+use tenure_core::{Reject, RejectCode, ServerId, decision::Blocker};
 use tenure_proto::{
     refusal::refusal,
     v1::{self, refusal::Reason},
@@ -58,7 +58,7 @@ fn classify_bare(status: &Status) -> Classified {
             reason: Refusal::Other,
             detail: why,
             leader: None,
-            hold: None,
+            blocker: None,
         }),
     }
 }
@@ -103,7 +103,7 @@ fn classify_refusal(refusal: v1::Refusal) -> Classified {
         reason,
         detail: detail.clone(),
         leader: leader.clone(),
-        hold: None,
+        blocker: None,
     };
     match Reason::try_from(refusal.reason).unwrap_or(Reason::Unspecified) {
         Reason::NotLeader => match leader {
@@ -128,26 +128,28 @@ fn classify_refusal(refusal: v1::Refusal) -> Classified {
         Reason::NotAllowed => Classified::Final(refused(Refusal::NotAllowed)),
         Reason::UnknownCaller => Classified::Final(refused(Refusal::UnknownCaller)),
         Reason::NoQuorum => Classified::NotNow(refused(Refusal::NoQuorum)),
-        Reason::Held => classify_hold(refusal.hold, detail, leader),
+        Reason::Blocked => classify_blocker(refusal.blocker, detail, leader),
         Reason::Unspecified => Classified::Final(refused(Refusal::Other)),
     }
 }
 
-fn classify_hold(
-    hold: Option<v1::Hold>,
+fn classify_blocker(
+    blocker: Option<v1::Blocker>,
     detail: String,
     leader: Option<ServerAddress>,
 ) -> Classified {
-    let known = hold.clone().and_then(|wire| Hold::try_from(wire).ok());
-    let (code, detail) = match hold {
-        Some(hold) => (hold.code, hold.why.map_or(detail, |why| why.sentence)),
+    let known = blocker
+        .clone()
+        .and_then(|wire| Blocker::try_from(wire).ok());
+    let (code, detail) = match blocker {
+        Some(blocker) => (blocker.code, blocker.why.map_or(detail, |why| why.sentence)),
         None => (0, detail),
     };
     Classified::Final(Error::Refused {
-        reason: Refusal::Held { code },
+        reason: Refusal::Blocked { code },
         detail,
         leader,
-        hold: known.map(Box::new),
+        blocker: known.map(Box::new),
     })
 }
 
@@ -161,7 +163,7 @@ fn classify_reject(wire: Option<v1::Reason>, detail: String) -> Classified {
             reason: Refusal::RejectedForNewReason,
             detail,
             leader: None,
-            hold: None,
+            blocker: None,
         }),
     }
 }

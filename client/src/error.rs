@@ -3,7 +3,7 @@
 use std::time::Duration;
 use tenure_core::{
     Reject, RejectCode, ServerId,
-    decision::{Hold, HoldCode},
+    decision::{Blocker, BlockerKind},
 };
 
 /// A server and its address for clients.
@@ -47,8 +47,8 @@ pub enum Refusal {
     /// The leader has lost its quorum.
     NoQuorum,
     /// The leader decided not to act. [`Error::held`] gives the reason.
-    Held {
-        /// The numeric code of the hold.
+    Blocked {
+        /// The numeric code of the blocker.
         code: u32,
     },
     /// The cluster rejected the command for a reason that this build does not know. Nothing changed.
@@ -62,15 +62,15 @@ pub enum Refusal {
 /// The leader's reason for not acting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Held<'a> {
+pub struct Blocked<'a> {
     /// The kind of reason. None if this build does not know it.
-    pub code: Option<HoldCode>,
+    pub code: Option<BlockerKind>,
     /// The numeric value of `code`. It is set even if this build does not know the code.
     pub number: u32,
     /// A sentence that says what is missing and what would help.
     pub why: &'a str,
-    /// The hold and its values. None if this build does not know its kind.
-    pub hold: Option<&'a Hold>,
+    /// The blocker and its values. None if this build does not know its kind.
+    pub blocker: Option<&'a Blocker>,
 }
 
 /// Why a call failed. `to_string` returns a sentence for people.
@@ -90,8 +90,8 @@ pub enum Error {
         detail: String,
         /// The leader, if the server knows it.
         leader: Option<ServerAddress>,
-        /// With [`Refusal::Held`]: the hold and its values, if this build knows its kind.
-        hold: Option<Box<Hold>>,
+        /// With [`Refusal::Blocked`]: the blocker and its values, if this build knows its kind.
+        blocker: Option<Box<Blocker>>,
     },
     /// No server was reachable. The call had no effect.
     #[error("no server could be reached, tried {}: {last}", tried.join(", "))]
@@ -140,7 +140,7 @@ impl Error {
                 | Refusal::Membership
                 | Refusal::NotAllowed
                 | Refusal::UnknownCaller
-                | Refusal::Held { .. }
+                | Refusal::Blocked { .. }
                 | Refusal::RejectedForNewReason
                 | Refusal::Unreadable
                 | Refusal::Other => false,
@@ -171,21 +171,21 @@ impl Error {
     /// The reason if the leader decided not to act. The call had no effect. A retry can succeed once the
     /// reason no longer applies.
     #[must_use]
-    pub fn held(&self) -> Option<Held<'_>> {
+    pub fn blocked(&self) -> Option<Blocked<'_>> {
         match self {
             Self::Refused {
-                reason: Refusal::Held { code },
+                reason: Refusal::Blocked { code },
                 detail,
-                hold,
+                blocker,
                 ..
-            } => Some(Held {
-                code: HoldCode::ALL
+            } => Some(Blocked {
+                code: BlockerKind::ALL
                     .iter()
                     .copied()
                     .find(|it| it.number() == *code),
                 number: *code,
                 why: detail,
-                hold: hold.as_deref(),
+                blocker: blocker.as_deref(),
             }),
             Self::Refused { .. }
             | Self::Rejected(_)
@@ -201,7 +201,7 @@ impl Error {
             reason: Refusal::Unreadable,
             detail: format!("cannot read the server's answer: {why}"),
             leader: None,
-            hold: None,
+            blocker: None,
         }
     }
 }

@@ -61,7 +61,7 @@ pub use copies::Copies;
 #[cfg(feature = "tls")]
 pub use credentials::Credentials;
 pub use discovery::{Consistency, Discovery, Header, Listed, Resolved};
-pub use error::{Error, Held, Refusal, ServerAddress};
+pub use error::{Blocked, Error, Refusal, ServerAddress};
 pub use follow::{Primacy, Primary, PrimaryWatcher};
 pub use holder::{Holder, HolderError, HolderOptions, Order};
 pub use node::{Facts, Goal, Lease, Mode, Node, NodeBuilder, NodeError, Role, Store, Validity};
@@ -84,7 +84,7 @@ pub mod records {
     pub use tenure_core::{
         Assignment, Command, CopiesPolicy, Done, Event, Filter, Instance, Key, LossPolicy,
         NodeRecord, NodeRef, PeersPolicy, Policy, PrimaryPolicy, Receipt, Record, RecordKind,
-        Reject, RejectCode, Service, decision::Hold,
+        Reject, RejectCode, Service, decision::Blocker,
     };
 }
 

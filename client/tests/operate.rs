@@ -12,7 +12,7 @@ use tenure_core::{
     Account, Automation, Cause, Completeness, Epoch, FenceProof, Incarnation, Member, Millis,
     NodeId, NodeName, NodeRef, Note, Receipt, RejectCode, Revision, ServiceName, Timeline,
     Timestamp,
-    controller::{Hold, HoldCode},
+    controller::{Blocker, BlockerKind},
     decision::{Evidence, Fact},
     wording,
 };
@@ -68,8 +68,8 @@ fn receipt(service: &str, epoch: u64) -> Receipt {
     }
 }
 
-fn held(code: u32, why: &str) -> Status {
-    let hold = Some(v1::Hold {
+fn blocked(code: u32, why: &str) -> Status {
+    let blocker = Some(v1::Blocker {
         code,
         why: Some(v1::Reason {
             sentence: why.to_owned(),
@@ -77,8 +77,8 @@ fn held(code: u32, why: &str) -> Status {
         }),
     });
     let refusal = v1::Refusal {
-        hold,
-        ..because(Reason::Held, why)
+        blocker,
+        ..because(Reason::Blocked, why)
     };
     status(Code::FailedPrecondition, refusal)
 }
@@ -114,10 +114,10 @@ async fn moving_a_primary_returns_its_receipt() {
 #[tokio::test]
 async fn a_hold_comes_with_its_code_and_its_sentence() {
     let cluster = Cluster::start(1).await;
-    let pinned = HoldCode::Pinned.number();
+    let pinned = BlockerKind::Pinned.number();
     cluster.lock().moves.extend([
-        Err(held(pinned, "node db-1 is pinned up until 18:00")),
-        Err(held(4_711, "the moon is full")),
+        Err(blocked(pinned, "node db-1 is pinned up until 18:00")),
+        Err(blocked(4_711, "the moon is full")),
         Err(Status::unavailable("the connection broke")),
     ]);
     let client = Client::connect([cluster.api(0)], options()).await.unwrap();
@@ -125,18 +125,21 @@ async fn a_hold_comes_with_its_code_and_its_sentence() {
     let redis = redis();
     let move_it = || admin.switchover(&redis, None, Note::default());
     let error = move_it().await.unwrap_err();
-    let hold = error.held().unwrap();
-    assert_eq!(hold.code, Some(HoldCode::Pinned));
-    assert_eq!(hold.hold.map(Hold::kind), Some(HoldCode::Pinned));
-    assert_eq!(hold.why, "node db-1 is pinned up until 18:00");
+    let blocker = error.blocked().unwrap();
+    assert_eq!(blocker.code, Some(BlockerKind::Pinned));
+    assert_eq!(
+        blocker.blocker.map(Blocker::kind),
+        Some(BlockerKind::Pinned)
+    );
+    assert_eq!(blocker.why, "node db-1 is pinned up until 18:00");
     assert!(!error.is_retryable() && !error.may_have_happened());
     let newer = move_it().await.unwrap_err();
-    let hold = newer.held().unwrap();
-    assert_eq!((hold.code, hold.number), (None, 4_711));
-    assert_eq!(hold.why, "the moon is full");
+    let blocker = newer.blocked().unwrap();
+    assert_eq!((blocker.code, blocker.number), (None, 4_711));
+    assert_eq!(blocker.why, "the moon is full");
     let unknown = move_it().await.unwrap_err();
     assert!(
-        unknown.may_have_happened() && unknown.held().is_none(),
+        unknown.may_have_happened() && unknown.blocked().is_none(),
         "a move is not retried: {unknown:?}"
     );
     assert_eq!(cluster.lock().asked_to_move.len(), 3);
@@ -150,7 +153,7 @@ async fn the_leader_answers_explain_and_what_if() {
         age_ms: 0,
         server: 1,
     });
-    let no_candidate = Hold::NoCandidate { excluded: vec![] };
+    let no_candidate = Blocker::NoCandidate { excluded: vec![] };
     let forecast = v1::what_if_response::Forecast {
         service: "redis".to_owned(),
         node: 2,
@@ -161,14 +164,14 @@ async fn the_leader_answers_explain_and_what_if() {
     };
     let hopeless = v1::what_if_response::Forecast {
         service: "mysql".to_owned(),
-        hold: Some((&no_candidate).into()),
+        blocker: Some((&no_candidate).into()),
         ..v1::what_if_response::Forecast::default()
     };
     {
         let mut inner = cluster.lock();
         inner.explained = v1::ExplainResponse {
             header,
-            hold: Some((&no_candidate).into()),
+            blocker: Some((&no_candidate).into()),
             ..v1::ExplainResponse::default()
         };
         inner.foreseen = v1::WhatIfResponse {

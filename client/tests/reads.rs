@@ -172,7 +172,10 @@ async fn operators_see_status_plan_and_history() {
     topology.nodes.insert(NodeName::new("b").unwrap(), wanted);
     let plan = admin.plan(&topology, true).await.unwrap();
     assert!(matches!(plan.steps[0].command, Command::RemoveNode { .. }));
-    assert_eq!(tenure_core::wording::join(&plan.holds, "; "), "a hold");
+    assert_eq!(
+        tenure_core::wording::join(&plan.blockers, "; "),
+        "a blocker"
+    );
     let history = admin.history(2, Consistency::Linearizable).await.unwrap();
     assert!(history.len() == 2 && history[0].revision > history[1].revision);
 }

@@ -16,7 +16,7 @@ use crate::{
     Millis, NodeId, NodeName, NodeRef, Note, PinKind, Scope, ServerId, ServerStatus, ServiceName,
     State, Subject, Timestamp,
     access::AccessProblem,
-    decision::{Activity, Hold, NodeTrouble},
+    decision::{Activity, Blocker, NodeTrouble},
     wording::Unknown,
 };
 use Severity::{Critical, Warning};
@@ -173,9 +173,9 @@ pub enum Problem {
     /// No primary serves, and the leader moves it.
     Moving(Activity),
     /// No primary serves, and the leader does not move it.
-    Held(Hold),
+    Blocked(Blocker),
     /// The primary serves, but no other instance could take over.
-    Unguarded(Hold),
+    Unguarded(Blocker),
     /// A node is silent, or two agents report for it.
     Unheard(NodeTrouble),
     /// No operator has acknowledged the latest failover.
@@ -218,7 +218,7 @@ impl Problem {
         matches!(
             self,
             Self::Moving(_)
-                | Self::Held(_)
+                | Self::Blocked(_)
                 | Self::Unguarded(_)
                 | Self::Unheard(_)
                 | Self::FailedOver { .. }

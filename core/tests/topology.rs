@@ -6,8 +6,8 @@ use tenure_core::{
     TopologyInstance, TopologyNode, TopologyPlan, TopologyService, topology,
 };
 
-fn holds(plan: &TopologyPlan) -> Vec<String> {
-    plan.holds.iter().map(ToString::to_string).collect()
+fn blockers(plan: &TopologyPlan) -> Vec<String> {
+    plan.blockers.iter().map(ToString::to_string).collect()
 }
 
 fn node() -> TopologyNode {
@@ -85,7 +85,7 @@ fn converge(world: &mut World, wanted: &Topology, remove: bool) -> TopologyPlan 
     for after in [&*world, &batched] {
         let second = plan(after, wanted, remove);
         assert_eq!(second.steps, [], "the second plan");
-        assert_eq!(second.holds, first.holds, "the second plan");
+        assert_eq!(second.blockers, first.blockers, "the second plan");
     }
     first
 }
@@ -100,7 +100,7 @@ fn steps(plan: &TopologyPlan) -> Vec<String> {
 fn set_up() -> World {
     let mut world = World::empty();
     let plan = converge(&mut world, &wanted(), false);
-    assert_eq!(holds(&plan), [] as [String; 0]);
+    assert_eq!(blockers(&plan), [] as [String; 0]);
     world
 }
 
@@ -126,7 +126,7 @@ fn from_nothing_to_the_topology() {
             "add web on c",
         ]
     );
-    assert_eq!(holds(&plan), [] as [String; 0]);
+    assert_eq!(blockers(&plan), [] as [String; 0]);
     let sql = world.state.assignment(&service("sql")).unwrap();
     assert_eq!(sql.primary, Some(member(1, 0)));
 }
@@ -182,7 +182,7 @@ fn nothing_is_removed_unless_asked() {
     assert_eq!(steps(&plan), [] as [&str; 0]);
     let kept = "not in the topology; kept, because removal was not requested";
     assert_eq!(
-        holds(&plan),
+        blockers(&plan),
         [
             format!("git on node 3: {kept}"),
             format!("service git: {kept}"),
@@ -192,7 +192,7 @@ fn nothing_is_removed_unless_asked() {
         ]
     );
     let plan = converge(&mut world, &smaller(), true);
-    assert_eq!(holds(&plan), [] as [String; 0]);
+    assert_eq!(blockers(&plan), [] as [String; 0]);
     assert_eq!(
         steps(&plan),
         [
@@ -209,13 +209,13 @@ fn nothing_is_removed_unless_asked() {
 fn all_can_be_removed_with_the_primaries() {
     let mut world = set_up();
     let plan = converge(&mut world, &Topology::default(), true);
-    assert_eq!(holds(&plan), [] as [String; 0]);
+    assert_eq!(blockers(&plan), [] as [String; 0]);
     assert_eq!(world.state.instance_count(), 0);
     assert!(world.state.services().is_empty());
     assert!(world.state.nodes().values().all(|node| !node.is_present()));
     let again = converge(&mut world, &wanted(), true);
     assert_eq!(again.steps.len(), 12);
-    assert!(matches!(&holds(&again)[..], [one] if one.contains("had a primary before")));
+    assert!(matches!(&blockers(&again)[..], [one] if one.contains("had a primary before")));
     let names: Vec<NodeId> = world
         .state
         .instances(&service("web"))
@@ -239,7 +239,7 @@ fn a_service_whose_agents_run_its_primary_is_not_removed() {
     world.must(report("sql", primary.unwrap(), None, serving));
     let plan = converge(&mut world, &Topology::default(), true);
     assert!(
-        holds(&plan)
+        blockers(&plan)
             .iter()
             .any(|it| it.contains("an agent runs it"))
     );
@@ -251,7 +251,7 @@ fn an_active_node_must_be_drained_before_its_removal() {
     let mut world = set_up();
     world.must(join(3, 0));
     let plan = converge(&mut world, &smaller(), true);
-    assert_eq!(holds(&plan), ["node c: it is active; drain it first"]);
+    assert_eq!(blockers(&plan), ["node c: it is active; drain it first"]);
     world.must(set_lifecycle(3, world.at_node(3), Lifecycle::Draining));
     let plan = converge(&mut world, &smaller(), true);
     assert_eq!(steps(&plan), ["remove node c"]);
@@ -269,7 +269,7 @@ fn a_primary_is_not_removed_while_its_service_stays() {
     let plan = converge(&mut world, &without, true);
     assert_eq!(steps(&plan), ["remove instance of web on node 1"]);
     assert_eq!(
-        holds(&plan),
+        blockers(&plan),
         [
             "sql on node 1: it is the primary; make another one primary first",
             "node a: it is the primary of sql",
@@ -284,7 +284,10 @@ fn a_node_that_only_a_service_names_stays() {
     odd.nodes.remove(&node_name("c"));
     let plan = converge(&mut world, &odd, true);
     assert_eq!(steps(&plan), [] as [&str; 0]);
-    assert_eq!(holds(&plan), ["node c: a service of the topology names it"]);
+    assert_eq!(
+        blockers(&plan),
+        ["node c: a service of the topology names it"]
+    );
 }
 
 #[test]
@@ -295,7 +298,7 @@ fn a_service_does_not_change_its_kind() {
     odd.services.insert(service("web"), other);
     let plan = converge(&mut world, &odd, true);
     assert_eq!(
-        holds(&plan),
+        blockers(&plan),
         [
             "service web: it is of kind peers and the kind is fixed; remove it first to make it primary",
             "web: a should be its first primary, but a service of kind peers has none",
@@ -313,7 +316,7 @@ fn instances_that_cannot_be_placed_are_held() {
     let plan = converge(&mut world, &more, false);
     assert_eq!(steps(&plan), ["add service new (peers)", "add new on a"]);
     assert_eq!(
-        holds(&plan),
+        blockers(&plan),
         [
             "new on b: the node is in maintenance",
             "new on x: there is no such node",
@@ -384,7 +387,7 @@ fn an_invalid_first_primary_is_held() {
     for (mut world, topology, first, why) in table {
         let plan = converge(&mut world, &topology, false);
         let sentence = format!("db: {first} should be its first primary, but {why}");
-        assert!(holds(&plan).contains(&sentence), "{:?}", plan.holds);
+        assert!(blockers(&plan).contains(&sentence), "{:?}", plan.blockers);
     }
 }
 

@@ -17,7 +17,7 @@ use tenure_client::{
     PrimaryWatcher, Resolved, ServiceName,
     records::{CopiesPolicy, NodeRef, Policy, PrimaryPolicy},
 };
-use tenure_core::{InstanceRole, Millis, Phase, controller::HoldCode};
+use tenure_core::{InstanceRole, Millis, Phase, controller::BlockerKind};
 use tokio::{process::Command, time::timeout};
 
 /// How long each step may take on a busy machine.
@@ -156,7 +156,7 @@ impl Show<'_> {
             let explained = self.client.admin().explain(&self.deployment.service).await;
             let decision = explained.map_err(|why| why.to_string())?.1.decision;
             match decision {
-                Err(hold) if serves && hold.kind() == HoldCode::Nothing => Ok(()),
+                Err(blocker) if serves && blocker.kind() == BlockerKind::Nothing => Ok(()),
                 Err(_) | Ok(_) => Err(self.tenure(&["explain"]).await),
             }
         })

@@ -3,7 +3,7 @@
 
 use crate::v1::{self, refusal::Reason};
 use prost::{Message, Name};
-use tenure_core::{Endpoint, Reject, ServerId, controller::Hold};
+use tenure_core::{Endpoint, Reject, ServerId, controller::Blocker};
 
 /// The message `google.rpc.Status`. It is defined here, because Tenure needs nothing else from that package.
 #[derive(Clone, PartialEq, Message)]
@@ -59,7 +59,7 @@ pub fn because(reason: Reason, detail: impl Into<String>) -> v1::Refusal {
         leader: None,
         reject: None,
         age_ms: 0,
-        hold: None,
+        blocker: None,
     }
 }
 
@@ -89,22 +89,25 @@ pub fn rejected(reject: &Reject) -> v1::Refusal {
     }
 }
 
-/// The refusal for a hold. It carries the sentence, for clients that do not know the code.
+/// The refusal for a blocker. It carries the sentence, for clients that do not know the code.
 #[must_use]
-pub fn held(hold: &Hold) -> v1::Refusal {
+pub fn blocked(blocker: &Blocker) -> v1::Refusal {
     v1::Refusal {
-        hold: Some(hold.into()),
-        ..because(Reason::Held, hold.to_string())
+        blocker: Some(blocker.into()),
+        ..because(Reason::Blocked, blocker.to_string())
     }
 }
 
-/// The number of a hold's code, and its reason as a sentence. None when the refusal is not a hold. The
+/// The number of a blocker's code, and its reason as a sentence. None when the refusal is not a blocker. The
 /// number may be one that only a newer server knows: show the sentence then.
 #[must_use]
-pub fn hold(refusal: &v1::Refusal) -> Option<(u32, &str)> {
-    let hold = refusal.hold.as_ref()?;
-    let is_hold = refusal.reason == i32::from(Reason::Held);
-    is_hold.then_some((hold.code, hold.why.as_ref().map_or("", |why| &why.sentence)))
+pub fn blocker(refusal: &v1::Refusal) -> Option<(u32, &str)> {
+    let blocker = refusal.blocker.as_ref()?;
+    let is_blocker = refusal.reason == i32::from(Reason::Blocked);
+    is_blocker.then_some((
+        blocker.code,
+        blocker.why.as_ref().map_or("", |why| &why.sentence),
+    ))
 }
 
 #[cfg(test)]
@@ -135,14 +138,14 @@ mod tests {
     #[test]
     fn a_hold_carries_its_number_and_sentence() {
         let why = "the primary was changed meanwhile";
-        let sent = held(&Hold::SwitchoverOvertaken);
+        let sent = blocked(&Blocker::SwitchoverOvertaken);
         assert_eq!(sent.detail, "cancelled: the primary was changed meanwhile");
         let status = status(Code::FailedPrecondition, sent.clone());
         let told = refusal(&status);
         assert_eq!(told.as_ref(), Some(&sent));
-        assert_eq!(told.as_ref().and_then(hold), Some((15, why)));
+        assert_eq!(told.as_ref().and_then(blocker), Some((15, why)));
         let newer = v1::Refusal {
-            hold: Some(v1::Hold {
+            blocker: Some(v1::Blocker {
                 code: 9_999,
                 why: Some(v1::Reason {
                     sentence: "something new".to_owned(),
@@ -151,13 +154,13 @@ mod tests {
             }),
             ..sent.clone()
         };
-        assert_eq!(hold(&newer), Some((9_999, "something new")));
+        assert_eq!(blocker(&newer), Some((9_999, "something new")));
         let other = v1::Refusal {
             reason: Reason::Invalid.into(),
             ..sent
         };
-        assert_eq!(hold(&other), None);
-        assert_eq!(hold(&because(Reason::Held, "x")), None);
+        assert_eq!(blocker(&other), None);
+        assert_eq!(blocker(&because(Reason::Blocked, "x")), None);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::controller::{
-    Controller, CopiesProgress, Explanation, Forecast, Hearing, Hold, Moved, OperatorRequest,
+    Blocker, Controller, CopiesProgress, Explanation, Forecast, Hearing, Moved, OperatorRequest,
     ServerContext,
 };
 use tenure_core::copies::ItemName;
@@ -49,7 +49,7 @@ type Answer<T> = oneshot::Sender<Result<T, ControlError>>;
 enum Request {
     Ask {
         request: OperatorRequest,
-        answer: Answer<Result<Moved, Hold>>,
+        answer: Answer<Result<Moved, Blocker>>,
     },
     /// A question that the controller answers at once.
     Query(Query),
@@ -92,7 +92,7 @@ impl Control {
         &self,
         request: OperatorRequest,
         within: Duration,
-    ) -> Result<Result<Moved, Hold>, ControlError> {
+    ) -> Result<Result<Moved, Blocker>, ControlError> {
         let asked = |answer| Request::Ask { request, answer };
         self.request(asked, within).await
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use tenure_core::controller::{Hold, HoldCode};
+use tenure_core::controller::{Blocker, BlockerKind};
 use tenure_core::{Command, Epoch, LossPolicy, Policy, PrimaryPolicy, Receipt};
 use testkit::deployment::{NODES, operator};
 use testkit::failover::writer::Protocol;
@@ -45,7 +45,7 @@ impl<S: Target> Run<S> {
     pub async fn recover(&mut self) -> usize {
         let before = self.acknowledged();
         let is_decided = async || {
-            let is_blocked = self.hold().await.is_some_and(|it| !it.is_steady());
+            let is_blocked = self.blocker().await.is_some_and(|it| !it.is_steady());
             (is_blocked || self.acknowledged() > before + NODES as u64).then_some(())
         };
         DECISION_WAIT.find(is_decided).await;
@@ -86,7 +86,7 @@ impl<S: Target> Run<S> {
             .await;
     }
 
-    async fn hold(&self) -> Option<Hold> {
+    async fn blocker(&self) -> Option<Blocker> {
         let (_, explanation) = self
             .deployment
             .client
@@ -106,19 +106,19 @@ impl<S: Target> Run<S> {
             for node in &self.deployment.nodes {
                 are_up &= node.stores[0].is_up().await;
             }
-            let hold = self.hold().await;
+            let blocker = self.blocker().await;
             if are_up
-                && hold
+                && blocker
                     .as_ref()
-                    .is_some_and(|it| it.kind() == HoldCode::NotProven)
+                    .is_some_and(|it| it.kind() == BlockerKind::NotProven)
             {
                 let since: &mut Instant = blocked_since.get_or_insert_with(Instant::now);
                 return (since.elapsed() > BLOCKED_AFTER)
                     .then_some(None)
-                    .ok_or(format!("{hold:?}"));
+                    .ok_or(format!("{blocker:?}"));
             }
-            if hold != Some(Hold::Serving) || self.acknowledged() <= before + NODES as u64 {
-                blocked_since.take_if(|_| hold == Some(Hold::Serving));
+            if blocker != Some(Blocker::Serving) || self.acknowledged() <= before + NODES as u64 {
+                blocked_since.take_if(|_| blocker == Some(Blocker::Serving));
                 return Err(operator::diagnosis(&self.deployment.client, &service).await);
             }
             self.deployment.in_sync(&service).await.map(Some)
@@ -142,7 +142,7 @@ impl<S: Target> Run<S> {
         complete.await.unwrap_or_else(|error| panic!("{error}"));
         println!(
             "  blocked: {}",
-            self.hold()
+            self.blocker()
                 .await
                 .map(|it| it.to_string())
                 .unwrap_or_default()

@@ -104,8 +104,8 @@ tests:
       - { series: 'tenure_service_epoch{service="db"}', values: 1x12 }
       - { series: 'tenure_service_status{service="new"}', values: 2x12 }
       - { series: 'tenure_service_epoch{service="new"}', values: 0x12 }
-      - { series: 'tenure_service_held{service="new", reason="no_primary"}', values: 1x12 }
-      - { series: 'tenure_service_held{service="db", reason="not_proven"}', values: _ _ _ 1x8 }
+      - { series: 'tenure_service_blocked{service="new", reason="no_primary"}', values: 1x12 }
+      - { series: 'tenure_service_blocked{service="db", reason="not_proven"}', values: _ _ _ 1x8 }
       - *up
     promql_expr_test:
       - { expr: *firing, eval_time: 15s }
@@ -117,7 +117,7 @@ tests:
         eval_time: 75s
         exp_samples:
           - { labels: '{alertname="TenureServiceDown", service="db"}', value: 1 }
-          - { labels: '{alertname="TenureServiceHeld", service="db", reason="not_proven"}', value: 1 }
+          - { labels: '{alertname="TenureServiceBlocked", service="db", reason="not_proven"}', value: 1 }
 
   - name: the verdict lacks evidence, and a disk fills up
     interval: 15s

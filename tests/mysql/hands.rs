@@ -2,7 +2,7 @@
 
 use std::process::{Child, Command, Stdio};
 
-use tenure_core::controller::HoldCode;
+use tenure_core::controller::BlockerKind;
 use tenure_core::{Endpoint, Epoch};
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
@@ -194,10 +194,10 @@ async fn a_replica_whose_filter_leaves_transactions_out_is_named_and_never_takes
     for node in ALL.into_iter().filter(|node| *node != primary) {
         deployment.names(node, "replicate_do_db = app").await;
     }
-    let hold = deployment
-        .held(|hold| hold.kind() == HoldCode::Unguarded)
+    let blocker = deployment
+        .blocked(|blocker| blocker.kind() == BlockerKind::Unguarded)
         .await;
-    println!("{hold}");
+    println!("{blocker}");
     assert_eq!(deployment.primary().await, (primary, epoch));
     deployment.stop().await;
 }

@@ -1,7 +1,7 @@
 //! A MariaDB replica loses its connection while its acknowledgements matter.
 
 use tenure_core::Millis;
-use tenure_core::controller::Hold;
+use tenure_core::controller::Blocker;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
 
@@ -124,7 +124,7 @@ async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_di
     deployment.kill(1);
     deployment.start_agent(1).await;
     deployment
-        .held(|hold| matches!(hold, Hold::NotProven { .. }))
+        .blocked(|blocker| matches!(blocker, Blocker::NotProven { .. }))
         .await;
     // A survey would stop the receiver too, but the leader may hold the failover without one.
     deployment.tell(2, &["STOP SLAVE IO_THREAD"]).await;
@@ -134,7 +134,7 @@ async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_di
     alter_replica(&deployment, 2, "RENAME TABLE app.hidden TO app.writes").await;
     deployment.tell(2, &["START SLAVE"]).await;
     deployment
-        .held(|hold| hold.to_string().contains("db-2 (restarted"))
+        .blocked(|blocker| blocker.to_string().contains("db-2 (restarted"))
         .await;
 
     deployment.start_store(1);

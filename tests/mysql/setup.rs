@@ -1,6 +1,6 @@
 //! From empty servers to a service with all the settings that a policy of no loss needs.
 
-use tenure_core::controller::HoldCode;
+use tenure_core::controller::BlockerKind;
 use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::link;
 use testkit::mariadb::writer::TABLE;
@@ -86,8 +86,8 @@ pub async fn three_empty_servers_become_a_primary_and_two_replicas_that_acknowle
     })
     .await;
     let explained = deployment.explained().await;
-    let hold = explained.decision.expect_err("nothing is to be done");
-    assert_eq!(hold.kind(), HoldCode::Nothing, "{hold}");
+    let blocker = explained.decision.expect_err("nothing is to be done");
+    assert_eq!(blocker.kind(), BlockerKind::Nothing, "{blocker}");
     deployment.stop().await;
 }
 

@@ -1,6 +1,6 @@
 //! Switchovers with obstacles.
 
-use tenure_core::controller::HoldCode;
+use tenure_core::controller::BlockerKind;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::{KEEPER, OPERATOR, WRITER};
 use testkit::mariadb::link;
@@ -70,7 +70,7 @@ pub async fn a_switchover_is_cancelled_if_the_candidate_does_not_catch_up(dialec
         let (code, why) = deployment.switchover_refused(candidate).await;
         println!("{code:?}: {why}");
         assert!(
-            matches!(code, HoldCode::Aborted | HoldCode::NotThatOne),
+            matches!(code, BlockerKind::Aborted | BlockerKind::NotThatOne),
             "{why}"
         );
         let name = super::deployment::name(candidate);

@@ -58,9 +58,9 @@ async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
                     facts.contains(said).then_some(facts)
                 })
                 .await;
-            let held =
+            let blocked =
                 format!("writes were blocked: semi-synchronous replication is not safe: {said}");
-            assert!(facts.contains(&held), "{facts}");
+            assert!(facts.contains(&blocked), "{facts}");
             deployment
                 .until("the wait is restored", || async {
                     (deployment.wait_of(primary).await == firm).then_some(())

@@ -7,7 +7,7 @@ mod sentinel;
 
 use std::time::Duration;
 
-use tenure_core::controller::Hold;
+use tenure_core::controller::Blocker;
 use tenure_core::{Note, ServiceName};
 use testkit::deployment::{config::proxy, operator};
 use testkit::seeded::number;
@@ -142,7 +142,7 @@ async fn guarded(trial: &Trial, way: Way) -> usize {
         }
         let (primary, _) = trial.in_sync(service).await.ok()?;
         let (_, explained) = trial.client.admin().explain(service).await.ok()?;
-        matches!(explained.decision, Err(Hold::Serving)).then_some(primary)
+        matches!(explained.decision, Err(Blocker::Serving)).then_some(primary)
     };
     match WAIT.find(guarded).await {
         Some(primary) => primary,

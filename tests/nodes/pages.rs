@@ -285,7 +285,7 @@ async fn the_script_of_the_command_driver_never_runs_twice() {
 
     agents[at].kill().expect("a signal");
     let explained = async || operator::diagnosis(cluster.client(), &name("web")).await;
-    WAIT.eventually("a hold", async || {
+    WAIT.eventually("a blocker", async || {
         explained().await.contains("NotStopped").then_some(())
     })
     .await;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use tenure_client::FailoverOptions;
 use tenure_client::ops::{End, Scoped};
-use tenure_core::controller::HoldCode;
+use tenure_core::controller::BlockerKind;
 use tenure_core::{Completeness, Epoch, LossPolicy, Note};
 use testkit::redis::link::Info;
 use testkit::store::Store as _;
@@ -64,13 +64,13 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
     for id in 1..=3 {
         deployment.start_store(id);
     }
-    let hold = deployment
-        .held(|hold| hold.kind() == HoldCode::NotProven)
+    let blocker = deployment
+        .blocked(|blocker| blocker.kind() == BlockerKind::NotProven)
         .await;
-    println!("{hold}");
-    assert!(hold.why().contains("restarted"), "{hold}");
+    println!("{blocker}");
+    assert!(blocker.why().contains("restarted"), "{blocker}");
     let verb = "`tenure service set redis-server loss=available`";
-    assert!(hold.why().contains(verb), "{hold}");
+    assert!(blocker.why().contains(verb), "{blocker}");
     assert_eq!(
         deployment.assignment().await.epoch,
         epoch,
@@ -106,7 +106,7 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
         deployment.start_store(id);
     }
     deployment
-        .held(|hold| hold.kind() == HoldCode::NotProven)
+        .blocked(|blocker| blocker.kind() == BlockerKind::NotProven)
         .await;
     let why = deployment.failover_refused(true).await;
     println!("{why}");

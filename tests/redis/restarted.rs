@@ -75,7 +75,7 @@ async fn a_replica_that_was_promoted_by_hand_proves_no_failover() {
         deployment.start_agent(node).await;
     }
     deployment
-        .held(|hold| hold.to_string().contains("db-2 (restarted"))
+        .blocked(|blocker| blocker.to_string().contains("db-2 (restarted"))
         .await;
     assert_eq!(load.lost_at(deployment.address(2)).await, [].into());
     deployment.stop().await;

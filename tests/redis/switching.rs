@@ -1,7 +1,7 @@
 //! Failed switchovers: the old primary keeps serving, and the leader says why.
 
 use tenure_core::Note;
-use tenure_core::controller::HoldCode;
+use tenure_core::controller::BlockerKind;
 
 use super::deployment::node;
 use super::deployment::{Deployment, ask, service};
@@ -19,7 +19,7 @@ async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags(
     deployment.freeze(candidate);
     let (code, why) = deployment.switchover_refused(candidate).await;
     println!("{why}");
-    assert_eq!(code, HoldCode::Aborted, "{why}");
+    assert_eq!(code, BlockerKind::Aborted, "{why}");
     assert!(why.contains(&format!("{name} did not catch up")), "{why}");
     assert!(
         why.contains(&format!("db-{primary} stays primary")),
@@ -31,13 +31,13 @@ async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags(
     // Now the candidate does not follow. After its grace it leaves the in-sync set.
     let (code, why) = deployment.switchover_refused(candidate).await;
     println!("{why}");
-    assert_eq!(code, HoldCode::NotThatOne, "{why}");
+    assert_eq!(code, BlockerKind::NotThatOne, "{why}");
     assert!(why.contains(&name), "{why}");
     let other = 6 - primary - candidate;
     deployment.in_sync(&[primary, other]).await;
     let (code, why) = deployment.switchover_refused(candidate).await;
     println!("{why}");
-    assert_eq!(code, HoldCode::NotThatOne, "{why}");
+    assert_eq!(code, BlockerKind::NotThatOne, "{why}");
     load.acknowledged(200).await;
     assert_eq!(deployment.primary().await, (primary, epoch));
 

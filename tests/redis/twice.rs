@@ -1,6 +1,6 @@
 //! Two failovers in quick succession. The second depends on the in-sync set that the first left.
 
-use tenure_core::controller::HoldCode;
+use tenure_core::controller::BlockerKind;
 use tenure_core::{Cause, Completeness, NodeId};
 
 use super::deployment::ask;
@@ -54,11 +54,11 @@ async fn a_successor_that_is_killed_as_soon_as_it_serves_is_replaced_without_los
     deployment.kill(second);
     let third = 6 - first - second;
     let at_kill = deployment.assignment().await;
-    let moved = eventually("a move or a hold", || async {
-        let held = deployment.explained().await.decision.err();
-        let held = held.is_some_and(|hold| hold.kind() == HoldCode::NotProven);
+    let moved = eventually("a move or a blocker", || async {
+        let blocked = deployment.explained().await.decision.err();
+        let blocked = blocked.is_some_and(|blocker| blocker.kind() == BlockerKind::NotProven);
         let moved = deployment.assignment().await.epoch > next;
-        (held || moved).then_some(moved)
+        (blocked || moved).then_some(moved)
     })
     .await;
     let in_sync = at_kill.in_sync.contains(&NodeId(third));
@@ -96,13 +96,13 @@ async fn a_failover_waits_for_both_acknowledging_replicas() {
     deployment.freeze(away);
     load.acknowledged(50).await;
     deployment.kill(first);
-    let hold = deployment
-        .held(|hold| hold.kind() == HoldCode::NotProven)
+    let blocker = deployment
+        .blocked(|blocker| blocker.kind() == BlockerKind::NotProven)
         .await;
-    println!("{hold}");
+    println!("{blocker}");
     assert!(
-        hold.why().contains("1 of 2") && hold.why().contains(&format!("missing: db-{away}")),
-        "{hold}"
+        blocker.why().contains("1 of 2") && blocker.why().contains(&format!("missing: db-{away}")),
+        "{blocker}"
     );
     assert_eq!(
         deployment.assignment().await.epoch,

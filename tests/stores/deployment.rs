@@ -12,8 +12,8 @@ use tempfile::TempDir;
 use tenure_agent::{AgentConfig, Handle, Launch};
 use tenure_client::Error;
 use tenure_client::{Client, PrimaryWatcher, Resolved};
-use tenure_core::controller::HoldCode;
-use tenure_core::controller::{Explanation, Hold};
+use tenure_core::controller::BlockerKind;
+use tenure_core::controller::{Blocker, Explanation};
 use tenure_core::decision::Fact;
 use tenure_core::{Assignment, Cause, InstanceRole, Note, Policy, PrimaryPolicy, Severity};
 use tenure_core::{Attributes, Automation, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
@@ -408,11 +408,11 @@ impl<S: Kind> Deployment<S> {
     }
 
     /// Why a switchover to a node was refused, or cancelled.
-    pub async fn switchover_refused(&self, to: u64) -> (HoldCode, String) {
+    pub async fn switchover_refused(&self, to: u64) -> (BlockerKind, String) {
         let error = self.switchover(Some(to)).await.expect_err("refused");
         let text = error.to_string();
-        let held = error.held().unwrap_or_else(|| panic!("{text}"));
-        (held.code.expect("a known code"), text)
+        let blocked = error.blocked().unwrap_or_else(|| panic!("{text}"));
+        (blocked.code.expect("a known code"), text)
     }
 
     /// Makes node 1 the first primary.
@@ -524,9 +524,9 @@ impl<S: Kind> Deployment<S> {
     }
 
     /// Waits until the leader holds the service for a matching reason.
-    pub async fn held(&self, wanted: impl Fn(&Hold) -> bool) -> Hold {
-        let hold = async || self.explained().await.decision.err().filter(&wanted);
-        self.until("a hold", hold).await
+    pub async fn blocked(&self, wanted: impl Fn(&Blocker) -> bool) -> Blocker {
+        let blocker = async || self.explained().await.decision.err().filter(&wanted);
+        self.until("a blocker", blocker).await
     }
 
     /// Waits until the verdict on the service has this severity. Returns its findings as sentences.
@@ -542,7 +542,8 @@ impl<S: Kind> Deployment<S> {
     /// Waits until a replica could take over. The in-sync set does not show that: a new or restarted member counts
     /// only after the leader has seen it catch up.
     pub async fn guarded(&self) {
-        self.held(|hold| matches!(hold, Hold::Serving)).await;
+        self.blocked(|blocker| matches!(blocker, Blocker::Serving))
+            .await;
     }
 
     /// Waits until reports from after this call show both replicas linked, and one of them could take over.
@@ -673,6 +674,6 @@ fn offsets_of_whole(explained: &Explanation) -> Option<Vec<u64>> {
             links += usize::from(*linked);
         }
     }
-    let is_guarded = matches!(explained.decision, Err(Hold::Serving));
+    let is_guarded = matches!(explained.decision, Err(Blocker::Serving));
     (is_guarded && links == ALL.len() - 1).then_some(offsets)
 }

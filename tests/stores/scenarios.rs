@@ -95,7 +95,9 @@ pub async fn an_agent_that_is_back_within_its_grace_moves_nothing<S: Kind>(
         deployment.outlast_leases(&load, 2).await;
         // The agent stays away for over a lease. But the replicas' agents see that the primary answers.
         deployment.drop_agent(primary);
-        deployment.held(|hold| hold.why().contains("agent")).await;
+        deployment
+            .blocked(|blocker| blocker.why().contains("agent"))
+            .await;
         load.acknowledged(200).await;
         deployment.start_agent(primary).await;
         deployment.outlast_leases(&load, 2).await;
@@ -115,7 +117,9 @@ pub async fn a_primary_whose_agent_stays_away_is_replaced<S: Kind>(mut deploymen
         let beside = Load::at(deployment.address(primary));
         beside.acknowledged(50).await;
         deployment.drop_agent(primary);
-        deployment.held(|hold| hold.why().contains("agent")).await;
+        deployment
+            .blocked(|blocker| blocker.why().contains("agent"))
+            .await;
         let receipt = deployment.moved(epoch, Cause::AgentLost).await;
         let (deposed, account) = (Moment::now(), &receipt.account);
         assert_eq!(receipt.epoch.0, epoch.0 + 1, "one failover");

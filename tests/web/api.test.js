@@ -79,7 +79,7 @@ test('answers and errors are those of --json', async () => {
     assert.deepEqual([answer.code, answer.json], [code, await dev.ask(...words.split(' '))]);
   }
   const { code, json } = await kit.post(`${base}/v1/switchover/redis-server`, { to: 'search-1' });
-  assert.deepEqual([code, json.error, misfits(json, { $ref: 'Failure' })], [409, 'held', []]);
+  assert.deepEqual([code, json.error, misfits(json, { $ref: 'Failure' })], [409, 'blocked', []]);
   assert.ok(json.reason.code && json.advice);
 });
 

@@ -56,7 +56,7 @@ async function example() {
   // Waits until all replicas are in sync and a failover would work. Returns the assignment.
   const settled = () => until('redis-server settles', async () => {
     const now = await ask('primary', 'redis-server');
-    return now.in_sync?.length === 3 && (await ask('explain', 'redis-server')).hold?.kind === 'nothing' && now;
+    return now.in_sync?.length === 3 && (await ask('explain', 'redis-server')).blocker?.kind === 'nothing' && now;
   });
   const leader = await until('a leader', async () => (await ask(...(credentials ? ['--credentials', credentials] : []), 'status')).leader);
   return { dir, credentials, servers, ask, pidOf, settled, follower: `http://${servers[leader % servers.length]}` };

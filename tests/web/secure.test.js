@@ -50,7 +50,7 @@ test('each role has its own rights', async () => {
 
 test('a caller who may not read receipts gets the verdict without them', async () => {
   await admin('resume', '--cluster');
-  const { primary } = await kit.until('a failover would work', async () => (await admin('explain', 'redis-server')).hold?.kind === 'nothing' && admin('primary', 'redis-server'));
+  const { primary } = await kit.until('a failover would work', async () => (await admin('explain', 'redis-server')).blocker?.kind === 'nothing' && admin('primary', 'redis-server'));
   process.kill(dev.pidOf('store', primary.node), 'SIGKILL');
   const codes = async (role) => (await kit.request(`${base}/v1/status`, as(role))).json.findings.map((it) => it.what.code);
   await kit.until('the reader sees the failover', async () => (await codes('reader')).includes('failed_over'));

@@ -194,7 +194,9 @@ fn failed(failure: OpsError) -> Response {
         OpsErrorKind::Invalid => StatusCode::BAD_REQUEST,
         OpsErrorKind::Denied => StatusCode::FORBIDDEN,
         OpsErrorKind::NotFound => StatusCode::NOT_FOUND,
-        OpsErrorKind::Rejected | OpsErrorKind::Refused | OpsErrorKind::Held => StatusCode::CONFLICT,
+        OpsErrorKind::Rejected | OpsErrorKind::Refused | OpsErrorKind::Blocked => {
+            StatusCode::CONFLICT
+        }
         OpsErrorKind::Unreachable | OpsErrorKind::Deadline => StatusCode::SERVICE_UNAVAILABLE,
         OpsErrorKind::OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
         OpsErrorKind::Local => StatusCode::INTERNAL_SERVER_ERROR,

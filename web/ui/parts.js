@@ -183,7 +183,7 @@ export function readiness({ overview, forecast, state }) {
   if (state[0] === 'critical') return ['critical', 'Down already', 'no primary serves now'];
   if (!forecast) return ['neutral', 'Not known', state[0] === 'moving' ? 'the primary is moving' : state[0] === 'unknown' ? 'no recent write is confirmed' : 'the leader has not answered'];
   if (forecast.takes_over) return ['ok', `${forecast.takes_over} takes over`, `after ${say.outage(forecast)} without writes`];
-  const { code, values, sentence: text } = forecast.hold;
+  const { code, values, sentence: text } = forecast.blocker;
   const why = code === 'anti_flap' ? `until the last one is acknowledged, or for ${say.length(values.left)}` : sentence(text);
   return ['warning', 'No failover', why];
 }

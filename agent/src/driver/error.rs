@@ -59,8 +59,8 @@ pub enum DriverError {
         why: String,
     },
     /// Nothing was done, because an operator has to decide first.
-    #[error("held: {0}")]
-    Held(String),
+    #[error("blocked: {0}")]
+    Blocked(String),
     /// The action was refused or held after it had changed something.
     #[error(transparent)]
     Unfinished(Box<DriverError>),
@@ -84,7 +84,7 @@ impl DriverError {
             | Self::Refused { .. }
             | Self::UnderWay { .. }
             | Self::Local { .. } => true,
-            Self::Unreadable { .. } | Self::Held(_) | Self::Unsupported { .. } => false,
+            Self::Unreadable { .. } | Self::Blocked(_) | Self::Unsupported { .. } => false,
             Self::Unfinished(error) => error.retry_helps(),
         }
     }
@@ -94,7 +94,7 @@ impl DriverError {
     pub fn is_unknown(&self) -> bool {
         !matches!(
             self,
-            Self::Refused { .. } | Self::Held(_) | Self::Unsupported { .. }
+            Self::Refused { .. } | Self::Blocked(_) | Self::Unsupported { .. }
         )
     }
 

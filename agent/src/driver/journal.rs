@@ -135,7 +135,7 @@ impl<N: Notes> Journal<N> {
     /// Writes an intent to disk. Returns false if it only repeats the open one.
     pub(super) async fn begin(&mut self, intent: &Intent) -> Result<bool, DriverError> {
         if self.is_lost() {
-            return Err(DriverError::Held(format!(
+            return Err(DriverError::Blocked(format!(
                 "{} is needed, but {LOST}",
                 intent.what
             )));
@@ -143,7 +143,7 @@ impl<N: Notes> Journal<N> {
         let is_same = |it: &Intent| it.what == intent.what && it.why == intent.why;
         let is_new = !self.open().is_some_and(is_same);
         if is_new && self.entries.begun.iter().filter(|it| is_same(it)).count() >= TIMES_MAX {
-            return Err(DriverError::Held(format!(
+            return Err(DriverError::Blocked(format!(
                 "{} has not helped {TIMES_MAX} times ({}): find the cause; to let the agent try again, put the node \
                  into maintenance and activate it",
                 intent.what, intent.why

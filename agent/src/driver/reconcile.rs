@@ -75,7 +75,7 @@ pub enum Next<Step> {
     /// The goal cannot be reached now, for this reason. The core tries again.
     NotYet(String),
     /// Only an operator can help. The text says how.
-    Held(String),
+    Blocked(String),
 }
 
 /// What the loop has done so far for the present action.
@@ -375,7 +375,7 @@ impl<S: ReconciledStore> Reconciler<S> {
             let step = match S::next_step(&facts, goal, attempt) {
                 Next::Reached(result) => return Ok((result, facts)),
                 Next::NotYet(what) => return Err(DriverError::UnderWay { what }),
-                Next::Held(why) => return Err(DriverError::Held(why)),
+                Next::Blocked(why) => return Err(DriverError::Blocked(why)),
                 Next::Wait(pause) => {
                     if !pause.is_zero() {
                         sleep(pause).await;
@@ -407,7 +407,7 @@ impl<S: ReconciledStore> Reconciler<S> {
             }
             attempt.taken.push(step);
             match (told, &ran) {
-                (Some(_), Err(DriverError::Held(_))) => self.store.journal().withdraw(),
+                (Some(_), Err(DriverError::Blocked(_))) => self.store.journal().withdraw(),
                 (Some(told), _) => self.tell(told),
                 (None, _) => {}
             }

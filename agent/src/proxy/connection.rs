@@ -116,7 +116,7 @@ pub(super) struct Proxy {
     config: ProxyConfig,
     routes: watch::Receiver<Routes>,
     counters: Arc<Counters>,
-    hold: RefusalDelay,
+    refusal_delay: RefusalDelay,
     barriers: BTreeMap<&'static str, Barriers>,
     /// The gate that new connections use, and its primary.
     gate: Mutex<Option<(Endpoint, Arc<Gate>)>>,
@@ -140,7 +140,7 @@ impl Proxy {
             config,
             routes,
             counters,
-            hold: RefusalDelay::default(),
+            refusal_delay: RefusalDelay::default(),
             barriers,
             gate: Mutex::new(None),
         })
@@ -316,7 +316,7 @@ impl Proxy {
         gate: Option<&Gate>,
     ) -> io::Result<()> {
         let (mut answers, mut requests) = (Flow::default(), Flow::default());
-        let hold = |answer: &[u8]| {
+        let refusal_delay = |answer: &[u8]| {
             let until = self.refusal_held_until(answer);
             (until.is_some() || gate.is_some()).then(|| self.held(until, gate))
         };
@@ -332,7 +332,7 @@ impl Proxy {
         // The instance has closed, but an idle client may never notice. It would keep its place among the connections.
         let mut abandoned = std::pin::pin!(async { sleep(self.config.wait).await });
         std::future::poll_fn(|context| {
-            let answered = answers.poll(context, instance, client, hold)?;
+            let answered = answers.poll(context, instance, client, refusal_delay)?;
             let asked = requests.poll(context, client, instance, stop)?;
             ready!(answered);
             match asked.is_ready() || abandoned.as_mut().poll(context).is_ready() {
@@ -346,7 +346,7 @@ impl Proxy {
     fn refusal_held_until(&self, answer: &[u8]) -> Option<Instant> {
         (self.config.delay_refusals && is_refusal(answer)).then_some(())?;
         let epoch = self.routes.borrow().epoch?;
-        self.hold.until(epoch, Instant::now())
+        self.refusal_delay.until(epoch, Instant::now())
     }
 
     fn held<'a>(&'a self, until: Option<Instant>, gate: Option<&'a Gate>) -> Release<'a> {

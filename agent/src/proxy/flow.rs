@@ -25,23 +25,23 @@ pub(super) type Release<'a> = Pin<Box<dyn Future<Output = io::Result<()>> + Send
 pub(super) struct Flow<'a> {
     /// The bytes that the receiver has not taken yet. The flow reads no more until they are gone.
     unsent: Vec<u8>,
-    held: Option<Release<'a>>,
+    buffered: Option<Release<'a>>,
     has_ended: bool,
 }
 
 impl<'a> Flow<'a> {
-    /// Copies until the sender closes, and forwards the EOF. `hold` sees each chunk, and may hold it back.
+    /// Copies until the sender closes, and forwards the EOF. `blocker` sees each chunk, and may hold it back.
     pub(super) fn poll(
         &mut self,
         context: &mut Context<'_>,
         mut from: &mut dyn Socket,
         mut to: &mut dyn Socket,
-        hold: impl Fn(&[u8]) -> Option<Release<'a>>,
+        blocker: impl Fn(&[u8]) -> Option<Release<'a>>,
     ) -> Poll<io::Result<()>> {
         while !self.has_ended {
-            if let Some(held) = &mut self.held {
-                ready!(held.as_mut().poll(context))?;
-                self.held = None;
+            if let Some(buffered) = &mut self.buffered {
+                ready!(buffered.as_mut().poll(context))?;
+                self.buffered = None;
             }
             while !self.unsent.is_empty() {
                 let sent = ready!(Pin::new(&mut to).poll_write(context, &self.unsent))?;
@@ -54,8 +54,8 @@ impl<'a> Flow<'a> {
                 if bytes.is_empty() {
                     ready!(Pin::new(&mut to).poll_shutdown(context))?;
                     self.has_ended = true;
-                } else if let Some(held) = hold(bytes) {
-                    self.held = Some(held);
+                } else if let Some(buffered) = blocker(bytes) {
+                    self.buffered = Some(buffered);
                 } else if let Poll::Ready(sent) = Pin::new(&mut to).poll_write(context, bytes)? {
                     bytes = &bytes[sent..];
                 }

@@ -11,7 +11,7 @@ use tenure_core::Epoch;
 use tokio::time::Instant;
 
 /// How long the proxy delays a refusal at most. This equals the default time budget of a switchover.
-const HELD_FOR: Duration = Duration::from_secs(1);
+const DELAYED_FOR: Duration = Duration::from_secs(1);
 /// The proxy delays refusals at most once in this time for each epoch. Otherwise it would slow down a primary that
 /// keeps refusing.
 const ONCE_IN: Duration = Duration::from_secs(60);
@@ -33,6 +33,6 @@ impl RefusalDelay {
         let mut latest = crate::lock(&self.0);
         latest.take_if(|(of, began)| *of != epoch || now >= *began + ONCE_IN);
         let (_, began) = *latest.get_or_insert((epoch, now));
-        Some(began + HELD_FOR).filter(|until| now < *until)
+        Some(began + DELAYED_FOR).filter(|until| now < *until)
     }
 }

@@ -258,7 +258,7 @@ async fn bytes_pass_unchanged_beside_a_client_that_never_reads() {
 
 #[test]
 fn a_primary_that_keeps_refusing_is_held_once() {
-    let (hold, start) = (refusal::RefusalDelay::default(), Instant::now());
+    let (blocker, start) = (refusal::RefusalDelay::default(), Instant::now());
     let at = |ms| start + Duration::from_millis(ms);
     for (epoch, now, until) in [
         (1, 0, Some(1_000)),
@@ -267,7 +267,7 @@ fn a_primary_that_keeps_refusing_is_held_once() {
         (2, 2_000, Some(3_000)),
         (2, 62_000, Some(63_000)),
     ] {
-        assert_eq!(hold.until(Epoch(epoch), at(now)), until.map(at), "{now}");
+        assert_eq!(blocker.until(Epoch(epoch), at(now)), until.map(at), "{now}");
     }
 }
 

@@ -48,7 +48,7 @@ pub(crate) struct EffectRunner {
     behind: bool,
     /// The outputs that wait for that state: at most one heartbeat, one action for each instance, and
     /// [`AgentOutput::Left`].
-    held: Vec<AgentOutput>,
+    buffered: Vec<AgentOutput>,
     asker: Arc<PledgeSender>,
     asks: JoinSet<()>,
 }
@@ -60,7 +60,7 @@ impl EffectRunner {
             effects,
             number: 0,
             behind: false,
-            held: Vec::new(),
+            buffered: Vec::new(),
             asker: Arc::new(PledgeSender::new()),
             asks: JoinSet::new(),
         }
@@ -93,7 +93,7 @@ impl EffectRunner {
             if let AgentOutput::Persist(kept) = output {
                 self.keep(kept);
             } else if self.behind {
-                ready.extend(self.hold(output));
+                ready.extend(self.blocker(output));
             } else {
                 ready.push(output);
             }
@@ -109,7 +109,7 @@ impl EffectRunner {
         if self.behind {
             return Vec::new();
         }
-        std::mem::take(&mut self.held)
+        std::mem::take(&mut self.buffered)
     }
 
     /// Saves the state. No output waits for a save that only makes leases longer. If that save is lost, a
@@ -134,21 +134,22 @@ impl EffectRunner {
     }
 
     /// Keeps an output back until the state is saved. Returns the output if it may be carried out now.
-    fn hold(&mut self, output: AgentOutput) -> Option<AgentOutput> {
+    fn blocker(&mut self, output: AgentOutput) -> Option<AgentOutput> {
         match output {
             AgentOutput::Act {
                 ref service,
                 ref what,
                 ..
             } => {
-                self.held.retain(|held| !is_order_for(held, service));
+                self.buffered
+                    .retain(|buffered| !is_order_for(buffered, service));
                 if matches!(what, Action::Fence { .. }) {
                     return Some(output);
                 }
             }
             AgentOutput::Heartbeat(_) => self
-                .held
-                .retain(|held| !matches!(held, AgentOutput::Heartbeat(_))),
+                .buffered
+                .retain(|buffered| !matches!(buffered, AgentOutput::Heartbeat(_))),
             // The agent refuses the pledge, because a restarted agent would not know of it.
             AgentOutput::AnswerPledge { ask, .. } => {
                 let pledged = false;
@@ -161,7 +162,7 @@ impl EffectRunner {
             }
             AgentOutput::Left => {}
         }
-        self.held.push(output);
+        self.buffered.push(output);
         None
     }
 

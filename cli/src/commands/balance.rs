@@ -41,7 +41,9 @@ pub(super) async fn run(args: BalanceArgs, context: &Context) -> Result<Exit, Co
         view = ops.balance().await?;
     }
     context.out.show(&view, || text(context.out, &view))?;
-    Ok(Exit::ok_if(view.moves.is_empty() && view.held.is_empty()))
+    Ok(Exit::ok_if(
+        view.moves.is_empty() && view.blocked.is_empty(),
+    ))
 }
 
 fn text(out: Out, view: &BalanceView) -> String {
@@ -62,13 +64,13 @@ fn text(out: Out, view: &BalanceView) -> String {
         .moves
         .iter()
         .map(|it| format!("move {} from {} to {}", it.service, it.from, it.to));
-    let held = view.held.iter().map(|it| format!("held: {it}"));
+    let blocked = view.blocked.iter().map(|it| format!("blocked: {it}"));
     let last = match view.moves.is_empty() {
         true => "no allowed move would spread the primaries better",
         false => "`tenure cluster balance --yes` carries that out",
     };
     format!(
         "{table}\n\n{}",
-        lines(moves.chain(held).chain([last.to_owned()]))
+        lines(moves.chain(blocked).chain([last.to_owned()]))
     )
 }

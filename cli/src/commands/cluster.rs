@@ -108,7 +108,7 @@ pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Ex
         ClusterCommand::Plan(wanted) => {
             let plan = plan(&wanted, context).await?;
             context.out.show(&plan, || describe(&plan))?;
-            Ok(Exit::ok_if(plan.steps.is_empty() && plan.holds.is_empty()))
+            Ok(Exit::ok_if(plan.steps.is_empty() && plan.blockers.is_empty()))
         }
         ClusterCommand::Apply { wanted, yes } => apply(&wanted, yes, context).await,
         ClusterCommand::Export => {
@@ -182,7 +182,7 @@ async fn plan(wanted: &TopologyArgs, context: &Context) -> Result<PlanView, Comm
 }
 
 fn describe(plan: &PlanView) -> String {
-    if plan.steps.is_empty() && plan.holds.is_empty() {
+    if plan.steps.is_empty() && plan.blockers.is_empty() {
         return "nothing to do: the cluster matches the file".to_owned();
     }
     let steps = plan
@@ -190,11 +190,14 @@ fn describe(plan: &PlanView) -> String {
         .iter()
         .zip(1..)
         .map(|(step, number)| format!("{number:>4}. {step}"));
-    let holds = plan.holds.iter().map(|hold| format!("held: {hold}"));
+    let blockers = plan
+        .blockers
+        .iter()
+        .map(|blocker| format!("blocked: {blocker}"));
     let done = plan
         .revision
         .map(|it| format!("done: {} step(s), revision {it}", plan.steps.len()));
-    lines(steps.chain(holds).chain(done))
+    lines(steps.chain(blockers).chain(done))
 }
 
 async fn apply(wanted: &TopologyArgs, yes: bool, context: &Context) -> Result<Exit, CommandError> {
@@ -222,7 +225,7 @@ async fn apply(wanted: &TopologyArgs, yes: bool, context: &Context) -> Result<Ex
         });
     }
     context.out.show(&plan, || describe(&plan))?;
-    Ok(Exit::ok_if(plan.holds.is_empty()))
+    Ok(Exit::ok_if(plan.blockers.is_empty()))
 }
 
 /// Asks the operator at the terminal.

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenure_client::ops::{AssignmentView, DoneView, ExplanationView, Ops, OpsErrorKind};
 use tenure_core::{
     Command, Done, Lifecycle, NodeRecord, RecordKind, ServiceKind, ServiceName, State,
-    controller::{Explanation, Hold},
+    controller::{Blocker, Explanation},
 };
 
 /// How many items of each service an error names.
@@ -174,7 +174,7 @@ impl<'a> Changing<'a> {
         for name in &here {
             // The drain goes on without a reason, so a leader that cannot give one must not fail the command.
             let why = self.ops.client().admin().explain(name).await;
-            let (decision, facts) = (Err(Hold::NotLeading), Vec::new());
+            let (decision, facts) = (Err(Blocker::NotLeading), Vec::new());
             let why = why.map_or(Explanation { decision, facts }, |(_, why)| why);
             progress.left.push(ExplanationView::new(name, why));
         }
@@ -198,7 +198,7 @@ impl<'a> Changing<'a> {
         Ok(progress)
     }
 
-    /// Prints each move and each hold, until `is_done` or the deadline.
+    /// Prints each move and each blocker, until `is_done` or the deadline.
     async fn wait(&mut self, is_done: fn(&Progress) -> bool) -> Result<Progress, CommandError> {
         let (mut told, mut total, mut bar) = (BTreeSet::new(), 0, Bar::new(self.context.out.json));
         loop {
@@ -210,18 +210,18 @@ impl<'a> Changing<'a> {
                     format!("{}: moved to {to}, epoch {}", it.service, it.epoch),
                 )
             });
-            let held = progress.left.iter().filter_map(|it| {
+            let blocked = progress.left.iter().filter_map(|it| {
                 let kind = it
-                    .hold
+                    .blocker
                     .as_ref()
-                    .filter(|it| !it.hold.reason.is_steady())?
+                    .filter(|it| !it.blocker.reason.is_steady())?
                     .kind;
                 Some((
                     (it.service.clone(), Some(kind)),
                     format!("{}: {}", it.service, it.sentence()),
                 ))
             });
-            for (key, line) in moved.chain(held) {
+            for (key, line) in moved.chain(blocked) {
                 if told.insert(key) && !self.context.out.json {
                     remark(&line);
                 }
@@ -390,7 +390,7 @@ pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, 
             let why = format!(
                 "node {name} is draining and not removed yet: {left}; run the same command again to continue"
             );
-            return Err(CommandError::new(OpsErrorKind::Held, why));
+            return Err(CommandError::new(OpsErrorKind::Blocked, why));
         }
     }
     for service in &it.holding {

@@ -70,7 +70,7 @@ pub(super) async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit
     let is_new = |it: &&FindingView| {
         !matches!(
             it.what.reason,
-            Problem::Held(_) | Problem::Moving(_) | Problem::Unguarded(_)
+            Problem::Blocked(_) | Problem::Moving(_) | Problem::Unguarded(_)
         )
     };
     let findings = judged
@@ -138,7 +138,7 @@ pub(super) async fn what_if(
         Vec::from_iter([moves].into_iter().chain(left.map(|it| escape(&it)))).join("\n\n")
     })?;
     let serves =
-        |it: &ForecastView| it.hold.is_none() && it.spread.as_ref().is_none_or(|it| it.serves());
+        |it: &ForecastView| it.blocker.is_none() && it.spread.as_ref().is_none_or(|it| it.serves());
     Ok(Exit::ok_if(all.iter().all(serves)))
 }
 
@@ -155,7 +155,7 @@ fn forecasts(out: Out, all: &[ForecastView], verbose: bool) -> String {
             it.service.to_string(),
             to.to_owned(),
             outage,
-            dash(it.hold.as_ref().map(|it| &it.hold)),
+            dash(it.blocker.as_ref().map(|it| &it.blocker)),
         ]
     });
     for one in all.iter().filter(|_| verbose) {

@@ -26,7 +26,7 @@ pub enum ServiceCommand {
     },
     /// Acknowledge a failover, which allows the next automatic one
     #[command(after_help = "\
-After a failover, Tenure holds the next automatic failover of the service. The hold ends with the service's
+After a failover, Tenure holds the next automatic failover of the service. The blocker ends with the service's
 anti-flap window, or with this command. Each store may still exit once, if that loses nothing.
 `tenure receipts SERVICE` shows the failovers.
 

@@ -127,7 +127,7 @@ impl Keeper<'_> {
                 _ = self.wake(LOOK_EVERY) => continue,
                 lease = node.next_lease(service), if !is_stopped => lease?,
             };
-            if let Some(code) = self.hold(node, lease).await? {
+            if let Some(code) = self.run_with_lease(node, lease).await? {
                 return Ok(code);
             }
         }
@@ -136,7 +136,7 @@ impl Keeper<'_> {
 
     /// Runs the program, and drops the lease once all its processes are gone. Returns the program's exit code, or None
     /// if the wrapper goes on as a standby.
-    async fn hold(&mut self, node: &Node, lease: Lease) -> Result<Option<i32>, Stop> {
+    async fn run_with_lease(&mut self, node: &Node, lease: Lease) -> Result<Option<i32>, Stop> {
         let (timer, margin) = (Timer::new()?, MARGIN.min(lease.remaining() / 16));
         let arm = || timer.set(|| lease.remaining().saturating_sub(margin / 2));
         arm()?;

@@ -95,7 +95,7 @@ impl Admin {
         let wire = call::ask(&self.shared, &plan, request).await?;
         Ok(tenure_core::TopologyPlan {
             steps: all_parsed("steps", wire.steps)?,
-            holds: wire.holds.into_iter().map(v1::Reason::read).collect(),
+            blockers: wire.blockers.into_iter().map(v1::Reason::read).collect(),
         })
     }
 
@@ -215,7 +215,7 @@ impl Admin {
             reason: Refusal::NotFound,
             detail: format!("server {id} is unknown"),
             leader: None,
-            hold: None,
+            blocker: None,
         })
     }
 

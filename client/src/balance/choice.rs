@@ -95,12 +95,12 @@ mod tests {
         (peer, Arc::default())
     }
 
-    /// Counts how often each peer was chosen, with a fixed seed. `hold` keeps the requests open.
+    /// Counts how often each peer was chosen, with a fixed seed. `blocker` keeps the requests open.
     fn chosen(
         peers: &[(Peer, Arc<PeerStats>)],
         zone: &str,
         times: u32,
-        hold: bool,
+        blocker: bool,
     ) -> BTreeMap<u64, u32> {
         let dice = Backoff::new(11);
         let mut counts = BTreeMap::new();
@@ -109,7 +109,7 @@ mod tests {
             let choice = choose(peers, zone.as_ref(), now, &mut || dice.number());
             let (peer, stats) = choice.unwrap();
             *counts.entry(peer.node.0).or_default() += 1;
-            if hold {
+            if blocker {
                 stats.begin();
             }
         }

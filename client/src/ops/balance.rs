@@ -21,7 +21,7 @@ pub struct BalanceView {
     /// The switchovers, in order. Empty when no allowed move would help.
     pub moves: Vec<MoveView>,
     /// The findings that keep primaries where they are.
-    pub held: Vec<String>,
+    pub blocked: Vec<String>,
 }
 
 /// The primaries on one node.
@@ -89,14 +89,14 @@ impl Ops {
             to: node_name(&state, it.to),
             to_id: it.to,
         };
-        let held = status
+        let blocked = status
             .findings
             .iter()
             .filter(|it| all.iter().any(|now| keeps_still(it, &now.service)));
         Ok(BalanceView {
             nodes: primaries.into_iter().map(load).collect(),
             moves: plan.into_iter().map(named).collect(),
-            held: held
+            blocked: blocked
                 .map(|it| format!("{}: {}", it.subject, it.what))
                 .collect(),
         })

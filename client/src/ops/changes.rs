@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tenure_core::{
     Command, Created, Done, Epoch, Health, NodeId, NodeRef, Note, Period, Problem, RecordKind,
     Revision, Scope, ServiceName, State, Subject, Timestamp, Topology, TopologyPlan,
-    decision::{Hold, PlanHold, PlanStep},
+    decision::{Blocker, PlanBlocker, PlanStep},
     limits::{BATCH_COMMANDS_MAX, RECEIPTS_PER_SERVICE_MAX},
     wording::{self, Worded},
 };
@@ -80,7 +80,7 @@ pub struct PlanView {
     /// The changes, in order.
     pub steps: Vec<Worded<PlanStep>>,
     /// The differences that remain, each with its reason.
-    pub holds: Vec<Worded<PlanHold>>,
+    pub blockers: Vec<Worded<PlanBlocker>>,
     /// Whether the steps were carried out.
     pub applied: bool,
     /// The revision after the steps; null when they were not carried out.
@@ -226,7 +226,7 @@ impl Ops {
                 !matches!(
                     it.what.reason,
                     Problem::Paused { .. }
-                        | Problem::Unguarded(Hold::TooFewLeft { .. })
+                        | Problem::Unguarded(Blocker::TooFewLeft { .. })
                         | Problem::DataReplaced { .. }
                 )
             }) {
@@ -459,7 +459,7 @@ impl Ops {
                 .iter()
                 .map(|it| Worded::new(it.what.clone()))
                 .collect(),
-            holds: plan.holds.iter().cloned().map(Worded::new).collect(),
+            blockers: plan.blockers.iter().cloned().map(Worded::new).collect(),
             applied: false,
             revision: None,
             plan,
@@ -480,23 +480,27 @@ impl Ops {
 
 /// Whether the first primary was refused only because its agent or the leader is not there yet.
 fn may_pass(why: &Error) -> bool {
-    let is_early = |hold: &Hold| {
+    let is_early = |blocker: &Blocker| {
         matches!(
-            hold,
-            Hold::NoSuchNode { .. }
-                | Hold::NoInstance { .. }
-                | Hold::NotRunning { .. }
-                | Hold::FirstHasNonMembers { .. }
-                | Hold::FirstIsUnhealthy {
+            blocker,
+            Blocker::NoSuchNode { .. }
+                | Blocker::NoInstance { .. }
+                | Blocker::NotRunning { .. }
+                | Blocker::FirstHasNonMembers { .. }
+                | Blocker::FirstIsUnhealthy {
                     health: tenure_core::Health::Starting,
                     ..
                 }
-                | Hold::Busy { .. }
-                | Hold::NoQuorum
-                | Hold::NotLeading
+                | Blocker::Busy { .. }
+                | Blocker::NoQuorum
+                | Blocker::NotLeading
         )
     };
-    why.is_retryable() || why.held().and_then(|it| it.hold).is_some_and(is_early)
+    why.is_retryable()
+        || why
+            .blocked()
+            .and_then(|it| it.blocker)
+            .is_some_and(is_early)
 }
 
 fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
@@ -510,7 +514,7 @@ fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
     is_own || is_paused || matches!(what, Problem::NoQuorum | Problem::Incomplete)
 }
 
-/// What a new service waits for. The hold of a failover would advise allowing loss, although nothing is wrong yet.
+/// What a new service waits for. The blocker of a failover would advise allowing loss, although nothing is wrong yet.
 fn lack(problem: &Worded<Problem>) -> String {
     match matches!(problem.reason, Problem::Unguarded(_)) {
         true => "no replica could take over yet".to_owned(),

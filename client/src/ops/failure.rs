@@ -20,7 +20,7 @@ pub enum OpsErrorKind {
     /// The caller has no valid credentials file, or lacks the right. Nothing happened.
     Denied,
     /// The leader decided not to act. Nothing happened.
-    Held,
+    Blocked,
     /// A named record does not exist.
     NotFound,
     /// No server answered, or no leader has a quorum.
@@ -44,7 +44,7 @@ impl OpsErrorKind {
             Self::Rejected => {
                 "Nothing changed. Read the state again before you repeat the request."
             }
-            Self::Refused | Self::Held => "Nothing changed. Remove the cause, then try again.",
+            Self::Refused | Self::Blocked => "Nothing changed. Remove the cause, then try again.",
             Self::Unreachable | Self::Deadline => {
                 "Nothing happened. Try again; `tenure status` shows which servers answer."
             }
@@ -65,7 +65,7 @@ impl OpsErrorKind {
             | Refusal::TooStale { .. }
             | Refusal::ShuttingDown
             | Refusal::Unreadable => Self::Unreachable,
-            Refusal::Held { .. } => Self::Held,
+            Refusal::Blocked { .. } => Self::Blocked,
             Refusal::NotAllowed | Refusal::UnknownCaller => Self::Denied,
             Refusal::Overloaded
             | Refusal::Membership
@@ -112,13 +112,16 @@ impl OpsError {
 
 impl From<Error> for OpsError {
     fn from(error: Error) -> Self {
-        if let Some(held) = error.held() {
-            let kind = held
+        if let Some(blocked) = error.blocked() {
+            let kind = blocked
                 .code
                 .map(|code| format!("{code}: "))
                 .unwrap_or_default();
-            return Self::new(OpsErrorKind::Held, format!("held: {kind}{}", held.why))
-                .because(held.hold);
+            return Self::new(
+                OpsErrorKind::Blocked,
+                format!("blocked: {kind}{}", blocked.why),
+            )
+            .because(blocked.blocker);
         }
         match &error {
             Error::Rejected(reject) => {
@@ -141,24 +144,27 @@ impl From<Error> for OpsError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::decision::Hold;
+    use tenure_core::decision::Blocker;
 
     #[test]
     fn a_held_command_has_the_code_and_values_of_its_hold() {
-        let hold = Hold::NoPrimary {
+        let blocker = Blocker::NoPrimary {
             service: "db".parse().unwrap(),
         };
-        let held = OpsError::from(Error::Refused {
-            reason: Refusal::Held {
-                code: hold.kind().number(),
+        let blocked = OpsError::from(Error::Refused {
+            reason: Refusal::Blocked {
+                code: blocker.kind().number(),
             },
             detail: "choose one".to_owned(),
             leader: None,
-            hold: Some(Box::new(hold)),
+            blocker: Some(Box::new(blocker)),
         });
-        assert_eq!(held.kind, OpsErrorKind::Held);
-        assert_eq!(held.message, "held: no primary was ever chosen: choose one");
-        let reason = held.reason.unwrap();
+        assert_eq!(blocked.kind, OpsErrorKind::Blocked);
+        assert_eq!(
+            blocked.message,
+            "blocked: no primary was ever chosen: choose one"
+        );
+        let reason = blocked.reason.unwrap();
         assert_eq!(reason["code"], "no_primary");
         assert_eq!(reason["values"]["service"], "db");
     }

@@ -11,37 +11,37 @@ use tenure_core::{
     Completeness, Epoch, FenceProof, Millis, NodeId, Phase, Position, Receipt, Returned,
     ServiceName, State, Timestamp,
     controller::{Explanation, Forecast},
-    decision::{Activity, Evidence, Fact, Hold, HoldCode, PassedOver},
+    decision::{Activity, Blocker, BlockerKind, Evidence, Fact, PassedOver},
     wording::{self, Worded},
 };
 
 /// The reason why the leader does nothing. `kind` and `number` name the kind of reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
-pub struct HoldView {
-    pub kind: HoldCode,
+pub struct BlockerView {
+    pub kind: BlockerKind,
     pub number: u32,
     #[serde(flatten)]
-    pub hold: Worded<Hold>,
+    pub blocker: Worded<Blocker>,
 }
 
-impl From<Hold> for HoldView {
-    fn from(hold: Hold) -> Self {
+impl From<Blocker> for BlockerView {
+    fn from(blocker: Blocker) -> Self {
         Self {
-            kind: hold.kind(),
-            number: hold.kind().number(),
-            hold: Worded::new(hold),
+            kind: blocker.kind(),
+            number: blocker.kind().number(),
+            blocker: Worded::new(blocker),
         }
     }
 }
 
-/// What the leader does about a service (`decision`), or why it does nothing (`hold`).
+/// What the leader does about a service (`decision`), or why it does nothing (`blocker`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ExplanationView {
     pub service: ServiceName,
     pub decision: Option<Worded<Activity>>,
-    pub hold: Option<HoldView>,
+    pub blocker: Option<BlockerView>,
     pub facts: Vec<Worded<Fact>>,
     /// Only a service without a primary has this. It has nothing of the above.
     pub spread: Option<super::SpreadView>,
@@ -54,23 +54,27 @@ impl ExplanationView {
         Self {
             service: service.clone(),
             decision: explained.decision.clone().ok().map(Worded::new),
-            hold: explained.decision.err().map(Into::into),
+            blocker: explained.decision.err().map(Into::into),
             facts: explained.facts.into_iter().map(Worded::new).collect(),
             spread: None,
         }
     }
 
-    /// The decision or the hold, as the second half of a sentence about the service.
+    /// The decision or the blocker, as the second half of a sentence about the service.
     #[must_use]
     pub fn sentence(&self) -> String {
-        let held = self.hold.as_ref().map(|it| wording::held(&it.hold.reason));
-        held.or(self.decision.as_ref().map(ToString::to_string))
+        let blocked = self
+            .blocker
+            .as_ref()
+            .map(|it| wording::blocked(&it.blocker.reason));
+        blocked
+            .or(self.decision.as_ref().map(ToString::to_string))
             .or(self.spread.as_ref().map(ToString::to_string))
             .unwrap_or_default()
     }
 }
 
-/// The predicted decision for one service: the new primary, or the reason why there is none (`hold`). The outage has a
+/// The predicted decision for one service: the new primary, or the reason why there is none (`blocker`). The outage has a
 /// lower and an upper bound. Both are null when the service takes no writes until an operator acts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
@@ -78,7 +82,7 @@ pub struct ForecastView {
     pub service: ServiceName,
     pub takes_over: Option<String>,
     pub takes_over_id: Option<NodeId>,
-    pub hold: Option<HoldView>,
+    pub blocker: Option<BlockerView>,
     pub outage_least_ms: Option<u64>,
     pub outage_most_ms: Option<u64>,
     pub facts: Vec<Worded<Fact>>,
@@ -92,7 +96,7 @@ impl ForecastView {
             service,
             takes_over: None,
             takes_over_id: None,
-            hold: None,
+            blocker: None,
             outage_least_ms: None,
             outage_most_ms: None,
             facts: Vec::new(),
@@ -108,7 +112,7 @@ impl ForecastView {
             service: forecast.service,
             takes_over: to.map(|node| node_name(state, node)),
             takes_over_id: to,
-            hold: forecast.decision.err().map(Into::into),
+            blocker: forecast.decision.err().map(Into::into),
             outage_least_ms: forecast.outage_ms.map(|(least, _)| least),
             outage_most_ms: forecast.outage_ms.map(|(_, most)| most),
             facts: forecast.facts.into_iter().map(Worded::new).collect(),

@@ -217,7 +217,7 @@ impl Ops {
             tokio::try_join!(admin.explain(service), admin.findings(service))?;
         let mut view = ExplanationView::new(service, explained);
         if let Some((_, spread)) = spread::spreads(self, Some(service), None).await?.pop() {
-            (view.hold, view.spread) = (None, Some(spread));
+            (view.blocker, view.spread) = (None, Some(spread));
         }
         Ok(WithHealth::new(view, findings))
     }
@@ -413,7 +413,7 @@ fn not_found(detail: String) -> Error {
         reason: Refusal::NotFound,
         detail,
         leader: None,
-        hold: None,
+        blocker: None,
     }
 }
 
@@ -423,6 +423,6 @@ fn declined(detail: String) -> Error {
         reason: Refusal::Other,
         detail,
         leader: None,
-        hold: None,
+        blocker: None,
     }
 }

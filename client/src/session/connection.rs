@@ -68,7 +68,7 @@ impl SessionTask {
         let mut said = String::new();
         loop {
             let began = Instant::now();
-            let why = self.hold(&server, &api).await;
+            let why = self.stay_connected(&server, &api).await;
             lock(&self.connections).remove(&api);
             if began.elapsed() >= LASTED {
                 pause = PAUSE_FIRST;
@@ -84,7 +84,7 @@ impl SessionTask {
     }
 
     /// Runs one session until it ends. Returns the reason.
-    async fn hold(&self, server: &Server, api: &Endpoint) -> String {
+    async fn stay_connected(&self, server: &Server, api: &Endpoint) -> String {
         // A broken connection may not notice its end. Dropping `_open` ends the stream of heartbeats with
         // this attempt.
         let (_open, ended) = oneshot::channel();

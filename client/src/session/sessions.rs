@@ -122,7 +122,7 @@ impl Group {
     /// Keeps a session with every server open, until the future is dropped. Starts with the servers that the
     /// client knows, until the cluster names all.
     async fn run(&mut self) {
-        self.hold(&self.shared().servers.all());
+        self.blocker(&self.shared().servers.all());
         let filter = Filter {
             kinds: [RecordKind::Server].into(),
             services: BTreeSet::new(),
@@ -181,7 +181,7 @@ impl Group {
             .iter()
             .filter_map(|(id, _)| servers.by_id(*id))
             .collect();
-        self.hold(&named);
+        self.blocker(&named);
     }
 
     fn name(&mut self, record: Record) {
@@ -195,7 +195,7 @@ impl Group {
     }
 
     /// Opens sessions with these servers, and ends all others.
-    fn hold(&mut self, servers: &[Arc<Server>]) {
+    fn blocker(&mut self, servers: &[Arc<Server>]) {
         let session_states = self.attending.session_states.clone();
         let mut attended = session_states.lock();
         let is_wanted = |api: &Endpoint| servers.iter().any(|server| server.endpoint() == api);

@@ -131,8 +131,8 @@ impl Admin for Server {
         Ok(Response::new(v1::PlanResponse {
             header: Some(self.shared.lock().header(self.at)),
             steps: wanted.nodes.into_iter().map(step).collect(),
-            holds: vec![v1::Reason {
-                sentence: "a hold".to_owned(),
+            blockers: vec![v1::Reason {
+                sentence: "a blocker".to_owned(),
                 ..v1::Reason::default()
             }],
         }))

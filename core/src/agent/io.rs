@@ -154,10 +154,10 @@ pub struct PersistentService {
     /// The latest epoch that the agent has heard of.
     pub epoch: Epoch,
     /// The epoch in which the instance may be taking writes, if any.
-    #[serde(rename = "holds")]
+    #[serde(rename = "blockers")]
     pub writes_in: Option<Epoch>,
     /// The latest epoch in which the instance took writes.
-    #[serde(rename = "held")]
+    #[serde(rename = "blocked")]
     pub wrote_in: Option<Epoch>,
     /// The process that the driver saw last.
     pub run: u64,

@@ -206,13 +206,13 @@ fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, directory: u64
     if known == directory {
         return Ok(None);
     }
-    let held = if known == 0 {
+    let stored = if known == 0 {
         Vec::new()
     } else {
         ledger.items_on(node)
     };
     drop(ledger.renew(node, directory));
-    touch(change, name, held);
+    touch(change, name, stored);
     change.touched.push(Key::Holder(name.clone(), node));
     Ok(None)
 }
@@ -237,9 +237,9 @@ fn empty(change: &mut Change<'_>, name: &ServiceName, node: NodeId, accept: bool
         let obstacles = ledger.removal_obstacles(node.id, NAMED);
         refuse(&node, name, obstacles.unwrap_or_default())?;
     }
-    let held = ledger.items_on(node.id);
+    let stored = ledger.items_on(node.id);
     drop(ledger.empty(node.id));
-    touch(change, name, held);
+    touch(change, name, stored);
     let modified = change.revision;
     change.put(Record::Instance(Arc::new(Instance {
         modified,

@@ -1,7 +1,7 @@
 //! The leader's only way to act. Every grant, proposal, answer and log line passes through [`Effects`].
 
 use super::io::{ControllerOutput, Moved};
-use crate::decision::{Hold, Notice};
+use crate::decision::{Blocker, Notice};
 use crate::{Command, Grant, NodeId, OrderKind, ServerId, ServiceName, copies::ItemName};
 use std::collections::BTreeMap;
 
@@ -97,7 +97,7 @@ impl Effects {
         self.proposals.remove(&proposal)
     }
 
-    pub fn answer(&mut self, ask: u64, answer: Result<Moved, Hold>) {
+    pub fn answer(&mut self, ask: u64, answer: Result<Moved, Blocker>) {
         self.outputs.push(ControllerOutput::Answer { ask, answer });
     }
 

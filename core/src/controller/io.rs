@@ -1,6 +1,6 @@
 //! Inputs and outputs of the controller.
 
-use crate::decision::{Activity, Fact, Hold, Notice};
+use crate::decision::{Activity, Blocker, Fact, Notice};
 use crate::{
     Command, Epoch, Grant, Heartbeat, Member, Moment, NodeId, NodeRef, Note, Outcome, ServerId,
     ServiceName,
@@ -125,7 +125,7 @@ pub enum ControllerOutput {
         /// The request's number, from [`ControllerInput::Ask`].
         ask: u64,
         /// Where the primary has moved, or why it has not.
-        answer: Result<Moved, Hold>,
+        answer: Result<Moved, Blocker>,
     },
     /// A line for the server's log.
     Note(Notice),
@@ -144,7 +144,7 @@ pub struct Moved {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     /// What the leader does, or why it does nothing.
-    pub decision: Result<Activity, Hold>,
+    pub decision: Result<Activity, Blocker>,
     /// The facts behind the decision.
     pub facts: Vec<Fact>,
 }
@@ -155,7 +155,7 @@ pub struct Forecast {
     /// The service that the forecast is for.
     pub service: ServiceName,
     /// The node that would take over, or why the service would take no writes.
-    pub decision: Result<NodeId, Hold>,
+    pub decision: Result<NodeId, Blocker>,
     /// The facts behind the decision.
     pub facts: Vec<Fact>,
     /// How long the service would take no writes, in milliseconds: at best, and at worst. None when no
@@ -167,9 +167,9 @@ pub struct Forecast {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceForecast {
     /// The decision if the primary's node were lost now, as in a [`Forecast`].
-    pub successor: Result<NodeId, Hold>,
+    pub successor: Result<NodeId, Blocker>,
     /// Why the leader does not act although something is wrong now.
-    pub held: Option<Hold>,
+    pub blocked: Option<Blocker>,
     /// Each replica's lag behind the primary, in units of position.
     /// The leader omits silent replicas, and replicas with another history.
     pub behind: Vec<(crate::NodeName, u64)>,

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     DesiredRole, Directive, Epoch, Grant, Heartbeat, Lifecycle, Member, Millis, Moment, NodeId,
-    Outcome, Revision, ServerId, ServiceName, decision::Hold,
+    Outcome, Revision, ServerId, ServiceName, decision::Blocker,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -247,8 +247,8 @@ impl LeaderState {
         let begun = self.step(ctx, &service, |state, view, effects| {
             state.on_request(view, ask, request, effects)
         });
-        if let Err(hold) = begun.unwrap_or(Err(Hold::NotThatKind { service })) {
-            self.effects.answer(ask, Err(hold));
+        if let Err(blocker) = begun.unwrap_or(Err(Blocker::NotThatKind { service })) {
+            self.effects.answer(ask, Err(blocker));
         }
     }
 

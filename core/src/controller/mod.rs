@@ -26,7 +26,7 @@ mod leader;
 mod reports;
 mod service;
 
-pub use crate::decision::{Hold, HoldCode};
+pub use crate::decision::{Blocker, BlockerKind};
 pub use cluster::Hearing;
 pub use context::ServerContext;
 pub use copies::{CopiesProgress, RebalanceProgress, RepairProgress, VerifyProgress};
@@ -163,7 +163,7 @@ impl Controller {
                 .values()
                 .filter_map(ServiceState::open_request)
             {
-                let answer = Err(Hold::NotLeading);
+                let answer = Err(Blocker::NotLeading);
                 out.push(ControllerOutput::Answer { ask, answer });
             }
         }
@@ -190,7 +190,7 @@ impl Controller {
         let explained = read(leader, ctx, service, ServiceState::explain);
         let service = service.clone();
         Some(explained.unwrap_or(Explanation {
-            decision: Err(Hold::NotThatKind { service }),
+            decision: Err(Blocker::NotThatKind { service }),
             facts: Vec::new(),
         }))
     }
@@ -348,7 +348,7 @@ fn read<T>(
 
 fn refuse(input: ControllerInput, out: &mut Vec<ControllerOutput>) {
     if let ControllerInput::Ask { ask, .. } = input {
-        let answer = Err(Hold::NotLeading);
+        let answer = Err(Blocker::NotLeading);
         out.push(ControllerOutput::Answer { ask, answer });
     }
 }

@@ -63,14 +63,14 @@ fn names(ledger: &Ledger, found: &mut Found) {
 
 fn counts(ledger: &Ledger, found: &mut Found) {
     let mut counts = Counts::default();
-    let mut held: BTreeMap<u16, (BTreeSet<u32>, u64, u64)> = BTreeMap::new();
+    let mut stored: BTreeMap<u16, (BTreeSet<u32>, u64, u64)> = BTreeMap::new();
     for slot in 0..ledger.slab.end() {
         let Some(row) = ledger.slab.get(slot) else {
             continue;
         };
         counts.add(slot, row.size, ledger.tally(row));
         for cell in row.cells() {
-            let (items, fresh, bytes) = held.entry(cell.holder()).or_default();
+            let (items, fresh, bytes) = stored.entry(cell.holder()).or_default();
             items.insert(slot);
             if cell.is_fresh() {
                 *fresh = fresh.saturating_add(1);
@@ -97,7 +97,7 @@ fn counts(ledger: &Ledger, found: &mut Found) {
         format!("counted {:?}, a full scan gives {counts:?}", ledger.counts)
     });
     for (number, holder) in ledger.holders.iter() {
-        let (items, fresh, bytes) = held.remove(&number).unwrap_or_default();
+        let (items, fresh, bytes) = stored.remove(&number).unwrap_or_default();
         let agrees = holder.items.iter().eq(items.iter().copied())
             && holder.items.len() == u64::try_from(items.len()).unwrap_or(u64::MAX)
             && (holder.fresh, holder.fresh_bytes) == (fresh, bytes);

@@ -52,11 +52,11 @@ struct PreviousCopies {
 impl PreviousCopies {
     fn of(row: &Row) -> Self {
         let mut cells = [Cell::new(0, CopyState::InSync); COPIES_MAX];
-        let held = row.cells();
-        cells.split_at_mut(held.len()).0.copy_from_slice(held);
+        let stored = row.cells();
+        cells.split_at_mut(stored.len()).0.copy_from_slice(stored);
         Self {
             cells,
-            count: held.len(),
+            count: stored.len(),
             size: row.size,
         }
     }
@@ -218,8 +218,8 @@ impl Ledger {
         if let Some(row) = self.slab.get(slot) {
             let tally = Tally::of(row, &self.holders);
             self.counts.add(slot, row.size, tally);
-            let held = PreviousCopies::of(row);
-            self.count_copies(slot, None, Some(&held));
+            let stored = PreviousCopies::of(row);
+            self.count_copies(slot, None, Some(&stored));
         }
         ItemId(slot)
     }
@@ -228,8 +228,8 @@ impl Ledger {
         if let Some(row) = self.slab.get(slot) {
             let tally = Tally::of(row, &self.holders);
             self.counts.subtract(slot, row.size, tally);
-            let held = PreviousCopies::of(row);
-            self.count_copies(slot, Some(&held), None);
+            let stored = PreviousCopies::of(row);
+            self.count_copies(slot, Some(&stored), None);
         }
         self.names.remove(&self.slab, slot);
         self.slab.remove(slot);
@@ -256,14 +256,14 @@ impl Ledger {
         before: Option<&PreviousCopies>,
         after: Option<&PreviousCopies>,
     ) {
-        for (held, other, more) in [(before, after, false), (after, before, true)] {
-            let Some(held) = held else { continue };
-            for cell in held.cells() {
+        for (stored, other, more) in [(before, after, false), (after, before, true)] {
+            let Some(stored) = stored else { continue };
+            for cell in stored.cells() {
                 let Some(holder) = self.holders.get_mut(cell.holder()) else {
                     continue;
                 };
                 if cell.is_fresh() {
-                    holder.count_fresh(held.size, more);
+                    holder.count_fresh(stored.size, more);
                 }
                 let stays = other.is_some_and(|other| other.has(cell.holder()));
                 match (stays, more) {

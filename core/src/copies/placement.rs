@@ -144,13 +144,13 @@ impl Chooser {
     }
 
     /// Chooses up to `count` nodes for an item, the best first. `may` says which nodes can take a copy.
-    /// The nodes in `held` keep their copies: they are not chosen, and their zones are avoided. The
+    /// The nodes in `stored` keep their copies: they are not chosen, and their zones are avoided. The
     /// result is shorter if too few nodes can take a copy.
     pub fn choose(
         &mut self,
         key: u64,
         count: usize,
-        held: &[NodeId],
+        stored: &[NodeId],
         may: impl Fn(NodeId) -> bool,
     ) -> Vec<NodeId> {
         let Self {
@@ -160,7 +160,7 @@ impl Chooser {
         } = self;
         in_zone.fill(0);
         for candidate in candidates.iter_mut() {
-            if held.contains(&candidate.node) {
+            if stored.contains(&candidate.node) {
                 in_zone[candidate.zone] = in_zone[candidate.zone].saturating_add(1);
                 candidate.draw = u64::MAX;
             } else if may(candidate.node) {

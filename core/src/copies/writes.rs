@@ -149,8 +149,8 @@ impl Ledger {
         self.floor = self.floor.max(version.saturating_add(1));
         self.change(slot, |row| {
             row.stage = Stage::Removed;
-            let held: Vec<u16> = row.cells().iter().map(|cell| cell.holder()).collect();
-            for number in held {
+            let stored: Vec<u16> = row.cells().iter().map(|cell| cell.holder()).collect();
+            for number in stored {
                 row.set(number, CopyState::Dropping);
             }
         });

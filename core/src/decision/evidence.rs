@@ -18,7 +18,7 @@ pub enum Evidence {
     /// An operator asked for a failover.
     #[n(2)] OperatorAsked,
     /// The primary paused its writes, and the candidate reached its position.
-    #[n(3)] WritesHeldBack { #[n(0)] node: NodeName },
+    #[n(3)] WritesPaused { #[n(0)] node: NodeName },
     /// The node has joined again as a new incarnation.
     #[n(4)] Rebooted {
         #[n(0)] node: NodeName,

@@ -2,16 +2,16 @@
 //! sentences. In JSON, every length of time is in milliseconds.
 #![allow(missing_docs, reason = "the comment of a variant explains its values")]
 
+mod blocker;
 mod evidence;
 mod explanation;
-mod hold;
 mod plan;
 mod trouble;
 
+pub use blocker::{Blocker, BlockerKind, Excluded, Missing, ProofGap, Unusable};
 pub use evidence::{Evidence, PassedOver};
 pub use explanation::{Activity, Fact, LeaseLimit, Pledge, SwitchoverStep};
-pub use hold::{Excluded, Hold, HoldCode, Missing, ProofGap, Unusable};
-pub use plan::{Obstacle, PlanHold, PlanStep};
+pub use plan::{Obstacle, PlanBlocker, PlanStep};
 pub use trouble::NodeTrouble;
 
 use crate::{Cause, NodeId, ServiceName, copies::ItemName};
@@ -23,7 +23,7 @@ pub enum Notice {
     /// A primary has failed, and a failover begins.
     Failed { service: ServiceName, cause: Cause, evidence: Evidence },
     /// The leader has decided not to act.
-    Held { service: ServiceName, hold: Hold },
+    Blocked { service: ServiceName, blocker: Blocker },
     /// A node reports a copy that the leader did not order.
     UnorderedCopy { node: NodeId, item: ItemName, version: u64 },
     /// A node reports that an order has failed. `error` quotes the node.

@@ -44,7 +44,7 @@ impl From<Unknown> for PlanStep {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 #[rustfmt::skip]
-pub enum PlanHold {
+pub enum PlanBlocker {
     /// A reason that only a newer server knows.
     Unknown(Unknown),
     /// The plan does not add, change or remove this node, service or instance.
@@ -53,7 +53,7 @@ pub enum PlanHold {
     FirstPrimary { service: ServiceName, node: NodeName, why: Obstacle },
 }
 
-impl From<Unknown> for PlanHold {
+impl From<Unknown> for PlanBlocker {
     fn from(unknown: Unknown) -> Self {
         Self::Unknown(unknown)
     }

@@ -9,7 +9,7 @@ mod gap;
 use crate::{
     Assignment, Comparison, Completeness, Considered, NodeId, NodeName, Position, PrimaryPolicy,
     TestWrite, Zone,
-    decision::{Excluded, Hold, PassedOver},
+    decision::{Blocker, Excluded, PassedOver},
     limits::PROOF_ANSWERS_MAX,
 };
 use answers::Answer;
@@ -79,7 +79,7 @@ pub(crate) struct FailoverDecision {
 
 /// Chooses the new primary, or says why no instance may take over. Data come first, then pins and policy,
 /// then zone, [`Candidate::rank`] and name.
-pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Hold> {
+pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Blocker> {
     let answers = answers::ranked(input);
     let may_take_over = |answer: &&Answer<'_>| {
         let candidate = answer.candidate;
@@ -105,7 +105,7 @@ pub(crate) fn choose(input: &FailoverInput<'_>) -> Result<FailoverDecision, Hold
             .or_else(|| eligible().find_map(allowed)),
     };
     let Some((chosen, completeness)) = decided else {
-        return Err(Hold::NotProven {
+        return Err(Blocker::NotProven {
             service: input.assignment.service.clone(),
             gap: gap::of(input, &answers, best),
             loss: input.policy.loss,
@@ -184,7 +184,7 @@ fn allowed_loss(input: &FailoverInput<'_>, chosen: &Answer<'_>) -> Option<Comple
     (!input.lossless && input.policy.loss.allows(lacks)).then_some(loss)
 }
 
-fn no_candidate(input: &FailoverInput<'_>) -> Hold {
+fn no_candidate(input: &FailoverInput<'_>) -> Blocker {
     let why = |it: &Candidate| it.unfit.clone().unwrap_or(PassedOver::NoAnswer);
     let mut candidates = input.candidates.iter();
     let Some(node) = input.only else {
@@ -193,14 +193,14 @@ fn no_candidate(input: &FailoverInput<'_>) -> Hold {
             why: why(it),
         };
         let excluded = candidates.map(one).collect();
-        return Hold::NoCandidate { excluded };
+        return Blocker::NoCandidate { excluded };
     };
     match candidates.find(|it| it.node == node) {
-        Some(it) => Hold::Unfit {
+        Some(it) => Blocker::Unfit {
             node: it.name.clone(),
             why: why(it),
         },
-        None => Hold::NoInstance {
+        None => Blocker::NoInstance {
             service: input.assignment.service.clone(),
             node,
         },

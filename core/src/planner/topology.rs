@@ -8,7 +8,7 @@ mod surplus;
 use crate::{
     Attributes, Command, Endpoint, Epoch, NodeName, NodeRecord, NodeRef, Note, PinKind, Policy,
     Service, ServiceKind, ServiceName, State, Subject, Zone,
-    decision::{Obstacle, PlanHold, PlanStep},
+    decision::{Obstacle, PlanBlocker, PlanStep},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -80,7 +80,7 @@ pub struct TopologyPlan {
     /// The commands, in order.
     pub steps: Vec<TopologyStep>,
     /// What stays different, and why.
-    pub holds: Vec<PlanHold>,
+    pub blockers: Vec<PlanBlocker>,
 }
 
 impl TopologyPlan {
@@ -88,8 +88,8 @@ impl TopologyPlan {
         self.steps.push(TopologyStep { what, command });
     }
 
-    fn hold(&mut self, subject: Subject, why: Obstacle) {
-        self.holds.push(PlanHold::Unchanged { subject, why });
+    fn blocker(&mut self, subject: Subject, why: Obstacle) {
+        self.blockers.push(PlanBlocker::Unchanged { subject, why });
     }
 }
 
@@ -157,7 +157,7 @@ fn plan_service(
     }
     for (node, instance) in &wanted.instances {
         if present(state, node).is_none() && !topology.nodes.contains_key(node) {
-            plan.hold(Subject::instance(name, node), Obstacle::NoSuchNode);
+            plan.blocker(Subject::instance(name, node), Obstacle::NoSuchNode);
         } else {
             plan_instance(plan, state, name, node, instance);
         }
@@ -168,7 +168,7 @@ fn plan_service(
 fn plan_policy(plan: &mut TopologyPlan, now: &Service, policy: Policy) {
     if policy.kind() != now.kind() {
         let (from, to) = (now.kind(), policy.kind());
-        plan.hold(Subject::from(&now.name), Obstacle::KindFixed { from, to });
+        plan.blocker(Subject::from(&now.name), Obstacle::KindFixed { from, to });
     } else if policy != now.policy {
         let command = Command::UpdateService {
             name: now.name.clone(),
@@ -195,7 +195,7 @@ fn plan_instance(
     let Some(now) = known.and_then(|node| state.instance(&service, node.id)) else {
         if let Some(held) = known.filter(|node| !node.lifecycle.accepts_placement()) {
             let lifecycle = held.lifecycle;
-            plan.hold(
+            plan.blocker(
                 Subject::instance(&service, node),
                 Obstacle::NodeUnavailable { lifecycle },
             );
@@ -254,8 +254,8 @@ fn plan_first_primary(
         .map(|_| Obstacle::HadPrimary);
     if let Some(why) = stands_against(state, topology, name, wanted, first).or(had_one) {
         let (service, node) = (name.clone(), first.clone());
-        plan.holds
-            .push(PlanHold::FirstPrimary { service, node, why });
+        plan.blockers
+            .push(PlanBlocker::FirstPrimary { service, node, why });
         return;
     }
     let command = Command::SetPrimary {

@@ -188,7 +188,7 @@ impl Display for Notice {
                 cause,
                 evidence,
             } => write!(f, "{cause} of {service}: {evidence}"),
-            Self::Held { hold, .. } => write!(f, "held: {hold}"),
+            Self::Blocked { blocker, .. } => write!(f, "blocked: {blocker}"),
             Self::UnorderedCopy {
                 node,
                 item,

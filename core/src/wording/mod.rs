@@ -13,11 +13,11 @@
 //! `core/tests/reasons` has an example of every reason.
 
 mod access;
+mod blocker;
 mod copies;
 mod explanation;
 mod hearing;
 mod history;
-mod hold;
 mod plan;
 mod policy;
 mod receipt;
@@ -105,13 +105,13 @@ pub fn until(end: Option<crate::Timestamp>) -> String {
     )
 }
 
-/// A hold as the second half of a sentence about its service. A primary that keeps its role does not count as held.
+/// A blocker as the second half of a sentence about its service. A primary that keeps its role does not count as held.
 #[must_use]
-pub fn held(hold: &crate::decision::Hold) -> String {
-    if hold.is_steady() {
-        hold.to_string()
+pub fn blocked(blocker: &crate::decision::Blocker) -> String {
+    if blocker.is_steady() {
+        blocker.to_string()
     } else {
-        format!("held: {hold}")
+        format!("blocked: {blocker}")
     }
 }
 

@@ -1,6 +1,6 @@
 //! The sentences for the steps and the holds of a topology's plan.
 
-use crate::decision::{Obstacle, PlanHold, PlanStep};
+use crate::decision::{Obstacle, PlanBlocker, PlanStep};
 use std::fmt;
 
 impl fmt::Display for PlanStep {
@@ -25,7 +25,7 @@ impl fmt::Display for PlanStep {
     }
 }
 
-impl fmt::Display for PlanHold {
+impl fmt::Display for PlanBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => write!(f, "{unknown}"),

@@ -13,7 +13,7 @@ impl Display for Evidence {
             Self::Unknown(unknown) => unknown.fmt(f),
             Self::NoPrimaryYet => write!(f, "there was no primary yet"),
             Self::OperatorAsked => write!(f, "an operator asked for it"),
-            Self::WritesHeldBack { node } => write!(
+            Self::WritesPaused { node } => write!(
                 f,
                 "{node}: its writes were paused, and it has nothing that the new primary \
                  lacks"

@@ -1,7 +1,7 @@
 //! The messages of findings. Each continues a sentence that starts with the service or node.
 
 use super::aside;
-use crate::{Problem, decision::HoldCode};
+use crate::{Problem, decision::BlockerKind};
 use std::fmt;
 
 #[expect(
@@ -46,8 +46,8 @@ impl fmt::Display for Problem {
                 "does not follow server {leader}: it is in term {term}, the leader in {leader_term}"
             ),
             Self::Moving(doing) => write!(f, "moving: {doing}"),
-            Self::Held(hold) => super::held(hold).fmt(f),
-            Self::Unguarded(hold) => write!(f, "{}: {hold}", HoldCode::Unguarded),
+            Self::Blocked(blocker) => super::blocked(blocker).fmt(f),
+            Self::Unguarded(blocker) => write!(f, "{}: {blocker}", BlockerKind::Unguarded),
             Self::Unheard(why) => why.fmt(f),
             Self::FailedOver {
                 service,

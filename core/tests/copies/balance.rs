@@ -34,14 +34,20 @@ impl Nodes {
 
     /// The largest deviation of a node from its share, in thousandths of that share.
     fn imbalance(&self, places: &[Vec<NodeId>]) -> u64 {
-        let mut held: BTreeMap<NodeId, u64> = BTreeMap::new();
+        let mut stored: BTreeMap<NodeId, u64> = BTreeMap::new();
         for node in places.iter().flatten() {
-            *held.entry(*node).or_default() += 1;
+            *stored.entry(*node).or_default() += 1;
         }
         let weights: u64 = self.0.iter().map(|(.., weight)| u64::from(*weight)).sum();
         let off = |(node, _, weight): &(NodeId, Option<Zone>, u32)| {
             let share = places.len() as u64 * COPIES * u64::from(*weight) / weights;
-            held.get(node).copied().unwrap_or_default().abs_diff(share) * 1_000 / share
+            stored
+                .get(node)
+                .copied()
+                .unwrap_or_default()
+                .abs_diff(share)
+                * 1_000
+                / share
         };
         self.0.iter().map(off).max().unwrap()
     }

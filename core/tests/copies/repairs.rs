@@ -129,7 +129,7 @@ fn repair_waits_for_a_lost_node_which_keeps_its_copies() {
     let whole = ledger.list(None, 100);
     ledger.lose(NodeId(1)).unwrap();
     let (limits, views) = (unlimited(), lost_since(1, 0));
-    let held = ledger.holder(NodeId(1)).unwrap().items();
+    let stored = ledger.holder(NodeId(1)).unwrap().items();
     let none = Attempts::default();
     let waits = plan(
         &ledger,
@@ -140,10 +140,10 @@ fn repair_waits_for_a_lost_node_which_keeps_its_copies() {
     );
     assert_eq!(
         (waits.assign.len(), waits.waiting.grace, waits.items),
-        (0, held, held)
+        (0, stored, stored)
     );
     let bulk = plan(&ledger, &views, &limits, &none, later(&limits));
-    assert_eq!((bulk.assign.len() as u64, bulk.waiting.grace), (held, 0));
+    assert_eq!((bulk.assign.len() as u64, bulk.waiting.grace), (stored, 0));
     ledger.regain(NodeId(1)).unwrap();
     let after = plan(&ledger, &Views::new(), &limits, &none, later(&limits));
     assert_eq!((after.items, after.assign.len()), (0, 0));
@@ -283,11 +283,11 @@ fn a_drain_empties_the_node_and_never_reduces_redundancy() {
     let mut ledger = ledger(5, 5);
     fill(&mut ledger, 200);
     ledger.drain(NodeId(2), REFUSE).unwrap();
-    let held = ledger.holder(NodeId(2)).unwrap().items();
-    assert_eq!(ledger.summary().under_replicated, held);
+    let stored = ledger.holder(NodeId(2)).unwrap().items();
+    assert_eq!(ledger.summary().under_replicated, stored);
     assert_eq!(ledger.summary().by_usable, BTreeMap::from([(3, 200)]));
     let made = run(&mut ledger, &Views::new(), &unlimited(), Moment(0));
-    assert_eq!(made as u64, held);
+    assert_eq!(made as u64, stored);
     assert!(ledger.is_evacuated(NodeId(2)));
     ledger.remove_node(NodeId(2), REFUSE).unwrap();
     assert_eq!(ledger.summary().by_usable, BTreeMap::from([(3, 200)]));

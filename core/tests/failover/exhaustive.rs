@@ -193,15 +193,15 @@ fn heal(world: &mut World) {
     }
 }
 
-/// Checks that the service recovers with every acknowledged write. A hold for unproven completeness
+/// Checks that the service recovers with every acknowledged write. A blocker for unproven completeness
 /// is allowed too: an operator must then accept the loss.
 fn ends_well(mut world: World) -> Result<(), String> {
     heal(&mut world);
     let whole = world.comes(HEALS_WITHIN, World::is_whole);
     if !whole {
-        let held = world.held().map(|held| held.to_string());
+        let blocked = world.blocked().map(|blocked| blocked.to_string());
         if world.gap().is_none() {
-            return Err(format!("not recovered within {HEALS_WITHIN}: {held:?}"));
+            return Err(format!("not recovered within {HEALS_WITHIN}: {blocked:?}"));
         }
         return Ok(());
     }

@@ -7,7 +7,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Display};
 use tenure_core::access::{AccessProblem, Denied};
 use tenure_core::decision::{
-    Activity, Evidence, Fact, Hold, NodeTrouble, Obstacle, PassedOver, PlanHold, PlanStep, ProofGap,
+    Activity, Blocker, Evidence, Fact, NodeTrouble, Obstacle, PassedOver, PlanBlocker, PlanStep,
+    ProofGap,
 };
 use tenure_core::{
     Detail, HistoryEvent, PolicyError, Problem, Reject, Subject, copies::CopiesRefusal,
@@ -65,10 +66,10 @@ fn every_reason_keeps_its_json_and_its_bytes() {
     check::<HistoryEvent>("history-event", stored);
     check::<Evidence>("evidence", stored);
     check::<PassedOver>("passed-over", stored);
-    check::<Hold>("hold", |_| String::new());
+    check::<Blocker>("blocker", |_| String::new());
     check::<NodeTrouble>("node-trouble", |_| String::new());
     check::<PlanStep>("plan-step", |_| String::new());
-    check::<PlanHold>("plan-hold", |_| String::new());
+    check::<PlanBlocker>("plan-blocker", |_| String::new());
     check::<Obstacle>("obstacle", |_| String::new());
     check::<ProofGap>("gap", |_| String::new());
     check::<Activity>("activity", |_| String::new());

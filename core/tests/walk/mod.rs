@@ -244,7 +244,7 @@ impl Walk {
         }
         let second = topology::plan(&copy.state, &wanted, remove);
         assert_eq!(second.steps, [], "{}", self.label);
-        assert_eq!(second.holds, first.holds, "{}", self.label);
+        assert_eq!(second.blockers, first.blockers, "{}", self.label);
         counts.add("a plan carried out");
     }
 }

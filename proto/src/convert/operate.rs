@@ -4,7 +4,7 @@ use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
     Millis, NodeId,
-    controller::{Explanation, Forecast, Hearing, Hold, HoldCode, OperatorRequest},
+    controller::{Blocker, BlockerKind, Explanation, Forecast, Hearing, OperatorRequest},
     decision::Fact,
 };
 
@@ -37,12 +37,12 @@ impl TryFrom<v1::FailoverRequest> for OperatorRequest {
     }
 }
 
-impl TryFrom<v1::Hold> for Hold {
+impl TryFrom<v1::Blocker> for Blocker {
     type Error = ParseError;
 
-    /// Refuses a code that only a newer server knows: show the hold's sentence instead.
-    fn try_from(wire: v1::Hold) -> Result<Self, ParseError> {
-        let mut codes = HoldCode::ALL.iter();
+    /// Refuses a code that only a newer server knows: show the blocker's sentence instead.
+    fn try_from(wire: v1::Blocker) -> Result<Self, ParseError> {
+        let mut codes = BlockerKind::ALL.iter();
         let code = codes.find(|code| code.number() == wire.code);
         let code = code.ok_or_else(|| {
             let why = format!("is {}, which this build does not know", wire.code);
@@ -56,13 +56,13 @@ impl TryFrom<v1::Hold> for Hold {
     }
 }
 
-impl From<&Hold> for v1::Hold {
-    fn from(hold: &Hold) -> Self {
+impl From<&Blocker> for v1::Blocker {
+    fn from(blocker: &Blocker) -> Self {
         Self {
-            code: hold.kind().number(),
+            code: blocker.kind().number(),
             why: Some(v1::Reason {
-                sentence: hold.why(),
-                ..v1::Reason::of(hold)
+                sentence: blocker.why(),
+                ..v1::Reason::of(blocker)
             }),
         }
     }
@@ -73,21 +73,21 @@ fn facts(wire: Vec<v1::Reason>) -> Result<Vec<Fact>, ParseError> {
     Ok(wire.into_iter().map(v1::Reason::read).collect())
 }
 
-/// Parses either a decision or a hold. Refuses a message with both.
+/// Parses either a decision or a blocker. Refuses a message with both.
 fn decision<T>(
     field: &str,
     decided: Option<T>,
-    hold: Option<v1::Hold>,
-) -> Result<Result<T, Hold>, ParseError> {
-    match (decided, field::optional("hold", hold)?) {
+    blocker: Option<v1::Blocker>,
+) -> Result<Result<T, Blocker>, ParseError> {
+    match (decided, field::optional("blocker", blocker)?) {
         (Some(decided), None) => Ok(Ok(decided)),
-        (None, Some(hold)) => Ok(Err(hold)),
-        (Some(_), Some(hold)) => {
-            let why = format!("is set ({hold}), and so is {field}: only one is allowed");
-            Err(ParseError::new("hold", why))
+        (None, Some(blocker)) => Ok(Err(blocker)),
+        (Some(_), Some(blocker)) => {
+            let why = format!("is set ({blocker}), and so is {field}: only one is allowed");
+            Err(ParseError::new("blocker", why))
         }
         (None, None) => Err(ParseError::new(
-            "hold",
+            "blocker",
             "is missing, and so is the decision",
         )),
     }
@@ -100,7 +100,7 @@ impl TryFrom<v1::ExplainResponse> for Explanation {
     fn try_from(wire: v1::ExplainResponse) -> Result<Self, ParseError> {
         let done = wire.decision.map(v1::Reason::read);
         Ok(Self {
-            decision: decision("decision", done, wire.hold)?,
+            decision: decision("decision", done, wire.blocker)?,
             facts: facts(wire.facts)?,
         })
     }
@@ -109,14 +109,14 @@ impl TryFrom<v1::ExplainResponse> for Explanation {
 impl From<&Explanation> for v1::ExplainResponse {
     /// Leaves the header empty. The handler adds it.
     fn from(explanation: &Explanation) -> Self {
-        let (decision, hold) = match &explanation.decision {
+        let (decision, blocker) = match &explanation.decision {
             Ok(decision) => (Some(v1::Reason::of(decision)), None),
-            Err(hold) => (None, Some(hold.into())),
+            Err(blocker) => (None, Some(blocker.into())),
         };
         Self {
             header: None,
             decision,
-            hold,
+            blocker,
             facts: explanation.facts.iter().map(v1::Reason::of).collect(),
         }
     }
@@ -143,7 +143,7 @@ impl TryFrom<v1::what_if_response::Forecast> for Forecast {
         let node = (wire.node != 0).then_some(NodeId(wire.node));
         Ok(Self {
             service: field::service_name("service", &wire.service)?,
-            decision: decision("node", node, wire.hold)?,
+            decision: decision("node", node, wire.blocker)?,
             facts: facts(wire.facts)?,
             outage_ms: outage(wire.outage_least_ms, wire.outage_most_ms)?,
         })
@@ -152,14 +152,14 @@ impl TryFrom<v1::what_if_response::Forecast> for Forecast {
 
 impl From<&Forecast> for v1::what_if_response::Forecast {
     fn from(forecast: &Forecast) -> Self {
-        let (node, hold) = match &forecast.decision {
+        let (node, blocker) = match &forecast.decision {
             Ok(node) => (node.0, None),
-            Err(hold) => (0, Some(hold.into())),
+            Err(blocker) => (0, Some(blocker.into())),
         };
         Self {
             service: forecast.service.as_str().to_owned(),
             node,
-            hold,
+            blocker,
             facts: forecast.facts.iter().map(v1::Reason::of).collect(),
             outage_least_ms: forecast.outage_ms.map(|(least, _)| least),
             outage_most_ms: forecast.outage_ms.map(|(_, most)| most),

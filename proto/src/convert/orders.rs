@@ -152,10 +152,10 @@ impl From<&OrderReport> for v1::OrderReport {
         let progress = match &report.progress {
             OrderProgress::Waiting => None,
             OrderProgress::Moved(moved) => Some(Progress::MovedBytes(*moved)),
-            OrderProgress::Stored(held) => Some(Progress::Stored(WireCopy {
-                version: held.version,
-                checksum: checksum_to_wire(held.checksum.as_ref()),
-                size: held.size,
+            OrderProgress::Stored(stored) => Some(Progress::Stored(WireCopy {
+                version: stored.version,
+                checksum: checksum_to_wire(stored.checksum.as_ref()),
+                size: stored.size,
             })),
             OrderProgress::Missing => Some(Progress::Missing(Missing {})),
             OrderProgress::Failed(why) => Some(Progress::Failed(cut(why.clone()))),

@@ -628,11 +628,11 @@ pub struct Reason {
 }
 /// The leader's reason for not acting.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Hold {
-    /// The numeric code of the hold, stable across versions.
+pub struct Blocker {
+    /// The numeric code of the blocker, stable across versions.
     #[prost(uint32, tag = "1")]
     pub code: u32,
-    /// The reason with its values: a `Hold`.
+    /// The reason with its values: a `Blocker`.
     #[prost(message, optional, tag = "2")]
     pub why: ::core::option::Option<Reason>,
 }
@@ -741,9 +741,9 @@ pub struct Refusal {
     /// Only with REASON_TOO_STALE: the age of the server's state.
     #[prost(uint64, tag = "5")]
     pub age_ms: u64,
-    /// Only with REASON_HELD.
+    /// Only with REASON_BLOCKED.
     #[prost(message, optional, tag = "6")]
-    pub hold: ::core::option::Option<Hold>,
+    pub blocker: ::core::option::Option<Blocker>,
 }
 /// Nested message and enum types in `Refusal`.
 pub mod refusal {
@@ -785,8 +785,8 @@ pub mod refusal {
         Membership = 11,
         /// The leader has lost its quorum, so the server cannot answer the read.
         NoQuorum = 12,
-        /// The leader decided not to act; `hold` says why.
-        Held = 13,
+        /// The leader decided not to act; `blocker` says why.
+        Blocked = 13,
         /// The caller may not do this; `reject` says why. The call had no effect.
         NotAllowed = 14,
         /// The caller has no valid identity; `reject` says why. The call had no effect.
@@ -812,7 +812,7 @@ pub mod refusal {
                 Self::NotFound => "REASON_NOT_FOUND",
                 Self::Membership => "REASON_MEMBERSHIP",
                 Self::NoQuorum => "REASON_NO_QUORUM",
-                Self::Held => "REASON_HELD",
+                Self::Blocked => "REASON_BLOCKED",
                 Self::NotAllowed => "REASON_NOT_ALLOWED",
                 Self::UnknownCaller => "REASON_UNKNOWN_CALLER",
             }
@@ -833,7 +833,7 @@ pub mod refusal {
                 "REASON_NOT_FOUND" => Some(Self::NotFound),
                 "REASON_MEMBERSHIP" => Some(Self::Membership),
                 "REASON_NO_QUORUM" => Some(Self::NoQuorum),
-                "REASON_HELD" => Some(Self::Held),
+                "REASON_BLOCKED" => Some(Self::Blocked),
                 "REASON_NOT_ALLOWED" => Some(Self::NotAllowed),
                 "REASON_UNKNOWN_CALLER" => Some(Self::UnknownCaller),
                 _ => None,
@@ -2289,11 +2289,11 @@ pub struct ExplainRequest {
 pub struct ExplainResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<Header>,
-    /// What the leader does: an `Activity`. Absent when it does nothing; `hold` then says why.
+    /// What the leader does: an `Activity`. Absent when it does nothing; `blocker` then says why.
     #[prost(message, optional, tag = "2")]
     pub decision: ::core::option::Option<Reason>,
     #[prost(message, optional, tag = "3")]
-    pub hold: ::core::option::Option<Hold>,
+    pub blocker: ::core::option::Option<Blocker>,
     /// The facts behind the decision, each a `Fact`.
     #[prost(message, repeated, tag = "4")]
     pub facts: ::prost::alloc::vec::Vec<Reason>,
@@ -2317,11 +2317,11 @@ pub mod what_if_response {
     pub struct Forecast {
         #[prost(string, tag = "1")]
         pub service: ::prost::alloc::string::String,
-        /// The new primary. 0 when there would be none; `hold` then says why.
+        /// The new primary. 0 when there would be none; `blocker` then says why.
         #[prost(uint64, tag = "2")]
         pub node: u64,
         #[prost(message, optional, tag = "3")]
-        pub hold: ::core::option::Option<super::Hold>,
+        pub blocker: ::core::option::Option<super::Blocker>,
         /// The facts behind the forecast, each a `Fact`.
         #[prost(message, repeated, tag = "4")]
         pub facts: ::prost::alloc::vec::Vec<super::Reason>,
@@ -2843,9 +2843,9 @@ pub struct PlanResponse {
     pub header: ::core::option::Option<Header>,
     #[prost(message, repeated, tag = "2")]
     pub steps: ::prost::alloc::vec::Vec<plan_response::Step>,
-    /// The differences that remain, each a `PlanHold`.
+    /// The differences that remain, each a `PlanBlocker`.
     #[prost(message, repeated, tag = "3")]
-    pub holds: ::prost::alloc::vec::Vec<Reason>,
+    pub blockers: ::prost::alloc::vec::Vec<Reason>,
 }
 /// Nested message and enum types in `PlanResponse`.
 pub mod plan_response {

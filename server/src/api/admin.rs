@@ -100,7 +100,7 @@ impl v1::admin_server::Admin for Service {
         Ok(Response::new(v1::PlanResponse {
             header: Some(header),
             steps,
-            holds: plan.holds.iter().map(v1::Reason::of).collect(),
+            blockers: plan.blockers.iter().map(v1::Reason::of).collect(),
         }))
     }
 

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use tenure_core::{
     Ask, Reject, Subject,
     access::Denied,
-    controller::{Hold, HoldCode},
+    controller::{Blocker, BlockerKind},
 };
 use tenure_proto::{
     refusal::{self, because, status},
@@ -157,17 +157,17 @@ pub(super) fn membership(error: MembershipError) -> Status {
 }
 
 /// The leader decided not to act.
-pub(super) fn held(hold: &Hold) -> Status {
-    if hold.kind() == HoldCode::NotLeading {
-        return no_leader(hold.to_string());
+pub(super) fn blocked(blocker: &Blocker) -> Status {
+    if blocker.kind() == BlockerKind::NotLeading {
+        return no_leader(blocker.to_string());
     }
     // One late answer of a follower would fail a switchover. Nothing has begun, so the client may retry.
-    if matches!(hold, Hold::NoQuorum) {
-        return no_quorum(hold);
+    if matches!(blocker, Blocker::NoQuorum) {
+        return no_quorum(blocker);
     }
     let told = v1::Refusal {
-        hold: Some(hold.into()),
-        ..because(Reason::Held, hold.to_string())
+        blocker: Some(blocker.into()),
+        ..because(Reason::Blocked, blocker.to_string())
     };
     status(Code::FailedPrecondition, told)
 }
@@ -230,9 +230,9 @@ mod tests {
 
     #[test]
     fn a_late_quorum_is_retryable_and_other_holds_are_final() {
-        assert_eq!(held(&Hold::NoQuorum).code(), Code::Unavailable);
+        assert_eq!(blocked(&Blocker::NoQuorum).code(), Code::Unavailable);
         assert_eq!(
-            held(&Hold::FailoverOvertaken).code(),
+            blocked(&Blocker::FailoverOvertaken).code(),
             Code::FailedPrecondition
         );
     }

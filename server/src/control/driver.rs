@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tenure_core::controller::{Controller, ControllerInput, ControllerOutput, Hold, Moved};
+use tenure_core::controller::{Blocker, Controller, ControllerInput, ControllerOutput, Moved};
 use tenure_core::decision::Notice;
 use tenure_core::{Command, Epoch, Moment, Outcome, Phase, State, Timestamp};
 use tenure_proto::v1;
@@ -65,7 +65,7 @@ pub(super) struct ControlDriver {
     /// one succeeded.
     settling: u64,
     settled: u64,
-    asks: BTreeMap<u64, Answer<Result<Moved, Hold>>>,
+    asks: BTreeMap<u64, Answer<Result<Moved, Blocker>>>,
     next_ask: u64,
     ticked: Instant,
     applied: Applied,
@@ -338,7 +338,7 @@ impl ControlDriver {
 
     fn log(&self, notice: &Notice) {
         let span = match notice {
-            Notice::Failed { service, .. } | Notice::Held { service, .. } => {
+            Notice::Failed { service, .. } | Notice::Blocked { service, .. } => {
                 let reader = self.consensus.reader();
                 let epoch = reader.read(|state| state.assignment(service).map(|it| it.epoch));
                 spans::service(service, epoch.unwrap_or_default())
@@ -385,7 +385,7 @@ impl ControlDriver {
             match &outcome {
                 Err(why) => tracing::info!(%server, why, "a proposal of the controller failed"),
                 Ok(Outcome::Done(_)) if promotion.is_some() => tracing::info!("committed"),
-                // The controller answers a rejected promotion with a hold, which has its own line.
+                // The controller answers a rejected promotion with a blocker, which has its own line.
                 Ok(_) => {}
             }
             let outcome = outcome.ok();

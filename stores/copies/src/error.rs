@@ -85,7 +85,7 @@ impl From<tenure_client::Error> for Error {
             OpsErrorKind::Invalid | OpsErrorKind::NotFound => ErrorKind::Invalid.of(why),
             OpsErrorKind::Rejected
             | OpsErrorKind::Refused
-            | OpsErrorKind::Held
+            | OpsErrorKind::Blocked
             | OpsErrorKind::Unreachable
             | OpsErrorKind::Deadline
             | OpsErrorKind::OutcomeUnknown

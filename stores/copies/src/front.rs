@@ -376,7 +376,7 @@ impl Front {
         if written.is_err() {
             self.unplace(name, &place).await;
         }
-        written.map(|(held, copies)| Written::new(name, held.id, held.size, copies))
+        written.map(|(stored, copies)| Written::new(name, stored.id, stored.size, copies))
     }
 
     fn need(&self, name: &ItemName, have: usize, why: Option<Error>) -> Result<usize, Error> {
@@ -487,18 +487,18 @@ impl Front {
         let most = votes.into_iter().max_by_key(|it| it.1).map(|it| it.0);
         staged.retain(|it| Some(it.1.id) == most);
         self.need(name, staged.len(), why)?;
-        let held = staged[0].1;
+        let stored = staged[0].1;
         let reported = Reported {
             item: name.clone(),
             replaces: place.located.version,
-            version: held.id.version,
-            checksum: held.id.checksum(),
-            size: held.size,
+            version: stored.id.version,
+            checksum: stored.id.checksum(),
+            size: stored.size,
             holders: staged.iter().map(|it| it.0.node).collect(),
             directories: staged.iter().map(|it| it.1.directory).collect(),
         };
         match self.copies.report(&[reported]).await?.pop() {
-            Some(Ok(accepted)) => Ok((held, accepted.usable.into())),
+            Some(Ok(accepted)) => Ok((stored, accepted.usable.into())),
             Some(Err(why @ ItemRefusal::TooFewCopies { .. })) => {
                 Err(ErrorKind::Unavailable.of(why))
             }

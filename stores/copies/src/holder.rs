@@ -248,8 +248,8 @@ impl CopyDriver for Running {
         order: CopyOrder,
     ) -> DriverFuture<'_, Result<Option<StoredCopy>, DriverError>> {
         Box::pin(self.run("an order", |holder| async move {
-            let held = holder.carry_out(order).await?;
-            Ok(held.map(|it| StoredCopy {
+            let stored = holder.carry_out(order).await?;
+            Ok(stored.map(|it| StoredCopy {
                 version: it.id.version,
                 checksum: it.id.checksum(),
                 size: it.size,

@@ -334,8 +334,8 @@ impl Port {
             Step::Relabel(version) => {
                 let relabelled = holder.on_shelf(move |shelf| {
                     let (item, write) = (shelf.lock(&item)?, random()?);
-                    let held = item.relabel(version, write);
-                    item.end(write).and(held)
+                    let stored = item.relabel(version, write);
+                    item.end(write).and(stored)
                 });
                 return json(&relabelled.await?);
             }

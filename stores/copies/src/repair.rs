@@ -105,14 +105,14 @@ impl Front {
         self.refresh(Consistency::Linearizable).await?;
         let (before, era) = self.listed().await?;
         let (inventories, absent) = self.inventories(without_absent).await?;
-        let held = |is_bound: bool| {
+        let stored = |is_bound: bool| {
             let all = inventories
                 .iter()
                 .filter(move |it| it.1.is_bound == is_bound);
             all.flat_map(|(peer, it)| it.items.iter().map(move |it| (&it.0, it.1, peer)))
         };
         // A write of this ledger may have a lower version than one of another cluster. Only eras order them.
-        let served = BTreeSet::from_iter(held(true).map(|it| (it.0, it.1)));
+        let served = BTreeSet::from_iter(stored(true).map(|it| (it.0, it.1)));
         let stays = |found: &Reported| {
             let own = before.get(&found.item).filter(|it| it.version > era);
             own.is_some_and(|it| found.version > it.version || served.contains(&(&found.item, *it)))
@@ -131,7 +131,7 @@ impl Front {
             .iter_mut()
             .for_each(|(name, it)| *it |= after.contains_key(name));
         // The ledger refuses a version below one that it has removed, under any name. A late holder's item may be new to it.
-        let mut late = Vec::from_iter(held(false));
+        let mut late = Vec::from_iter(stored(false));
         late.sort_by_key(|it| Reverse(it.1));
         for (name, id, peer) in &late {
             if taken.get(*name) == Some(&false) {
@@ -140,7 +140,8 @@ impl Front {
             }
         }
         // An item that was written meanwhile proves nothing.
-        let on_disks = BTreeSet::from_iter(held(true).chain(held(false)).map(|it| (it.0, it.1)));
+        let on_disks =
+            BTreeSet::from_iter(stored(true).chain(stored(false)).map(|it| (it.0, it.1)));
         let is_missing = |(name, id): &(&ItemName, &Id)| {
             !on_disks.contains(&(*name, **id))
                 && (id.version <= era || before.get(*name) == Some(*id))
@@ -322,7 +323,7 @@ impl Front {
             .map(|it| it.1.version.saturating_add(1))
             .fold(place.next, u64::max);
         let accepted = async {
-            let held: StoredVersion = self
+            let stored: StoredVersion = self
                 .link
                 .call(
                     peer,
@@ -330,7 +331,7 @@ impl Front {
                     Body::empty(),
                 )
                 .await?;
-            if sum.is_some_and(|it| it != held.id.sum) {
+            if sum.is_some_and(|it| it != stored.id.sum) {
                 return Err(ErrorKind::Damaged.of(format!(
                     "holder {}: its copy of {name} differs from its checksum",
                     peer.name
@@ -338,7 +339,7 @@ impl Front {
             }
             let answer = self
                 .copies
-                .accept(&[reported(name, held.id, held.size, vec![peer.node])])
+                .accept(&[reported(name, stored.id, stored.size, vec![peer.node])])
                 .await?
                 .pop();
             answer.transpose().map_err(|why| ErrorKind::Raced.of(why))?;
@@ -346,11 +347,11 @@ impl Front {
                 name.clone(),
                 Step::Commit {
                     write: 0,
-                    id: Some(held.id),
+                    id: Some(stored.id),
                 },
             );
             self.link.call::<()>(peer, &commit, Body::empty()).await?;
-            Ok(Written::new(name, held.id, held.size, 1))
+            Ok(Written::new(name, stored.id, stored.size, 1))
         };
         let accepted = accepted.await;
         if accepted.is_err() {

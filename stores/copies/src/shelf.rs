@@ -268,7 +268,7 @@ impl Shelf {
             item.root.clone(),
             item.derive(version).and_then(|()| item.open(version)),
         );
-        let held = item.held(version);
+        let stored = item.stored(version);
         drop(item);
         let read = opened.and_then(|(_, mut next)| {
             while !next()?.is_empty() {}
@@ -280,7 +280,7 @@ impl Shelf {
         // A push or a repack during `git fsck` can make it fail. The lock keeps pushes away from the second try.
         let read = if is_unsure { git::fsck(&root) } else { read };
         match read {
-            Ok(()) => item.restore(version).and(held.map(Some)),
+            Ok(()) => item.restore(version).and(stored.map(Some)),
             Err(why) if why.cause == ErrorKind::Damaged => {
                 item.condemn(version.id, &why).map(|()| None)
             }
@@ -426,7 +426,7 @@ impl Locked<'_> {
         }
     }
 
-    fn held(&self, version: Version) -> Result<StoredVersion, Error> {
+    fn stored(&self, version: Version) -> Result<StoredVersion, Error> {
         let size = self.size(version)?;
         let gone = || ErrorKind::Unavailable.of("its directory has just been replaced");
         let directory = self.shelf.marker()?.ok_or_else(gone)?.id;
@@ -512,7 +512,7 @@ impl Locked<'_> {
             )?;
         }
         self.link(&work, id)?;
-        self.held(self.current(Some(id))?)
+        self.stored(self.current(Some(id))?)
     }
 
     /// Moves the objects of a write into the repository, if they are complete. Without `before`, the write brings a whole
@@ -540,7 +540,7 @@ impl Locked<'_> {
         make_directory(&self.versions)?;
         match fs::hard_link(work.join(DATA), self.path(version)) {
             Err(why) if why.kind() != io::ErrorKind::AlreadyExists => Err(at(&self.versions)(why)),
-            Ok(()) | Err(_) => sync(&self.versions).and_then(|()| self.held(version)),
+            Ok(()) | Err(_) => sync(&self.versions).and_then(|()| self.stored(version)),
         }
     }
 
@@ -590,7 +590,7 @@ impl Locked<'_> {
         for old in all.iter().filter(|it| it.id.version <= version) {
             fs::remove_file(self.path(*old))?;
         }
-        later.map(|it| self.held(*it)).transpose()
+        later.map(|it| self.stored(*it)).transpose()
     }
 
     pub(crate) fn set_aside(&self) -> Result<(), Error> {

@@ -109,7 +109,7 @@ pub(crate) fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>
             replica::as_replica(facts, *epoch, primary, attempt)
         }
         StoreGoal::Members(_) | StoreGoal::Paused(_) if facts.replica().is_some() => {
-            Next::Held("it is a replica".to_owned())
+            Next::Blocked("it is a replica".to_owned())
         }
         StoreGoal::Members(_) => primary::with_members_alone(facts, attempt),
         StoreGoal::Paused(lasting) => match (

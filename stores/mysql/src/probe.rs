@@ -94,7 +94,7 @@ impl ProbeWriter for RowWriter {
 fn classify(code: u16, message: &str) -> ProbeOutcome {
     match code {
         // Either `read_only` or MySQL's `super_read_only` is on.
-        1290 | 1836 => ProbeOutcome::HeldBack("it is read-only".to_owned()),
+        1290 | 1836 => ProbeOutcome::Buffered("it is read-only".to_owned()),
         1205 => ProbeOutcome::Stuck(format!("a write waits for a lock: {message}")),
         // The disk is full or fails. The server and its storage engine have different errors for this.
         3 | 1021 | 1026 | 1030 | 1114 | 1180 | 1598 | 1950 => ProbeOutcome::Stuck(format!(
@@ -122,7 +122,7 @@ mod tests {
             assert!(
                 matches!(
                     classify(code, "x"),
-                    ProbeOutcome::HeldBack(_) | ProbeOutcome::Untested(_)
+                    ProbeOutcome::Buffered(_) | ProbeOutcome::Untested(_)
                 ),
                 "{code}"
             );

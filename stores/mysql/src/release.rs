@@ -52,12 +52,12 @@ impl Mysql {
             .filter(|it| own.read_only && it.has_receiver())
             .and_then(|it| it.primary());
         if own.read_only && primary.is_none() {
-            return Err(DriverError::Held(
+            return Err(DriverError::Blocked(
                 "it is fenced, and follows no primary: start the agent until `tenure status` shows its role".to_owned(),
             ));
         }
         if primary.is_none() && own.semi.enabled && own.semi.clients == 0 {
-            return Err(DriverError::Held(DESERTED.to_owned()));
+            return Err(DriverError::Blocked(DESERTED.to_owned()));
         }
         let former = self.journal.notes().former;
         if let Some(primary) = &primary {
@@ -65,7 +65,7 @@ impl Mysql {
             let theirs =
                 theirs.map_err(|trouble| trouble.about(primary, "reading its state"))??;
             if theirs.semi.gap(1).is_none() && !former.acknowledges {
-                return Err(DriverError::Held(format!(
+                return Err(DriverError::Blocked(format!(
                     "the commits of its primary {primary} wait for it: release the primary first"
                 )));
             }

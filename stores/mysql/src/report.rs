@@ -27,7 +27,7 @@ const CATALOG_EVERY: Duration = Duration::from_secs(1);
 /// How long after a fence its last statement may still take effect.
 const CUT_OFF_FOR: Duration = Duration::from_secs(5);
 /// How long an instance counts as failing if only an operator can help. After that the leader lets it try again.
-const HELD_FOR: Duration = Duration::from_secs(60);
+const DELAYED_FOR: Duration = Duration::from_secs(60);
 /// The longest value of an attribute, in characters. With a longer one the agent would report no attribute at all.
 const VALUE_MAX: usize = 1_000;
 const SEMI_SYNC_IN_FILE: &str = "its configuration file sets rpl_semi_sync_slave_enabled: remove that line, or a restart \
@@ -354,7 +354,7 @@ impl Mysql {
             .checks
             .failed
             .as_ref()
-            .filter(|(error, at)| !error.retry_helps() && at.elapsed() < HELD_FOR);
+            .filter(|(error, at)| !error.retry_helps() && at.elapsed() < DELAYED_FOR);
         let waits = self.copier.told().or(held.map(|it| it.0.to_string()));
         let of_replica = facts.replica().and_then(|replica| {
             let stuck = self.earlier.stuck.as_ref().map(|it| it.describe());

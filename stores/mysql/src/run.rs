@@ -452,7 +452,7 @@ impl Mysql {
         Ok(())
     }
 
-    /// Saves the transactions beyond the fork. With `on_diverged = "hold"` it only counts them.
+    /// Saves the transactions beyond the fork. With `on_diverged = "block"` it only counts them.
     async fn save_tail(
         &mut self,
         facts: &Facts,
@@ -627,7 +627,7 @@ impl Mysql {
         let left_behind = || original.left_behind_by(method, &job.datadir);
         if let Some(why) = job.impossible().or_else(left_behind) {
             let saved: String = result.iter().map(|it| format!("{}; ", it.1)).collect();
-            return Err(DriverError::Held(format!("{saved}{why}")));
+            return Err(DriverError::Blocked(format!("{saved}{why}")));
         }
         if own
             .replica()

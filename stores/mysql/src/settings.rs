@@ -197,7 +197,7 @@ mod tests {
             ),
             (
                 "password = 'a'\non_diverged = 'merge'",
-                "unknown variant, expected `save-and-resync` or `hold`",
+                "unknown variant, expected `save-and-resync` or `blocker`",
             ),
             ("password = 'a'\nstart = []", "start = [] names no program"),
             (

@@ -83,7 +83,7 @@ pub(crate) fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>
             }
         }
         StoreGoal::Members(_) | StoreGoal::Paused(_) if is_replica => {
-            Next::Held("it is a replica".to_owned())
+            Next::Blocked("it is a replica".to_owned())
         }
         StoreGoal::Members(_) => with_members_alone(facts, attempt),
         StoreGoal::Paused(lasting) if is_first => Next::Step(Step::Pause(*lasting)),
@@ -154,7 +154,7 @@ fn as_replica(
         return Next::Wait(READ_EVERY);
     }
     if attempt.in_maintenance && own.replication.upstream.is_none() && !facts.was_primary() {
-        return Next::Held(
+        return Next::Blocked(
             "its replication was stopped, and its node is in maintenance".to_owned(),
         );
     }
@@ -187,7 +187,7 @@ fn before_attach(
     let (host, port) = host_and_port(primary);
     let here = &facts.terms.endpoint;
     if let Some(why) = has_lost_data(facts, epoch, primary, theirs) {
-        return Next::Held(format!(
+        return Next::Blocked(format!(
             "{primary} {why} and has less data than its replica {here}, which keeps its data: fail over to it, or \
              discard its data with REPLICAOF {host} {port}"
         ));
@@ -227,12 +227,12 @@ fn before_attach(
         };
     };
     let is_harmless = tail.counted.is_some_and(|counted| counted.changes == 0);
-    if !is_harmless && facts.terms.on_diverged == OnDiverged::Hold {
+    if !is_harmless && facts.terms.on_diverged == OnDiverged::Block {
         let what = match tail.counted {
             Some(counted) => format!("{} changes ({} bytes)", counted.changes, tail.bytes),
             None => "data of another history".to_owned(),
         };
-        return Next::Held(format!(
+        return Next::Blocked(format!(
             "{here} has {what} that {primary} lacks, and on_diverged is \"hold\": copy what is wanted, then discard it \
              with REPLICAOF {host} {port}, or set on_diverged = \"save-and-resync\""
         ));

@@ -92,7 +92,7 @@ impl KeyWriter {
         }
         let has_waited_in_vain = confirmed < awaited;
         has_waited_in_vain.then(|| {
-            ProbeOutcome::HeldBack(format!("{members} of {acks} replica(s) confirm a write"))
+            ProbeOutcome::Buffered(format!("{members} of {acks} replica(s) confirm a write"))
         })
     }
 }
@@ -170,7 +170,7 @@ impl ProbeWriter for KeyWriter {
 }
 
 /// Classifies the answer to a write. `Stuck` is only for faults that a failover would fix. A limit that all
-/// instances share is `HeldBack`, and a missing right is `Untested`.
+/// instances share is `Buffered`, and a missing right is `Untested`.
 fn classify(answer: Option<&Value>) -> ProbeOutcome {
     let Some(Value::ServerError(error)) = answer else {
         return ProbeOutcome::Written;
@@ -178,8 +178,8 @@ fn classify(answer: Option<&Value>) -> ProbeOutcome {
     let said = refusal(error);
     match error.code() {
         _ if said.contains(TOO_MANY) => ProbeOutcome::Untested(said),
-        "NOREPLICAS" => ProbeOutcome::HeldBack(format!("too few replicas acknowledge: {said}")),
-        "READONLY" | "LOADING" | "OOM" => ProbeOutcome::HeldBack(said),
+        "NOREPLICAS" => ProbeOutcome::Buffered(format!("too few replicas acknowledge: {said}")),
+        "READONLY" | "LOADING" | "OOM" => ProbeOutcome::Buffered(said),
         "MISCONF" => ProbeOutcome::Stuck(format!("writes are refused after a disk error: {said}")),
         "BUSY" => ProbeOutcome::Stuck(format!("a script blocks all other commands: {said}")),
         _ => ProbeOutcome::Untested(format!("the probe's write is refused: {said}")),

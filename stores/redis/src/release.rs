@@ -78,13 +78,13 @@ impl Redis {
             .filter(|_| own.follows())
             .and_then(|it| endpoint_of(&it.host, it.port));
         if primary.is_none() && (upstream.is_some() || own.is_fenced()) {
-            return Err(DriverError::Held(
+            return Err(DriverError::Blocked(
                 "it is fenced, and follows no primary: start the agent until `tenure status` shows its role".to_owned(),
             ));
         }
         let needed = own.get("min-replicas-to-write").parse().unwrap_or(0);
         if primary.is_none() && !own.has_replicas(needed) {
-            return Err(DriverError::Held(DESERTED.to_owned()));
+            return Err(DriverError::Blocked(DESERTED.to_owned()));
         }
         let account = match &primary {
             Some(primary) => Some(self.account_at(primary).await?),
@@ -147,7 +147,7 @@ impl Redis {
         let asking = commands(&["INFO server", "CLIENT LIST TYPE normal"]);
         let answers = self.lines.ask_primary(primary, &asking).await?;
         if clients(&answers.text(1)?).iter().any(|it| it.name == MARK) {
-            return Err(DriverError::Held(format!(
+            return Err(DriverError::Blocked(format!(
                 "the agent of its primary {primary} runs, and would detach it: release the primary first"
             )));
         }
@@ -182,7 +182,7 @@ impl Redis {
             }
             sleep(LOOK_EVERY).await;
         }
-        Err(DriverError::Held(format!(
+        Err(DriverError::Blocked(format!(
             "it does not link to {primary} with its former login: its log says why; allow that login there, and repeat this"
         )))
     }
@@ -209,7 +209,7 @@ impl Redis {
             Ok(()) => Ok(format!(
                 "{file} has its role, and none of the agent's lines"
             )),
-            Err(why) => Err(DriverError::Held(format!(
+            Err(why) => Err(DriverError::Blocked(format!(
                 "it runs with its former settings, but {file} {why}: repeat this as a user who may change the file, \
                  or send CONFIG REWRITE"
             ))),

@@ -270,7 +270,7 @@ impl Redis {
         Ok(())
     }
 
-    /// Saves the writes after the fork to a file. With `on_diverged = "hold"` it only counts them.
+    /// Saves the writes after the fork to a file. With `on_diverged = "block"` it only counts them.
     async fn save_tail(&mut self, fork: &Fork, facts: &Facts) -> Result<(), DriverError> {
         self.journal.note(|notes| notes.fork = Some(fork.clone()));
         let own = &facts.own.replication;

@@ -220,7 +220,7 @@ mod tests {
             ),
             (
                 "on_diverged = 'merge'",
-                "unknown variant, expected `save-and-resync` or `hold` in `on_diverged`",
+                "unknown variant, expected `save-and-resync` or `blocker` in `on_diverged`",
             ),
             ("start = []", "start = [] names no program"),
             ("username = 'a'", "username = \"a\" is set without password"),

@@ -149,7 +149,7 @@ async fn a_tail_for_an_unknown_database_is_not_replayed_into_another() {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn under_the_hold_setting_a_diverged_instance_stays_fenced_and_says_what_to_do() {
-    let mut pair = Pair::start(&quiet("on_diverged = 'hold'"), &["--save", ""]).await;
+    let mut pair = Pair::start(&quiet("on_diverged = 'block'"), &["--save", ""]).await;
     pair.part().await;
     set(&pair.old, "only", "here");
     pair.promote_by_hand().await;

@@ -79,16 +79,16 @@ async fn blocked_writers_of_a_demoted_primary_are_closed_and_write_nothing() {
         mut drivers,
     } = Group::start(2, PLAIN).await;
     let commands: [&[&str]; 3] = [
-        &["SET", "held", "1"],
+        &["SET", "blocked", "1"],
         &["EVAL", "return redis.call('SET','held','1')", "0"],
-        &["INCR", "held"],
+        &["INCR", "blocked"],
     ];
     let mut blocked: Vec<Client> = Vec::new();
     let mut listening = servers[0].client();
     listening.send(&["BLPOP", "list", "0"]);
     let mut multi = servers[0].client();
     assert!(multi.ask(&["MULTI"]).is("OK"));
-    assert!(multi.ask(&["SET", "held", "1"]).is("QUEUED"));
+    assert!(multi.ask(&["SET", "blocked", "1"]).is("QUEUED"));
     let at = position(drivers[0].act(LONG).await);
     multi.send(&["EXEC"]);
     for command in commands {
@@ -126,7 +126,7 @@ async fn blocked_writers_of_a_demoted_primary_are_closed_and_write_nothing() {
     }
     see_linked(&mut *drivers[0]).await;
     for server in &servers {
-        assert_eq!(server.client().ask(&["GET", "held"]), Reply::Nothing);
+        assert_eq!(server.client().ask(&["GET", "blocked"]), Reply::Nothing);
     }
 }
 

@@ -178,7 +178,11 @@ impl Answer {
     }
 
     /// The copy of an item. Version and size are those of the order if the answer does not name them.
-    pub(super) fn held(&self, version: u64, size: u64) -> Result<Option<StoredCopy>, DriverError> {
+    pub(super) fn stored(
+        &self,
+        version: u64,
+        size: u64,
+    ) -> Result<Option<StoredCopy>, DriverError> {
         let missing = self.word("missing", [("yes", true), ("no", false)])?;
         if missing == Some(true) {
             return Ok(None);

@@ -37,7 +37,7 @@ fn facts(order: &CopyOrder) -> Vec<(&'static str, String)> {
 impl Copies {
     async fn done(&self, order: CopyOrder) -> Result<Option<StoredCopy>, DriverError> {
         let answer = self.0.ask(verb(order.kind), facts(&order)).await?;
-        answer.held(order.version, order.size)
+        answer.stored(order.version, order.size)
     }
 
     async fn look(&self) -> Result<Capacity, DriverError> {

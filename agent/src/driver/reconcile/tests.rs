@@ -43,7 +43,7 @@ impl ReconciledStore for Counter {
     fn next_step(facts: &(u32, bool), _: &StoreGoal, _: &Attempt<u32>) -> Next<u32> {
         let (what, why) = ("a reset".to_owned(), "it is 0".to_owned());
         match *facts {
-            (_, true) => Next::Held("stuck".to_owned()),
+            (_, true) => Next::Blocked("stuck".to_owned()),
             (0, _) => Next::Destroy(
                 Intent {
                     what,
@@ -204,7 +204,7 @@ async fn an_unreadable_journal_makes_the_instance_unknown_until_an_operator_has_
     let mut driver = counter(&directory, 0);
     assert!(matches!(
         driver.act(PROMOTE).await,
-        Err(DriverError::Held(_))
+        Err(DriverError::Blocked(_))
     ));
     assert_eq!(driver.store.value, 0, "nothing was destroyed");
     assert!(driver.observe().await.facts.never_primary);

@@ -34,7 +34,7 @@ pub enum ProbeOutcome {
     /// The store has confirmed the write.
     Written,
     /// The store refused the write, and refuses those of clients too. Another primary would do no better.
-    HeldBack(String),
+    Buffered(String),
     /// The store refused the probe itself. That shows nothing about the writes of clients.
     Untested(String),
     /// No write makes progress. The text says why.
@@ -186,14 +186,14 @@ impl Progress {
             }
             (ProbeOutcome::Stuck(why), _) => status(stalled, why),
             (
-                ProbeOutcome::Written | ProbeOutcome::HeldBack(_) | ProbeOutcome::Untested(_),
+                ProbeOutcome::Written | ProbeOutcome::Buffered(_) | ProbeOutcome::Untested(_),
                 Some((wait, _)),
             ) if overdue => status(stalled, &wait.why),
             (
-                ProbeOutcome::Written | ProbeOutcome::HeldBack(_) | ProbeOutcome::Untested(_),
+                ProbeOutcome::Written | ProbeOutcome::Buffered(_) | ProbeOutcome::Untested(_),
                 None,
             ) if overdue => status(stalled, &format!("{write} is not answered")),
-            (ProbeOutcome::HeldBack(why) | ProbeOutcome::Untested(why), _) => {
+            (ProbeOutcome::Buffered(why) | ProbeOutcome::Untested(why), _) => {
                 status(Duration::ZERO, why)
             }
             (ProbeOutcome::Written, _) => ProbeStatus {
@@ -385,7 +385,7 @@ impl<W: ProbeWriter> Task<W> {
         let mut progress = lock(&self.progress);
         progress.writes = match outcome {
             ProbeOutcome::Written => Writes::Confirmed,
-            ProbeOutcome::HeldBack(_) | ProbeOutcome::Stuck(_) => Writes::Failing,
+            ProbeOutcome::Buffered(_) | ProbeOutcome::Stuck(_) => Writes::Failing,
             ProbeOutcome::Untested(_) => Writes::Unknown,
         };
         progress.outcome = outcome;

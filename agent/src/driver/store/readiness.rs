@@ -49,7 +49,7 @@ impl Readiness {
     /// Refuses to act on the instance of another agent.
     pub fn allows(&self) -> Result<(), DriverError> {
         match self.is_taken {
-            true => Err(DriverError::Held(TAKEN.to_owned())),
+            true => Err(DriverError::Blocked(TAKEN.to_owned())),
             false => Ok(()),
         }
     }

@@ -11,7 +11,7 @@ pub enum OnDiverged {
     /// The agent saves them to a file. The instance then gets all data from the primary.
     SaveAndResync,
     /// The instance stays fenced until an operator has decided.
-    Hold,
+    Block,
 }
 
 /// How the agent starts, probes and ends the process of an instance.

@@ -95,7 +95,9 @@ impl CopiesState {
                     self.news.insert(node);
                     self.due = crate::Moment(0);
                 }
-                OrderProgress::Stored(held) => self.held(ctx, ledger, node, key, &ordered, held),
+                OrderProgress::Stored(stored) => {
+                    self.stored(ctx, ledger, node, key, &ordered, stored)
+                }
                 OrderProgress::Missing => self.missing(ctx, node, key, &ordered),
                 OrderProgress::Failed(why) => self.failed(ctx, node, key, &ordered, why, effects),
             }
@@ -121,20 +123,20 @@ impl CopiesState {
         }
     }
 
-    fn held(
+    fn stored(
         &mut self,
         ctx: Context<'_>,
         ledger: &Ledger,
         node: NodeId,
         key: OrderKey,
         ordered: &Ordered,
-        held: &StoredCopy,
+        stored: &StoredCopy,
     ) {
         let order = &ordered.order;
         match key.kind {
             OrderKind::Fetch => {
-                let exact = held.version == order.version
-                    && (order.checksum.is_none() || held.checksum == order.checksum);
+                let exact = stored.version == order.version
+                    && (order.checksum.is_none() || stored.checksum == order.checksum);
                 if !exact {
                     return self.fetch_failed(ctx, node, &key);
                 }
@@ -151,7 +153,7 @@ impl CopiesState {
                 self.confirm(node, &key);
             }
             // A writer has stored a later version here and not reported it yet. The copy to delete is gone.
-            OrderKind::Drop if held.version > order.version => {
+            OrderKind::Drop if stored.version > order.version => {
                 self.missing(ctx, node, key, ordered);
             }
             OrderKind::Drop => self.rest(ctx, node, &key),
@@ -162,8 +164,8 @@ impl CopiesState {
                 if !stands {
                     return self.unread(node, &key);
                 }
-                let found = held.checksum.filter(|_| held.version == order.version);
-                if found.is_none() && held.version == order.version {
+                let found = stored.checksum.filter(|_| stored.version == order.version);
+                if found.is_none() && stored.version == order.version {
                     return self.unread(node, &key);
                 }
                 if found.is_some() && found == ledger.item(ordered.id).and_then(|it| it.checksum) {

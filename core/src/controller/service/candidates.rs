@@ -1,7 +1,7 @@
 //! The candidates for a service's primary, and why an instance may not take over.
 
 use super::{View, observed::Observed};
-use crate::decision::{Excluded, Hold, PassedOver};
+use crate::decision::{Blocker, Excluded, PassedOver};
 use crate::planner::failover::{Candidate, FailoverInput, another_has_more};
 use crate::{
     Health, Instance, InstanceRole, InstanceStatus, Member, Millis, Moment, NodeId, NodeRecord,
@@ -64,7 +64,7 @@ pub(super) fn none_awaited(
     best: NodeId,
     survey_id: Option<u64>,
     down_since: Moment,
-) -> Result<(), Hold> {
+) -> Result<(), Blocker> {
     let in_sync = &view.assignment.in_sync;
     if is_current(view, best) {
         return Ok(());
@@ -95,7 +95,7 @@ pub(super) fn none_awaited(
     if awaited.is_empty() {
         return Ok(());
     }
-    Err(Hold::MayHaveMore {
+    Err(Blocker::MayHaveMore {
         service: view.name.clone(),
         best: view.ctx.name_of(best),
         awaited,
@@ -103,8 +103,8 @@ pub(super) fn none_awaited(
 }
 
 /// The reason not to replace `primary` by `best` yet.
-pub(super) fn primary_may_have_more(view: &View<'_>, primary: NodeId, best: NodeId) -> Hold {
-    Hold::MayHaveMore {
+pub(super) fn primary_may_have_more(view: &View<'_>, primary: NodeId, best: NodeId) -> Blocker {
+    Blocker::MayHaveMore {
         service: view.name.clone(),
         best: view.ctx.name_of(best),
         awaited: vec![view.ctx.name_of(primary)],
@@ -139,7 +139,7 @@ pub(super) fn for_switchover(
     view: &View<'_>,
     named: Option<NodeId>,
     automatic: bool,
-) -> Result<Member, Hold> {
+) -> Result<Member, Blocker> {
     let (mut fit, mut excluded) = (Vec::new(), Vec::new());
     let wanted = view.others().filter(|it| named.is_none_or(|to| to == *it));
     for it in wanted.filter_map(|node| candidate(view, node, None, automatic)) {
@@ -149,18 +149,18 @@ pub(super) fn for_switchover(
             .clone()
             .or((!in_sync).then_some(PassedOver::NotInSync));
         match unfit.or((!view.is_linked(it.node)).then_some(PassedOver::NotLinked)) {
-            Some(why) if named.is_some() => return Err(Hold::Unfit { node: it.name, why }),
+            Some(why) if named.is_some() => return Err(Blocker::Unfit { node: it.name, why }),
             Some(why) => excluded.push(Excluded { node: it.name, why }),
             None => fit.push((it.rank(), it.name, it.node)),
         }
     }
     let best = fit.iter().min().and_then(|(.., node)| view.heard(*node));
     best.map(|known| known.member).ok_or_else(|| match named {
-        Some(node) => Hold::NoOtherInstance {
+        Some(node) => Blocker::NoOtherInstance {
             service: view.name.clone(),
             node: view.ctx.name_of(node),
         },
-        None => Hold::NoCandidate { excluded },
+        None => Blocker::NoCandidate { excluded },
     })
 }
 

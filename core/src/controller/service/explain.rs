@@ -8,7 +8,7 @@ use super::{
     verdict::{self, Assessment},
 };
 use crate::controller::{Explanation, Forecast, ServiceForecast, cluster::TAKEOVER};
-use crate::decision::{Activity, Fact, Hold, PassedOver, Pledge, SwitchoverStep};
+use crate::decision::{Activity, Blocker, Fact, PassedOver, Pledge, SwitchoverStep};
 use crate::{Cause, Finding, Health, Presence, Problem, Severity, Writes, status::count};
 use crate::{InstanceStatus, Millis, NodeId, Position, Unfit};
 
@@ -32,10 +32,13 @@ impl ServiceState {
         let doing = || self.activity(view).map_or_else(|| self.intent(view), Ok);
         let doing = |severity| match doing() {
             Ok(doing) => Some(of(Problem::Moving(doing), severity)),
-            Err(hold) => (!hold.is_steady()).then(|| of(Problem::Held(hold), severity)),
+            Err(blocker) => (!blocker.is_steady()).then(|| of(Problem::Blocked(blocker), severity)),
         };
         if roll_call::is_due(view) {
-            return vec![of(Problem::Held(roll_call::hold(view)), Severity::Unknown)];
+            return vec![of(
+                Problem::Blocked(roll_call::blocker(view)),
+                Severity::Unknown,
+            )];
         }
         let Some(primary) = view.primary_node() else {
             let none = of(Problem::NoPrimary, Severity::Critical);
@@ -89,8 +92,8 @@ impl ServiceState {
             .chain(too_few_replicas(view))
     }
 
-    /// The hold that the loss of the primary would end in. A policy without replicas asks for no failover.
-    fn unguarded(&self, view: &View<'_>) -> Option<Hold> {
+    /// The blocker that the loss of the primary would end in. A policy without replicas asks for no failover.
+    fn unguarded(&self, view: &View<'_>) -> Option<Blocker> {
         match view.policy.replicas {
             0 => restraint::log_is_current(view).err(),
             _ => self.successor(view).err(),
@@ -111,9 +114,9 @@ impl ServiceState {
     }
 
     /// What a steady service is about to do, or why it does nothing.
-    fn intent(&self, view: &View<'_>) -> Result<Activity, Hold> {
+    fn intent(&self, view: &View<'_>) -> Result<Activity, Blocker> {
         if roll_call::is_due(view) {
-            return Err(roll_call::hold(view));
+            return Err(roll_call::blocker(view));
         }
         let Some(primary) = view.primary_node() else {
             if view.policy.stateless {
@@ -124,35 +127,35 @@ impl ServiceState {
             }
             restraint::log_is_current(view)?;
             let service = view.name.clone();
-            return Err(Hold::NoPrimary { service });
+            return Err(Blocker::NoPrimary { service });
         };
-        let held = self.held.as_ref().map(|(hold, _)| hold.clone());
+        let blocked = self.blocked.as_ref().map(|(blocker, _)| blocker.clone());
         match verdict::judge(view, &self.observed) {
             Assessment::Failed(verdict::Failed { cause, .. }) => {
                 restraint::limit_after(view, &self.observed, cause)?;
-                held.map_or(Ok(Activity::FailoverDue { cause }), Err)
+                blocked.map_or(Ok(Activity::FailoverDue { cause }), Err)
             }
-            Assessment::Watching(hold) | Assessment::AgentGrace(hold) => {
-                restraint::log_is_current(view).and(Err(hold))
+            Assessment::Watching(blocker) | Assessment::AgentGrace(blocker) => {
+                restraint::log_is_current(view).and(Err(blocker))
             }
-            Assessment::Fine => Err(held.unwrap_or_else(|| self.readiness(view, primary))),
+            Assessment::Fine => Err(blocked.unwrap_or_else(|| self.readiness(view, primary))),
         }
     }
 
     /// Says whether another instance could take over. Without this, an operator reads that all is well until
     /// the primary dies.
-    fn readiness(&self, view: &View<'_>, primary: NodeId) -> Hold {
+    fn readiness(&self, view: &View<'_>, primary: NodeId) -> Blocker {
         let status = view.primary_status();
         if status.is_none_or(|status| status.primary_state.writes_in().is_none()) {
-            return Hold::RoleNotTaken;
+            return Blocker::RoleNotTaken;
         }
         let node = view.ctx.name_of(primary);
         match serving::writes(view, primary) {
-            (Writes::Failing, why) => Hold::WritesFail { node, why },
-            (Writes::Unknown, why) => Hold::WritesUnknown { node, why },
+            (Writes::Failing, why) => Blocker::WritesFail { node, why },
+            (Writes::Unknown, why) => Blocker::WritesUnknown { node, why },
             (Writes::Confirmed, _) => {
                 let unguarded = self.unguarded(view).map(Box::new);
-                unguarded.map_or(Hold::Serving, |hold| Hold::Unguarded { hold })
+                unguarded.map_or(Blocker::Serving, |blocker| Blocker::Unguarded { blocker })
             }
         }
     }
@@ -181,9 +184,9 @@ impl ServiceState {
     }
 
     pub fn service_forecast(&self, view: &View<'_>) -> ServiceForecast {
-        // The leader retries a held change twice a second. Monitoring must keep showing the hold during a retry.
-        let held = if self.is_changing() {
-            self.held.as_ref().map(|(hold, _)| hold.clone())
+        // The leader retries a held change twice a second. Monitoring must keep showing the blocker during a retry.
+        let blocked = if self.is_changing() {
+            self.blocked.as_ref().map(|(blocker, _)| blocker.clone())
         } else {
             self.intent(view).err()
         };
@@ -195,13 +198,13 @@ impl ServiceState {
         };
         ServiceForecast {
             successor: self.successor(view),
-            held: held.filter(|hold| !hold.is_steady()),
+            blocked: blocked.filter(|blocker| !blocker.is_steady()),
             behind: view.others().filter_map(behind).collect(),
         }
     }
 
     /// Decides as if the primary's node were lost now. The latest heartbeats take the place of a survey.
-    fn successor(&self, view: &View<'_>) -> Result<NodeId, Hold> {
+    fn successor(&self, view: &View<'_>) -> Result<NodeId, Blocker> {
         restraint::check(view)?;
         let mut input = candidates::input(view, &self.observed, None, true);
         // Between heartbeats, positions differ by the writes in flight. A real survey comes after the fence, when
@@ -246,7 +249,7 @@ impl ServiceState {
         let primary = view.primary_node().unwrap_or(to);
         if !ends_pledges && !view.policy.needs_quorum {
             let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
-            return Err(Hold::MayLiveOnPledges { service, node });
+            return Err(Blocker::MayLiveOnPledges { service, node });
         }
         has_spare(view, primary)?;
         would_serve(view, primary, to)?;
@@ -256,25 +259,25 @@ impl ServiceState {
 
 /// Whether enough replicas would be left to confirm writes without one node. The loss of the primary costs a replica
 /// too, because one replica takes its place.
-fn has_spare(view: &View<'_>, lost: NodeId) -> Result<(), Hold> {
+fn has_spare(view: &View<'_>, lost: NodeId) -> Result<(), Blocker> {
     // A replica that no grant reaches would not learn of the next primary.
     let would_follow = |it: &NodeId| view.is_linked(*it) && view.hears_grants(*it);
     let left = count(view.others().filter(would_follow)).saturating_sub(1);
     let need = u32::try_from(serving::acks_needed(view)).unwrap_or(u32::MAX);
     let node = view.ctx.name_of(lost);
     if left < need {
-        Err(Hold::TooFewLeft { node, left, need })
+        Err(Blocker::TooFewLeft { node, left, need })
     } else {
         Ok(())
     }
 }
 
 /// Whether the clients of the primary could write at its successor.
-fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Hold> {
+fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Blocker> {
     let is_unfit = |it: &&InstanceStatus| it.report.facts.unfit.is_some();
     if let Some(status) = view.status(to).filter(is_unfit) {
         let (node, why) = (view.ctx.name_of(to), status.report.note.clone());
-        return Err(Hold::SuccessorFails { node, why });
+        return Err(Blocker::SuccessorFails { node, why });
     }
     let memory = |node| view.facts(node)?.memory;
     let limit = memory(primary).map_or(u64::MAX, |it| it.bytes);
@@ -284,7 +287,7 @@ fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Hold>
     };
     if let Some(node) = view.others().find(would_evict) {
         let (node, primary) = (view.ctx.name_of(node), view.ctx.name_of(primary));
-        return Err(Hold::LessMemory { node, primary });
+        return Err(Blocker::LessMemory { node, primary });
     }
     // The survey may find any replica to be the most advanced one.
     let logins = |node| view.facts(node)?.logins.as_ref();
@@ -298,7 +301,7 @@ fn would_serve(view: &View<'_>, primary: NodeId, to: NodeId) -> Result<(), Hold>
     };
     view.others().find(differs).map_or(Ok(()), |node| {
         let (node, primary) = (view.ctx.name_of(node), view.ctx.name_of(primary));
-        Err(Hold::LoginsDiffer { node, primary })
+        Err(Blocker::LoginsDiffer { node, primary })
     })
 }
 

@@ -8,7 +8,7 @@ use super::{
     verdict,
 };
 use crate::controller::{TICK, effects::Effects};
-use crate::decision::{Evidence, Hold};
+use crate::decision::{Blocker, Evidence};
 use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
 use crate::{Cause, FenceProof, Millis, Moment, NodeId, Phase, Presence};
 
@@ -44,19 +44,19 @@ impl Failover {
         }
     }
 
-    /// Takes every step that is possible now. A hold ends the failover.
+    /// Takes every step that is possible now. A blocker ends the failover.
     pub fn advance(
         &mut self,
         view: &View<'_>,
         observed: &Observed,
         effects: &mut Effects,
-    ) -> Result<(), Hold> {
-        // A first primary, or one that goes on, needs no survey. A hold here would leave its receipt unconfirmed.
+    ) -> Result<(), Blocker> {
+        // A first primary, or one that goes on, needs no survey. A blocker here would leave its receipt unconfirmed.
         if self.change.is_proposed() {
             return Ok(());
         }
         if view.assignment.primary != Some(self.change.primary) {
-            return Err(Hold::FailoverOvertaken);
+            return Err(Blocker::FailoverOvertaken);
         }
         self.change.mark(Phase::Detected, self.since);
         if self.fence.is_none() {
@@ -81,7 +81,7 @@ impl Failover {
         }
         self.change.mark(Phase::Surveyed, view.now);
         if survey.may_live_on_pledges(view, fence) {
-            return Err(Hold::MayLiveOnPledges {
+            return Err(Blocker::MayLiveOnPledges {
                 service: view.name.clone(),
                 node: view.ctx.name_of(self.change.primary.node),
             });
@@ -100,7 +100,7 @@ impl Failover {
             return false;
         }
         match self.decide(view, observed, survey) {
-            // After a hold the replicas try to follow the dead primary again, which delays their next answer too.
+            // After a blocker the replicas try to follow the dead primary again, which delays their next answer too.
             // Without this wait, a slow replica would miss every survey.
             Err(_) => true,
             Ok(decision) if decision.completeness.is_lossless() => false,
@@ -139,7 +139,7 @@ impl Failover {
         view: &View<'_>,
         observed: &Observed,
         survey: Survey,
-    ) -> Result<FailoverDecision, Hold> {
+    ) -> Result<FailoverDecision, Blocker> {
         let automatic = self.change.request.is_none();
         let mut input = candidates::input(view, observed, Some(survey.id), automatic);
         input.only = self.only;
@@ -168,7 +168,7 @@ impl Failover {
         view: &View<'_>,
         observed: &Observed,
         best: NodeId,
-    ) -> Result<(), Hold> {
+    ) -> Result<(), Blocker> {
         let lacks = |status| verdict::lacks_after_restart(view, observed, status);
         let restarted = verdict::may_go_on(view, observed);
         if !restarted.is_some_and(|status| view.policy.loss.allows(lacks(status))) {
@@ -250,10 +250,10 @@ impl Failover {
 pub(super) fn choose_automatically(
     view: &View<'_>,
     mut input: FailoverInput<'_>,
-) -> Result<FailoverDecision, Hold> {
+) -> Result<FailoverDecision, Blocker> {
     input.lossless |= view.is_storm();
     let mut decision = choose(&input);
-    if let Err(Hold::NotProven { storm, .. }) = &mut decision {
+    if let Err(Blocker::NotProven { storm, .. }) = &mut decision {
         *storm = input.lossless;
     }
     decision

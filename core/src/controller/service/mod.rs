@@ -3,7 +3,7 @@
 //! ```text
 //!            primary failed, or operator asks
 //!          ┌──────────────────────────────────► Failover ────┐
-//!   Steady ┤                                                 ├─► Steady, after the commit or a hold
+//!   Steady ┤                                                 ├─► Steady, after the commit or a blocker
 //!          └──────────────────────────────────► Switchover ──┘
 //!            drain, stuck primary, or operator asks
 //! ```
@@ -31,7 +31,7 @@ mod view;
 pub(super) use view::View;
 
 use super::{Context, Moved, OperatorRequest, effects::Effects};
-use crate::decision::{Hold, HoldCode, Notice, SwitchoverStep};
+use crate::decision::{Blocker, BlockerKind, Notice, SwitchoverStep};
 use crate::{
     Created, DesiredRole, Directive, Done, Member, Millis, Moment, NodeId, Outcome, Position,
     RejectCode, ServiceName,
@@ -45,7 +45,7 @@ use std::collections::BTreeMap;
 use switchover::Switchover;
 use verdict::Assessment;
 
-/// Delay before the leader retries after a hold.
+/// Delay before the leader retries after a blocker.
 pub(super) const RETRY_AFTER: Millis = Millis(500);
 /// Delay before a drain pauses the writes of a primary again that could not tell its position.
 const PAUSE_AGAIN_AFTER: Millis = Millis(60_000);
@@ -59,10 +59,10 @@ pub(super) struct ServiceState {
     /// Which instances are about to join or leave the in-sync set.
     membership: Membership,
     /// The latest decision not to act, and when the leader made it.
-    held: Option<(Hold, Moment)>,
-    /// When the leader last cancelled a switchover. This is separate from `held`, which a later hold overwrites.
+    blocked: Option<(Blocker, Moment)>,
+    /// When the leader last cancelled a switchover. This is separate from `blocked`, which a later hold overwrites.
     aborted_at: Option<Moment>,
-    /// Earliest moment for another attempt after a hold.
+    /// Earliest moment for another attempt after a blocker.
     retry_at: Moment,
     /// A committed change of primary whose receipt has no confirmation yet.
     unconfirmed: Option<Unconfirmed>,
@@ -103,8 +103,8 @@ impl ServiceState {
         }
         self.unconfirmed.take_if(|it| it.complete(view, effects));
         self.end_roll_call(view, effects);
-        if let Err(hold) = self.advance(view, effects) {
-            self.hold(view.name, view.now, hold, effects);
+        if let Err(blocker) = self.advance(view, effects) {
+            self.blocker(view.name, view.now, blocker, effects);
         }
         let heard = view.nodes().filter_map(|node| view.heard(node));
         let changed = heard.filter(|known| self.update_directive(view, known.member));
@@ -145,12 +145,12 @@ impl ServiceState {
             Some(to) => effects.answer(ask, Ok(Moved { to, epoch })),
             None => match start::on_request(view, &self.observed, ask, request, effects) {
                 Ok(stage) => self.stage = stage,
-                Err(hold) => effects.answer(ask, Err(hold)),
+                Err(blocker) => effects.answer(ask, Err(blocker)),
             },
         }
     }
 
-    fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Hold> {
+    fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Blocker> {
         match self.change_mut() {
             None => self.stage = self.watch_primary(view, effects)?,
             Some(change) if change.is_outcome_lost(view) => self.end_by_state(view, effects),
@@ -183,12 +183,12 @@ impl ServiceState {
     }
 
     /// Judges the primary of a steady service, and returns the next stage.
-    fn watch_primary(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<Stage, Hold> {
+    fn watch_primary(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<Stage, Blocker> {
         self.observed.note_idle(view);
         let may_retry = view.now >= self.retry_at;
         match verdict::judge(view, &self.observed) {
             Assessment::Failed(failed) if may_retry => {
-                let (is_held, aborted_at) = (self.held.is_some(), self.aborted_at);
+                let (is_held, aborted_at) = (self.blocked.is_some(), self.aborted_at);
                 return start::on_failure(
                     view,
                     &self.observed,
@@ -199,11 +199,11 @@ impl ServiceState {
                 );
             }
             Assessment::Failed(_) | Assessment::Watching(_) => {}
-            Assessment::AgentGrace(hold) => self.held = Some((hold, view.now)),
+            Assessment::AgentGrace(blocker) => self.blocked = Some((blocker, view.now)),
             Assessment::Fine => {
                 self.membership.step(view, &mut self.observed, effects);
                 if may_retry && !self.would_pause_in_vain(view) {
-                    self.held = None;
+                    self.blocked = None;
                     return start::if_due(view, &self.observed, effects);
                 }
             }
@@ -215,12 +215,12 @@ impl ServiceState {
     /// A drain that tried again at once would keep the writes paused for most of the time.
     fn would_pause_in_vain(&self, view: &View<'_>) -> bool {
         let Some((
-            Hold::SwitchoverTimedOut {
+            Blocker::SwitchoverTimedOut {
                 step: SwitchoverStep::Quiesce,
                 ..
             },
             held_at,
-        )) = &self.held
+        )) = &self.blocked
         else {
             return false;
         };
@@ -231,22 +231,32 @@ impl ServiceState {
     }
 
     /// Ends the change under way, and answers its operator. Keeps the reason for `explain`.
-    fn hold(&mut self, service: &ServiceName, now: Moment, hold: Hold, effects: &mut Effects) {
-        if self.held.as_ref().is_none_or(|(last, _)| *last != hold) {
-            effects.log(Notice::Held {
+    fn blocker(
+        &mut self,
+        service: &ServiceName,
+        now: Moment,
+        blocker: Blocker,
+        effects: &mut Effects,
+    ) {
+        if self
+            .blocked
+            .as_ref()
+            .is_none_or(|(last, _)| *last != blocker)
+        {
+            effects.log(Notice::Blocked {
                 service: service.clone(),
-                hold: hold.clone(),
+                blocker: blocker.clone(),
             });
         }
         if let Some(ask) = self.open_request() {
-            effects.answer(ask, Err(hold.clone()));
+            effects.answer(ask, Err(blocker.clone()));
         }
         self.stage = Stage::Steady;
         self.retry_at = now.after(RETRY_AFTER);
-        if hold.kind() == HoldCode::Aborted {
+        if blocker.kind() == BlockerKind::Aborted {
             self.aborted_at = Some(now);
         }
-        self.held = Some((hold, now));
+        self.blocked = Some((blocker, now));
     }
 
     pub fn on_heartbeat(&mut self, view: &View<'_>, member: Member) {
@@ -260,21 +270,21 @@ impl ServiceState {
         ask: u64,
         request: OperatorRequest,
         effects: &mut Effects,
-    ) -> Result<(), Hold> {
+    ) -> Result<(), Blocker> {
         if roll_call::is_due(view) {
             if !matches!(request, OperatorRequest::Failover { fenced: true, .. }) {
-                return Err(roll_call::hold(view));
+                return Err(roll_call::blocker(view));
             }
             roll_call::result(view, true)?;
             if let Some((ask, _)) = self.call_roll().vouched.replace((ask, request)) {
-                effects.answer(ask, Err(Hold::FailoverOvertaken));
+                effects.answer(ask, Err(Blocker::FailoverOvertaken));
             }
             return Ok(());
         }
         self.end_roll_call(view, effects);
         if let Some(activity) = self.activity(view) {
             let service = view.name.clone();
-            return Err(Hold::Busy { service, activity });
+            return Err(Blocker::Busy { service, activity });
         }
         self.stage = start::on_request(view, &self.observed, ask, request, effects)?;
         Ok(())
@@ -307,7 +317,7 @@ impl ServiceState {
                 }
                 self.unconfirmed = Some(change.committed(epoch, ctx.now));
                 self.stage = Stage::Steady;
-                self.held = None;
+                self.blocked = None;
                 self.observed.on_new_primary();
                 self.membership.on_new_primary();
             }
@@ -317,7 +327,7 @@ impl ServiceState {
                 if change.is_repeated && reject.code == RejectCode::WrongEpoch => {}
             Outcome::Rejected(reject) => {
                 let reject = Box::new(reject);
-                self.hold(service, ctx.now, Hold::NotCommitted { reject }, effects);
+                self.blocker(service, ctx.now, Blocker::NotCommitted { reject }, effects);
             }
         }
     }

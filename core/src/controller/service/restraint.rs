@@ -2,12 +2,12 @@
 
 use super::{View, candidates, failover::choose_automatically, observed::Observed};
 use crate::controller::cluster::AgentEvidence;
-use crate::{Cause, LossPolicy, Millis, NodeId, Phase, PinKind, Scope, decision::Hold};
+use crate::{Cause, LossPolicy, Millis, NodeId, Phase, PinKind, Scope, decision::Blocker};
 
 /// Whether an automatic failover may begin now.
-pub(super) fn check(view: &View<'_>) -> Result<(), Hold> {
+pub(super) fn check(view: &View<'_>) -> Result<(), Blocker> {
     if !view.may_grant() {
-        return Err(Hold::NoQuorum);
+        return Err(Blocker::NoQuorum);
     }
     log_is_current(view)?;
     let scopes = [Scope::Cluster, Scope::Service(view.name.clone())];
@@ -16,14 +16,14 @@ pub(super) fn check(view: &View<'_>) -> Result<(), Hold> {
         .chain(view.primary_node().map(Scope::Node))
     {
         if let Some(reason) = view.ctx.paused(&scope).cloned() {
-            return Err(Hold::Paused { scope, reason });
+            return Err(Blocker::Paused { scope, reason });
         }
     }
     if let Some(primary) = view.primary_node()
         && let Some(reason) = view.ctx.pinned(primary, PinKind::Up).cloned()
     {
         let node = view.ctx.name_of(primary);
-        return Err(Hold::PinnedUp { node, reason });
+        return Err(Blocker::PinnedUp { node, reason });
     }
     anti_flap(view)
 }
@@ -31,15 +31,19 @@ pub(super) fn check(view: &View<'_>) -> Result<(), Hold> {
 /// As [`check`], for a primary that has failed.
 ///
 /// An operator who restarts each store in turn meets the primary more than once. So the anti-flap window lets a lossless
-/// failover pass after a proven exit. It does so once for each node, and a crash loop still ends in a hold.
-pub(super) fn check_after(view: &View<'_>, observed: &Observed, cause: Cause) -> Result<(), Hold> {
+/// failover pass after a proven exit. It does so once for each node, and a crash loop still ends in a blocker.
+pub(super) fn check_after(
+    view: &View<'_>,
+    observed: &Observed,
+    cause: Cause,
+) -> Result<(), Blocker> {
     let is_lossless = || {
         view.policy.loss == LossPolicy::Never
             || choose_automatically(view, candidates::input(view, observed, None, true))
                 .is_ok_and(|it| it.completeness.is_lossless())
     };
     match check(view) {
-        Err(Hold::AntiFlap { .. })
+        Err(Blocker::AntiFlap { .. })
             if cause == Cause::Exited && !has_failed_lately(view) && is_lossless() =>
         {
             Ok(())
@@ -55,11 +59,13 @@ pub(super) fn limit_after(
     view: &View<'_>,
     observed: &Observed,
     cause: Cause,
-) -> Result<Option<NodeId>, Hold> {
+) -> Result<Option<NodeId>, Blocker> {
     let now = view.primary_node().and_then(|node| view.ctx.member(node));
     let is_back = view.policy.stateless && now.is_some() && now != view.assignment.primary;
     match check_after(view, observed, cause) {
-        Err(Hold::Paused { .. } | Hold::PinnedUp { .. }) if is_back => Ok(view.primary_node()),
+        Err(Blocker::Paused { .. } | Blocker::PinnedUp { .. }) if is_back => {
+            Ok(view.primary_node())
+        }
         checked => checked.map(|()| None),
     }
 }
@@ -75,24 +81,24 @@ fn has_failed_lately(view: &View<'_>) -> bool {
 
 /// Promises 1 and 11: an agent that has heard more than the log holds proves that the servers were set back. A
 /// promotion would then give an epoch out twice, and the instances with the latest data would overwrite them.
-pub(super) fn log_is_current(view: &View<'_>) -> Result<(), Hold> {
+pub(super) fn log_is_current(view: &View<'_>) -> Result<(), Blocker> {
     later_epoch(view).and_then(|()| no_witness(view))
 }
 
 /// Fails if the agent of an instance has heard of a later log than this leader's.
-pub(super) fn no_witness(view: &View<'_>) -> Result<(), Hold> {
+pub(super) fn no_witness(view: &View<'_>) -> Result<(), Blocker> {
     let testimony = |node| Some((view.cluster.witnesses.of(node)?, view.ctx.name_of(node)));
     match view.nodes().find_map(testimony) {
         None => Ok(()),
-        Some((AgentEvidence::Superseded, node)) => Err(Hold::Superseded { node }),
+        Some((AgentEvidence::Superseded, node)) => Err(Blocker::Superseded { node }),
         Some((AgentEvidence::SetBack(_) | AgentEvidence::EraUsed(_), node)) => {
-            Err(Hold::SetBack { node })
+            Err(Blocker::SetBack { node })
         }
     }
 }
 
 /// Fails if an agent has seen a later epoch than the assignment's.
-pub(super) fn later_epoch(view: &View<'_>) -> Result<(), Hold> {
+pub(super) fn later_epoch(view: &View<'_>) -> Result<(), Blocker> {
     let own = view.assignment.epoch;
     let seen = view.members().filter_map(|known| {
         Some((
@@ -104,14 +110,14 @@ pub(super) fn later_epoch(view: &View<'_>) -> Result<(), Hold> {
         None => Ok(()),
         Some((heard, node)) => {
             let node = view.ctx.name_of(node);
-            Err(Hold::LaterEpoch { node, heard, own })
+            Err(Blocker::LaterEpoch { node, heard, own })
         }
     }
 }
 
 /// Holds a second automatic failover until the anti-flap window is over. An operator's acknowledgement of
 /// the first one ends the window. A wall clock that goes back only prolongs it.
-pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Hold> {
+pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
     let mut receipts = view.ctx.state.receipts(view.name).rev();
     let last = receipts.find(|receipt| receipt.account.cause.is_failover());
     let Some(last) = last.filter(|receipt| {
@@ -122,7 +128,7 @@ pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Hold> {
     let over = last.stamp.0.saturating_add(view.policy.anti_flap_ms.0);
     match over.saturating_sub(view.ctx.wall.0) {
         0 => Ok(()),
-        left => Err(Hold::AntiFlap {
+        left => Err(Blocker::AntiFlap {
             service: view.name.clone(),
             epoch: last.epoch,
             left: Millis(left),

@@ -10,7 +10,7 @@ use super::{RETRY_AFTER, View};
 use crate::controller::OperatorRequest;
 use crate::controller::effects::{Effects, Proposal};
 use crate::{
-    Command, Epoch, Era, InstanceStatus, Moment, NodeId, Roster, decision::Hold,
+    Command, Epoch, Era, InstanceStatus, Moment, NodeId, Roster, decision::Blocker,
     limits::CONSIDERED_MAX,
 };
 use std::collections::BTreeSet;
@@ -65,7 +65,7 @@ fn answer<'a>(view: &View<'a>, node: NodeId) -> Option<&'a InstanceStatus> {
 }
 
 /// The roster to adopt, or the nodes whose answers are missing.
-pub(super) fn result(view: &View<'_>, is_vouched: bool) -> Result<Roster, Hold> {
+pub(super) fn result(view: &View<'_>, is_vouched: bool) -> Result<Roster, Blocker> {
     super::restraint::no_witness(view)?;
     let floor = Epoch(view.ctx.state.era().floor());
     let statuses = || view.members().filter_map(|it| it.status(view.name));
@@ -91,24 +91,24 @@ pub(super) fn result(view: &View<'_>, is_vouched: bool) -> Result<Roster, Hold> 
         }
     } else if !missing.is_empty() || view.nodes().next().is_none() {
         let missing = view.names(missing.into_iter().take(CONSIDERED_MAX));
-        return Err(Hold::RollCall {
+        return Err(Blocker::RollCall {
             service: view.name.clone(),
             missing,
         });
     } else if latest.epoch < epoch {
         // Nobody knows the primary of that epoch.
         let (service, missing) = (view.name.clone(), Vec::new());
-        return Err(Hold::RollCall { service, missing });
+        return Err(Blocker::RollCall { service, missing });
     }
     Ok(latest)
 }
 
 /// Why the service has no known primary yet.
-pub(super) fn hold(view: &View<'_>) -> Hold {
+pub(super) fn blocker(view: &View<'_>) -> Blocker {
     let (service, missing) = (view.name.clone(), Vec::new());
     result(view, false)
         .err()
-        .unwrap_or(Hold::RollCall { service, missing })
+        .unwrap_or(Blocker::RollCall { service, missing })
 }
 
 /// A primary that still serves proves that it has no successor. Otherwise any instance may have taken over.

@@ -10,7 +10,7 @@ use super::{
     verdict::{self, Failed},
 };
 use crate::controller::{OperatorRequest, effects::Effects};
-use crate::decision::{Evidence, Hold, Notice, ProofGap};
+use crate::decision::{Blocker, Evidence, Notice, ProofGap};
 use crate::{
     Cause, Completeness, Considered, FenceProof, InstanceStatus, Lifecycle, Member, Millis, Moment,
     NodeId, NodeRef, Phase, Position, Unmanaged, planner::failover::choose, status::count,
@@ -24,10 +24,10 @@ pub(super) fn on_failure(
     view: &View<'_>,
     observed: &Observed,
     failed: Failed,
-    is_held: bool,
+    is_blocked: bool,
     aborted_at: Option<Moment>,
     effects: &mut Effects,
-) -> Result<Stage, Hold> {
+) -> Result<Stage, Blocker> {
     let Some(primary) = view.assignment.primary else {
         return Ok(Stage::Steady);
     };
@@ -36,9 +36,9 @@ pub(super) fn on_failure(
         let other = restraint::check_after(view, observed, cause).and_then(|()| {
             choose_automatically(view, candidates::input(view, observed, None, true))
         });
-        if is_held || !other.is_ok_and(|it| it.completeness.is_lossless()) {
+        if is_blocked || !other.is_ok_and(|it| it.completeness.is_lossless()) {
             match go_on(view, observed, primary, status, &failed, effects) {
-                Err(Hold::NotProven { .. }) if view.others().next().is_some() => {}
+                Err(Blocker::NotProven { .. }) if view.others().next().is_some() => {}
                 begun => return begun,
             }
         }
@@ -53,11 +53,11 @@ pub(super) fn on_failure(
         choose_automatically(view, input)
     };
     let still_holds = cause == Cause::Stuck && failed.fence.is_none();
-    if is_held || still_holds {
+    if is_blocked || still_holds {
         dry_run()?;
     }
     // A stuck primary may still cooperate, and then a switchover loses no write.
-    let tried = is_held && aborted_at.is_some_and(|at| view.now.since(at) < SWITCHOVER_TRIED);
+    let tried = is_blocked && aborted_at.is_some_and(|at| view.now.since(at) < SWITCHOVER_TRIED);
     if still_holds
         && !tried
         && only.is_none()
@@ -80,7 +80,7 @@ pub(super) fn on_failure(
             expected.to,
         ));
     }
-    if !is_held && let Some(evidence) = failed.evidence.first().cloned() {
+    if !is_blocked && let Some(evidence) = failed.evidence.first().cloned() {
         let service = view.name.clone();
         effects.log(Notice::Failed {
             service,
@@ -110,11 +110,11 @@ fn go_on(
     status: &InstanceStatus,
     failed: &Failed,
     effects: &mut Effects,
-) -> Result<Stage, Hold> {
+) -> Result<Stage, Blocker> {
     restraint::log_is_current(view)?;
     let lacks = verdict::lacks_after_restart(view, observed, status);
     if !view.policy.stateless && !view.policy.loss.allows(lacks) {
-        return Err(Hold::NotProven {
+        return Err(Blocker::NotProven {
             service: view.name.clone(),
             gap: ProofGap::Restarted {
                 best: view.ctx.name_of(primary.node),
@@ -152,7 +152,7 @@ fn go_on(
 }
 
 /// The node that becomes the first primary of a stateless service. With no data at stake, no operator has to name it.
-pub(super) fn first_of_stateless(view: &View<'_>, observed: &Observed) -> Result<NodeId, Hold> {
+pub(super) fn first_of_stateless(view: &View<'_>, observed: &Observed) -> Result<NodeId, Blocker> {
     restraint::check(view)?;
     Ok(choose(&candidates::input(view, observed, None, true))?.to)
 }
@@ -162,11 +162,11 @@ pub(super) fn if_due(
     view: &View<'_>,
     observed: &Observed,
     effects: &mut Effects,
-) -> Result<Stage, Hold> {
+) -> Result<Stage, Blocker> {
     if !view.policy.stateless || view.assignment.primary.is_some() {
         return if_draining(view, effects);
     }
-    // A hold would delay the first instance that comes. `explain` gives the reason all the same.
+    // A blocker would delay the first instance that comes. `explain` gives the reason all the same.
     let first = first_of_stateless(view, observed).ok();
     first.map_or(Ok(Stage::Steady), |to| {
         first_primary(view, Some(to), false, None, effects)
@@ -183,7 +183,7 @@ pub(super) fn must_hand_over(view: &View<'_>) -> bool {
 }
 
 /// Moves the primary away from a node that must hand its role over.
-fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Hold> {
+fn if_draining(view: &View<'_>, effects: &mut Effects) -> Result<Stage, Blocker> {
     if must_hand_over(view) {
         restraint::log_is_current(view)?;
         return Switchover::begin(view, None, Cause::Drain, None, effects).map(Stage::Switchover);
@@ -197,7 +197,7 @@ pub(super) fn on_request(
     ask: u64,
     request: OperatorRequest,
     effects: &mut Effects,
-) -> Result<Stage, Hold> {
+) -> Result<Stage, Blocker> {
     restraint::log_is_current(view)?;
     match request {
         OperatorRequest::Switchover { to, reason, .. } => {
@@ -231,16 +231,20 @@ pub(super) fn on_request(
 
 /// Refuses a failover without a candidate. Otherwise the leader would fence the old primary, and nothing
 /// could replace it.
-fn check_candidate(view: &View<'_>, observed: &Observed, to: Option<NodeId>) -> Result<(), Hold> {
+fn check_candidate(
+    view: &View<'_>,
+    observed: &Observed,
+    to: Option<NodeId>,
+) -> Result<(), Blocker> {
     if let Some(node) = to.filter(|_| to == view.primary_node()) {
         let node = view.ctx.name_of(node);
-        return Err(Hold::AlreadyPrimary { node });
+        return Err(Blocker::AlreadyPrimary { node });
     }
     let mut input = candidates::input(view, observed, None, false);
     input.only = to;
     match choose(&input) {
-        Ok(_) | Err(Hold::NotProven { .. }) => Ok(()),
-        Err(hold) => Err(hold),
+        Ok(_) | Err(Blocker::NotProven { .. }) => Ok(()),
+        Err(blocker) => Err(blocker),
     }
 }
 
@@ -252,22 +256,22 @@ fn first_primary(
     accept_loss: bool,
     request: Option<OpenRequest>,
     effects: &mut Effects,
-) -> Result<Stage, Hold> {
+) -> Result<Stage, Blocker> {
     let service = view.name.clone();
-    let to = to.ok_or(Hold::FirstNotNamed { service })?;
+    let to = to.ok_or(Blocker::FirstNotNamed { service })?;
     // An agent sends heartbeats before it has registered its instance. The log would reject the promotion.
     if view.ctx.state.instance(view.name, to).is_none() {
         let service = view.name.clone();
-        return Err(Hold::NoInstance { service, node: to });
+        return Err(Blocker::NoInstance { service, node: to });
     }
     let Some(known) = view.heard(to).filter(|_| view.is_running(to)) else {
         let node = view.ctx.name_of(to);
-        return Err(Hold::NotRunning { node });
+        return Err(Blocker::NotRunning { node });
     };
     let report = known.status(view.name).map(|it| &it.report);
     if let Some(report) = report.filter(|it| !it.health.serves()) {
         let (node, health, why) = (view.ctx.name_of(to), report.health, report.note.clone());
-        return Err(Hold::FirstIsUnhealthy { node, health, why });
+        return Err(Blocker::FirstIsUnhealthy { node, health, why });
     }
     // The other instances will copy the first primary. If it is empty, they lose what they have.
     let has_writes = |node: &NodeId| {
@@ -285,7 +289,7 @@ fn first_primary(
         .filter(|_| !has_writes(&to) && !accept_loss)
     {
         let (node, other) = (view.ctx.name_of(to), view.ctx.name_of(other));
-        return Err(Hold::FirstIsEmpty { node, other });
+        return Err(Blocker::FirstIsEmpty { node, other });
     }
     check_adoption(view, to, accept_loss)?;
     let promotion = Promotion {
@@ -304,7 +308,7 @@ fn first_primary(
 }
 
 /// Holds the first promotion while it would disturb the replication that somebody has set up by hand.
-fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), Hold> {
+fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), Blocker> {
     let Some(Unmanaged {
         attached, follows, ..
     }) = view.facts(to).and_then(|it| it.unmanaged)
@@ -313,7 +317,7 @@ fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), 
     };
     let node = view.ctx.name_of(to);
     if follows && !accept_loss {
-        return Err(Hold::FirstFollows { node });
+        return Err(Blocker::FirstFollows { node });
     }
     // The new primary would cut all links to get rid of a replica that is no member yet, and then refuse writes.
     let serves =
@@ -326,7 +330,7 @@ fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), 
             .filter(serves),
     );
     match heard < view.policy.replicas.min(attached) {
-        true => Err(Hold::FirstHasNonMembers {
+        true => Err(Blocker::FirstHasNonMembers {
             node,
             attached,
             heard,
@@ -335,10 +339,10 @@ fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), 
     }
 }
 
-fn resolve(view: &View<'_>, node: Option<NodeRef>) -> Result<Option<NodeId>, Hold> {
+fn resolve(view: &View<'_>, node: Option<NodeRef>) -> Result<Option<NodeId>, Blocker> {
     let find = |node| match view.ctx.state.find_node(&node) {
         Some(found) => Ok(found.id),
-        None => Err(Hold::NoSuchNode { node }),
+        None => Err(Blocker::NoSuchNode { node }),
     };
     node.map(find).transpose()
 }

@@ -10,7 +10,7 @@ use super::{
     change::{Change, OpenRequest, Promotion},
 };
 use crate::controller::effects::Effects;
-use crate::decision::{Evidence, Hold, SwitchoverStep};
+use crate::decision::{Blocker, Evidence, SwitchoverStep};
 use crate::{
     Cause, Completeness, Considered, FenceProof, InstanceStatus, Member, Millis, Moment, NodeId,
     Phase, Position, Presence, PrimaryState,
@@ -83,19 +83,19 @@ impl Switchover {
         cause: Cause,
         request: Option<OpenRequest>,
         effects: &mut Effects,
-    ) -> Result<Self, Hold> {
+    ) -> Result<Self, Blocker> {
         let service = view.name.clone();
         let Some(primary) = view.assignment.primary else {
-            return Err(Hold::NoPrimaryToMove { service });
+            return Err(Blocker::NoPrimaryToMove { service });
         };
         if !view.may_grant() {
-            return Err(Hold::NoQuorum);
+            return Err(Blocker::NoQuorum);
         }
         let status = view.primary_status();
         let Some(status) = status.filter(|status| status.primary_state.writes_in().is_some())
         else {
             let node = view.ctx.name_of(primary.node);
-            return Err(Hold::NotServing { service, node });
+            return Err(Blocker::NotServing { service, node });
         };
         let is_stuck = cause == Cause::Stuck;
         let to = candidates::for_switchover(view, to, is_stuck)?;
@@ -118,8 +118,8 @@ impl Switchover {
         })
     }
 
-    /// Takes every step that is possible now. A hold cancels the switchover.
-    pub fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Hold> {
+    /// Takes every step that is possible now. A blocker cancels the switchover.
+    pub fn advance(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<(), Blocker> {
         self.check(view)?;
         let (now, to) = (view.now, self.to.node);
         if view.policy.stateless {
@@ -161,14 +161,14 @@ impl Switchover {
     }
 
     /// Whether the switchover can continue.
-    fn check(&self, view: &View<'_>) -> Result<(), Hold> {
+    fn check(&self, view: &View<'_>) -> Result<(), Blocker> {
         if view.assignment.primary != Some(self.change.primary) {
-            return Err(Hold::SwitchoverOvertaken);
+            return Err(Blocker::SwitchoverOvertaken);
         }
         let (from, to) = (self.change.primary.node, self.to.node);
         let name = |node| view.ctx.name_of(node);
         if view.now >= self.until {
-            return Err(Hold::SwitchoverTimedOut {
+            return Err(Blocker::SwitchoverTimedOut {
                 from: name(from),
                 to: name(to),
                 step: self.step(),
@@ -180,10 +180,10 @@ impl Switchover {
         if primary
             .is_none_or(|status| status.presence == Presence::Exited && !view.policy.stateless)
         {
-            return Err(Hold::WentAway { node: name(from) });
+            return Err(Blocker::WentAway { node: name(from) });
         }
         if !view.is_running(to) {
-            return Err(Hold::WentAway { node: name(to) });
+            return Err(Blocker::WentAway { node: name(to) });
         }
         Ok(())
     }
@@ -252,7 +252,7 @@ impl Switchover {
                 false => Completeness::Equal,
             },
             evidence: Vec::from_iter(
-                (!view.policy.stateless).then_some(Evidence::WritesHeldBack { node }),
+                (!view.policy.stateless).then_some(Evidence::WritesPaused { node }),
             ),
             considered: vec![Considered {
                 node: self.to.node,

@@ -2,7 +2,7 @@
 
 use super::{View, candidates, observed::Observed};
 use crate::controller::cluster::MemberState;
-use crate::decision::{Evidence, Hold};
+use crate::decision::{Blocker, Evidence};
 use crate::{
     Cause, Completeness, Epoch, FenceProof, Health, InstanceStatus, LossPolicy, Member, Moment,
     Phase, Presence, PrimaryState,
@@ -14,9 +14,9 @@ pub(super) enum Assessment {
     /// The primary serves, or is about to.
     Fine,
     /// Something may be wrong, but the evidence is not complete.
-    Watching(Hold),
+    Watching(Blocker),
     /// The agent is silent, but its instance still serves.
-    AgentGrace(Hold),
+    AgentGrace(Blocker),
     /// The primary is to be replaced.
     Failed(Failed),
 }
@@ -44,7 +44,7 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Assessment {
     };
     let Some(status) = known.status(view.name) else {
         let (service, node) = (view.name.clone(), view.ctx.name_of(primary.node));
-        return Assessment::Watching(Hold::NotReported { service, node });
+        return Assessment::Watching(Blocker::NotReported { service, node });
     };
     exited(view, observed, known, status)
         .or_else(|| stuck(view, primary, status))
@@ -86,7 +86,10 @@ fn exited(
             // the leader believes the linked replicas instead, for the length of the agent's grace.
             let replicas = view.names(view.others().filter(|it| view.is_linked(*it)));
             if known.is_new(view.ctx) && !replicas.is_empty() {
-                return Some(Assessment::AgentGrace(Hold::StillLinked { node, replicas }));
+                return Some(Assessment::AgentGrace(Blocker::StillLinked {
+                    node,
+                    replicas,
+                }));
             }
             Evidence::Exited { service, node }
         }
@@ -145,12 +148,12 @@ fn idle(
     let (cause, patience) = if view.now.since(known.hears_at) >= lease {
         (Cause::OneWayPartition, lease)
     } else if status.presence == Presence::Running && status.report.health == Health::Starting {
-        return Assessment::Watching(Hold::Starting { node });
+        return Assessment::Watching(Blocker::Starting { node });
     } else {
         (Cause::Stuck, view.ctx.automation().stuck_after.max(lease))
     };
     if idle < patience || !matches!(status.primary_state, PrimaryState::Idle(_)) {
-        return Assessment::Watching(Hold::Idle { node, idle });
+        return Assessment::Watching(Blocker::Idle { node, idle });
     }
     Assessment::Failed(Failed {
         cause,
@@ -182,7 +185,7 @@ fn ended(view: &View<'_>, primary: Member) -> Option<Assessment> {
 
 /// Promise 2: the end of a lease does not stop an instance that only its agent can stop. So another instance must have
 /// found that it does not answer, and none that it does.
-pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Hold> {
+pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Blocker> {
     let Some(primary) = view
         .primary_node()
         .filter(|_| view.primary_says(|facts| facts.needs_agent))
@@ -194,7 +197,7 @@ pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Hold> {
         return Ok(());
     }
     let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
-    Err(Hold::NotStopped {
+    Err(Blocker::NotStopped {
         service,
         node,
         replicas,
@@ -207,22 +210,22 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
     // The primary's agent has not started yet. A survey would detach the replicas from a store that serves.
     if view.primary().is_none() && (!primary.has_joined() || view.is_only_named()) {
         let service = view.name.clone();
-        return Assessment::Watching(Hold::NotReported { service, node });
+        return Assessment::Watching(Blocker::NotReported { service, node });
     }
     if !leader.hears(view.ctx) {
-        return Assessment::Watching(Hold::ServersSilent { node });
+        return Assessment::Watching(Blocker::ServersSilent { node });
     }
     let silent = leader.silence(view.ctx, view.primary());
     let is_early = silent < view.primary_lease() || !leader.has_listened(view.ctx);
     if is_early || view.now < observed.leases.until(primary) {
-        return Assessment::Watching(Hold::LeaseMayRun { node, silent });
+        return Assessment::Watching(Blocker::LeaseMayRun { node, silent });
     }
     if view.others().all(|other| view.status(other).is_none()) {
         let service = view.name.clone();
-        return Assessment::Watching(Hold::NoOtherAgent { service });
+        return Assessment::Watching(Blocker::NoOtherAgent { service });
     }
-    if let Err(hold) = stops_with_its_lease(view) {
-        return Assessment::AgentGrace(hold);
+    if let Err(blocker) = stops_with_its_lease(view) {
+        return Assessment::AgentGrace(blocker);
     }
     let grace = view.ctx.automation().agent_grace;
     let within_grace = silent < grace;
@@ -231,7 +234,7 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
     let silent = view.now.since(base);
     let (replicas, unanswered) = (view.witnesses(true), view.witnesses(false));
     if !replicas.is_empty() && within_grace {
-        return Assessment::AgentGrace(Hold::AgentSilent {
+        return Assessment::AgentGrace(Blocker::AgentSilent {
             node,
             silent,
             replicas,

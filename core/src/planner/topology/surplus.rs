@@ -45,8 +45,8 @@ pub(super) fn plan(plan: &mut TopologyPlan, state: &State, topology: &Topology, 
             let primary = service.map(|name| Obstacle::PrimaryOf {
                 service: name.clone(),
             });
-            let holds = |name: &&ServiceName| copies_on(state, name, node.id) > 0;
-            let holder = || state.services_on(node.id).find(holds);
+            let blockers = |name: &&ServiceName| copies_on(state, name, node.id) > 0;
+            let holder = || state.services_on(node.id).find(blockers);
             primary.or_else(|| {
                 holder()
                     .cloned()
@@ -111,9 +111,9 @@ fn surplus_instance(
     } = instance;
     let subject = Subject::instance(service, NodeRef::Id(*node));
     if !remove {
-        plan.hold(subject, Obstacle::RemovalNotAsked);
+        plan.blocker(subject, Obstacle::RemovalNotAsked);
     } else if let Some(why) = stays {
-        plan.hold(subject, why);
+        plan.blocker(subject, why);
     } else {
         let what = PlanStep::RemoveInstance {
             service: service.clone(),
@@ -137,7 +137,7 @@ fn surplus_service(
 ) {
     let Service { name, modified, .. } = service;
     if let Some(why) = stays.filter(|_| remove) {
-        plan.hold(Subject::from(name), why);
+        plan.blocker(Subject::from(name), why);
     } else if remove {
         let command = Command::RemoveService {
             name: name.clone(),
@@ -146,7 +146,7 @@ fn surplus_service(
         let service = name.clone();
         plan.step(PlanStep::RemoveService { service }, command);
     } else {
-        plan.hold(Subject::from(name), Obstacle::RemovalNotAsked);
+        plan.blocker(Subject::from(name), Obstacle::RemovalNotAsked);
     }
 }
 
@@ -159,11 +159,11 @@ fn surplus_node(plan: &mut TopologyPlan, node: &NodeRecord, stays: Option<Obstac
         ..
     } = node;
     if !remove {
-        plan.hold(Subject::from(name), Obstacle::RemovalNotAsked);
+        plan.blocker(Subject::from(name), Obstacle::RemovalNotAsked);
     } else if *lifecycle == Lifecycle::Active {
-        plan.hold(Subject::from(name), Obstacle::NodeActive);
+        plan.blocker(Subject::from(name), Obstacle::NodeActive);
     } else if let Some(why) = stays {
-        plan.hold(Subject::from(name), why);
+        plan.blocker(Subject::from(name), why);
     } else {
         let command = Command::RemoveNode {
             node: NodeRef::Id(*id),

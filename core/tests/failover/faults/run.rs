@@ -132,7 +132,7 @@ fn comes_to_rest(world: &mut World) {
             "not recovered within {within}, although any loss is allowed"
         );
         let says = world.comes(Millis(5_000), |world| world.gap().is_some());
-        assert!(says, "not recovered within {within}: {:?}", world.held());
+        assert!(says, "not recovered within {within}: {:?}", world.blocked());
         world.count("held at the end");
         world.set_loss(LossPolicy::Available);
         let whole = world.comes(within, World::is_whole);

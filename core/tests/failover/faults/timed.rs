@@ -100,6 +100,6 @@ pub fn outlives_a_cut_that_stays(world: &mut World) {
     assert!(
         !proven || !strict,
         "the cut stays, and after {within} no other node serves: {:?}",
-        world.held()
+        world.blocked()
     );
 }

@@ -1,6 +1,6 @@
 //! The controller and copies, message by message: lost holders, orders and reports.
 
-use super::holders::{Bench, held, item, redis, report, service, sum};
+use super::holders::{Bench, item, redis, report, service, stored, sum};
 use std::collections::BTreeSet;
 use tenure_core::copies::{CopiesCommand, CopyState, ItemName};
 use tenure_core::decision::Notice;
@@ -53,10 +53,10 @@ fn a_lost_node_is_repaired_after_its_grace_and_only_exact_copies_count() {
     // The leader ignores reports with other data, another version, or no matching order.
     let non_member = OrderReport {
         item: item(999),
-        ..report(&order, held(1, 1))
+        ..report(&order, stored(1, 1))
     };
     bench.beat(node, Presence::Running, vec![non_member]);
-    bench.beat(node, Presence::Running, vec![report(&order, held(1, 2))]);
+    bench.beat(node, Presence::Running, vec![report(&order, stored(1, 2))]);
     bench.pass(100, &[]);
     assert_eq!(bench.lacking(), lacking);
     assert!(
@@ -67,7 +67,7 @@ fn a_lost_node_is_repaired_after_its_grace_and_only_exact_copies_count() {
         bench.notes
     );
     let (node, order) = given[1].clone();
-    bench.beat(node, Presence::Running, vec![report(&order, held(2, 1))]);
+    bench.beat(node, Presence::Running, vec![report(&order, stored(2, 1))]);
     let (node, order) = given[2].clone();
     bench.beat(
         node,
@@ -76,7 +76,7 @@ fn a_lost_node_is_repaired_after_its_grace_and_only_exact_copies_count() {
     );
     bench.pass(100, &[]);
     assert_eq!(bench.lacking(), lacking);
-    bench.beat(node, Presence::Running, vec![report(&order, held(1, 1))]);
+    bench.beat(node, Presence::Running, vec![report(&order, stored(1, 1))]);
     bench.pass(100, &[]);
     assert_eq!(bench.lacking(), lacking - 1);
     let left = bench.beat(node, Presence::Running, Vec::new());
@@ -234,11 +234,11 @@ fn the_copies_on_a_replaced_disk_no_longer_count() {
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     assert_eq!(bench.lacking(), 0);
     let ledger = bench.state.ledger(&service()).expect("the ledger exists");
-    let held = ledger.items_on(tenure_core::NodeId(1)).len() as u64;
-    assert!(held > 0);
+    let stored = ledger.items_on(tenure_core::NodeId(1)).len() as u64;
+    assert!(stored > 0);
     bench.directory = 2;
     bench.pass(2_000, &[1]);
-    assert_eq!(bench.lacking(), held);
+    assert_eq!(bench.lacking(), stored);
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn an_item_without_a_fresh_copy_is_salvaged_from_a_holder_that_has_its_data() {
     let ordered = |node| Some((node, bench.beat(node, Presence::Running, vec![]).pop()?));
     let given: Vec<(u64, CopyOrder)> = all.into_iter().filter_map(ordered).collect();
     assert_eq!(given.len(), 3);
-    let results = [OrderProgress::Missing, held(1, 9), held(1, 1)];
+    let results = [OrderProgress::Missing, stored(1, 9), stored(1, 1)];
     for ((node, order), result) in given.iter().zip(results) {
         assert_eq!((order.kind, order.version), (OrderKind::Verify, 1));
         bench.beat(*node, Presence::Running, vec![report(order, result)]);

@@ -1,6 +1,6 @@
 //! The leader and holders whose disks differ from the ledger, or whose transfers are slow or fail.
 
-use super::holders::{Bench, held, item, report, service, sum};
+use super::holders::{Bench, item, report, service, stored, sum};
 use std::collections::BTreeSet;
 use tenure_core::copies::{Checked, CopiesCommand, CopyState, Reported};
 use tenure_core::{
@@ -56,7 +56,7 @@ fn serve(
 fn well(_: u64, order: &CopyOrder) -> OrderProgress {
     match order.kind {
         OrderKind::Drop => OrderProgress::Missing,
-        OrderKind::Fetch | OrderKind::Verify => held(order.version, order.version),
+        OrderKind::Fetch | OrderKind::Verify => stored(order.version, order.version),
     }
 }
 
@@ -83,11 +83,11 @@ fn a_failing_holder_is_lost_and_its_copies_are_read_when_it_returns() {
     bench.failing = Some(1);
     serve(&mut bench, &ALL, 2, well);
     assert_eq!(bench.lost(), [1]);
-    let held = bench.lacking();
+    let stored = bench.lacking();
     bench.failing = None;
     let read = of_kind(&serve(&mut bench, &ALL, 5, well), OrderKind::Verify);
-    assert_eq!((read.len() as u64, bench.lacking()), (held, 0));
-    assert!(held > 0 && read.iter().all(|it| it.0 == 1));
+    assert_eq!((read.len() as u64, bench.lacking()), (stored, 0));
+    assert!(stored > 0 && read.iter().all(|it| it.0 == 1));
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn a_copy_that_its_holder_doubts_is_replaced_and_so_is_the_other_rot_on_that_dis
     };
     bench.beat(bad, Presence::Running, vec![doubt]);
     let orders = serve(&mut bench, &ALL, 10, |node, order| match order.kind {
-        OrderKind::Verify if node == bad => held(1, 9),
+        OrderKind::Verify if node == bad => stored(1, 9),
         OrderKind::Verify | OrderKind::Fetch | OrderKind::Drop => well(node, order),
     });
     assert_eq!(of_kind(&orders, OrderKind::Fetch).len(), held_there);
@@ -192,7 +192,7 @@ fn a_slow_fetch_outlasts_writes_and_the_node_then_catches_up() {
     bench.beat(
         on[2],
         Presence::Running,
-        vec![report(&orders[0], held(2, 2))],
+        vec![report(&orders[0], stored(2, 2))],
     );
     assert_eq!(bench.lacking(), 1, "it has an old version");
     let next = serve(&mut bench, &ALL, 1, well);

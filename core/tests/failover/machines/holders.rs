@@ -398,7 +398,7 @@ pub fn report(order: &CopyOrder, progress: OrderProgress) -> OrderReport {
     }
 }
 
-pub fn held(version: u64, checksum: u64) -> OrderProgress {
+pub fn stored(version: u64, checksum: u64) -> OrderProgress {
     OrderProgress::Stored(StoredCopy {
         version,
         checksum: sum(checksum),

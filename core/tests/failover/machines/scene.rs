@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use tenure_core::{
     Account, Command, Directive, Epoch, Health, InstanceRole, InstanceStatus, LossPolicy, Millis,
     Note, Presence, Scope, Surveyed, Timestamp,
-    controller::{ControllerInput, ControllerOutput, Hold, OperatorRequest},
+    controller::{Blocker, ControllerInput, ControllerOutput, OperatorRequest},
     decision::Activity,
 };
 
@@ -127,7 +127,7 @@ impl Scene {
     }
 
     /// What `explain` would say after `span` milliseconds without any input.
-    pub fn after(&self, span: u64) -> Result<Activity, Hold> {
+    pub fn after(&self, span: u64) -> Result<Activity, Blocker> {
         let Bench {
             controller,
             state,
@@ -140,8 +140,8 @@ impl Scene {
         explained.expect("a leader").decision
     }
 
-    /// Sends an operator's request. Returns the hold, if the leader refuses at once.
-    pub fn ask(&mut self, request: OperatorRequest) -> Option<Hold> {
+    /// Sends an operator's request. Returns the blocker, if the leader refuses at once.
+    pub fn ask(&mut self, request: OperatorRequest) -> Option<Blocker> {
         for output in self.bench.tell(ControllerInput::Ask { ask: 1, request }) {
             if let ControllerOutput::Answer { answer, .. } = output {
                 return answer.err();

@@ -7,7 +7,7 @@ use crate::fixture::{id, join, note, report, set_primary};
 use tenure_core::decision::ProofGap;
 use tenure_core::{
     Command, DesiredRole, Health, LossPolicy, Millis, Phase, Presence,
-    controller::{ControllerInput, Hold, OperatorRequest},
+    controller::{Blocker, ControllerInput, OperatorRequest},
 };
 
 #[test]
@@ -68,7 +68,7 @@ fn a_pledge_that_outlasts_the_survey_excludes_the_candidate() {
     scene.says(1, exited());
     scene.answer(5_000);
     scene.run(1_300);
-    assert!(matches!(scene.after(0), Err(Hold::NoCandidate { .. })));
+    assert!(matches!(scene.after(0), Err(Blocker::NoCandidate { .. })));
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_new_leader_takes_the_history_only_from_a_report_as_primary() {
         scene.run(1_160);
         scene.answer(0);
         // Either way node 3 may have writes that node 2 lacks. With the history known, it is clear which one is astray.
-        let Err(Hold::NotProven { gap, .. }) = scene.after(0) else {
+        let Err(Blocker::NotProven { gap, .. }) = scene.after(0) else {
             panic!("promoted: {:?}", scene.bench.promotions());
         };
         let is_undecided = matches!(gap, ProofGap::NotComparable { .. });
@@ -229,11 +229,11 @@ fn a_switchover_needs_a_quorum_and_passes_over_an_unlinked_replica() {
     let mut scene = Scene::steady(&strict());
     scene.says(2, idle());
     scene.bench.now = scene.bench.now.after(Millis(140));
-    assert_eq!(scene.ask(to(None)), Some(Hold::NoQuorum));
+    assert_eq!(scene.ask(to(None)), Some(Blocker::NoQuorum));
     scene.bench.quorum();
     assert!(matches!(
         scene.ask(to(Some(id(2)))),
-        Some(Hold::Unfit { .. })
+        Some(Blocker::Unfit { .. })
     ));
     assert_eq!(scene.ask(to(None)), None);
     assert!(scene.says(3, following()).survey.is_some());

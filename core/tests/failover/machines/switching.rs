@@ -5,7 +5,7 @@ use crate::failover::world::service;
 use tenure_core::{
     Command, Completeness, DesiredRole, Epoch, InstanceRole, InstanceStatus, Millis, NodeId,
     NodeRef, Note, PrimaryState, Surveyed,
-    controller::{ControllerInput, ControllerOutput, Hold, HoldCode, OperatorRequest},
+    controller::{Blocker, BlockerKind, ControllerInput, ControllerOutput, OperatorRequest},
     decision::SwitchoverStep,
 };
 
@@ -82,10 +82,10 @@ impl Move {
 }
 
 /// Why the leader did not move the primary, if it has answered.
-fn refusal(out: &[ControllerOutput]) -> Option<Hold> {
+fn refusal(out: &[ControllerOutput]) -> Option<Blocker> {
     out.iter().find_map(|output| {
         if let ControllerOutput::Answer { answer, .. } = output {
-            Some(answer.clone().expect_err("a hold"))
+            Some(answer.clone().expect_err("a blocker"))
         } else {
             None
         }
@@ -101,7 +101,7 @@ fn following(offset: u64) -> InstanceStatus {
 }
 
 const HOLDS: PrimaryState = PrimaryState::Primary(Epoch(1));
-const HELD_BACK: PrimaryState = PrimaryState::Quiesced(Epoch(1));
+const PAUSED: PrimaryState = PrimaryState::Quiesced(Epoch(1));
 const FENCED: PrimaryState = PrimaryState::Idle(Epoch(1));
 
 #[test]
@@ -113,18 +113,18 @@ fn the_steps_of_a_switchover_wait_for_one_another() {
         "the primary must pause writes"
     );
     assert_eq!(of.to(95, None), None);
-    of.from(HELD_BACK, 100);
+    of.from(PAUSED, 100);
     let first = of.to(98, None).unwrap();
     let second = of.to(98, Some(first)).unwrap();
     assert!(second > first, "the candidate is surveyed again");
     assert_eq!(
-        of.from(HELD_BACK, 100),
+        of.from(PAUSED, 100),
         (true, true),
         "the primary is not fenced yet"
     );
     of.to(100, Some(second));
     assert_eq!(
-        of.from(HELD_BACK, 100),
+        of.from(PAUSED, 100),
         (false, false),
         "the primary must be fenced"
     );
@@ -185,40 +185,40 @@ fn a_candidate_that_stays_behind_never_stops_writes() {
         of.to(10, None);
         answers.extend(of.ticks(5));
     }
-    let hold = refusal(&answers).expect("the operator gets an answer");
-    assert_eq!(hold.kind(), HoldCode::Aborted);
-    assert!(timed_out(&hold, SwitchoverStep::Approach), "{hold}");
+    let blocker = refusal(&answers).expect("the operator gets an answer");
+    assert_eq!(blocker.kind(), BlockerKind::Aborted);
+    assert!(timed_out(&blocker, SwitchoverStep::Approach), "{blocker}");
 }
 
 #[test]
 fn reports_of_the_old_primary_from_before_its_directive_are_ignored() {
     let mut of = Move::new();
     of.bench.now = of.bench.now.after(Millis(10));
-    of.from(HELD_BACK, 100);
+    of.from(PAUSED, 100);
     let asked = of.to(100, None).unwrap();
     of.to(100, Some(asked));
     assert_eq!(of.bench.promotions(), [0_u64; 0]);
-    assert_eq!(of.from(HELD_BACK, 100), (false, false));
+    assert_eq!(of.from(PAUSED, 100), (false, false));
 }
 
 #[test]
 fn a_switchover_that_times_out_is_rolled_back() {
     let mut of = Move::new();
-    of.from(HELD_BACK, 100);
+    of.from(PAUSED, 100);
     of.bench.pass(900);
-    of.from(HELD_BACK, 100);
+    of.from(PAUSED, 100);
     of.to(90, None);
     let answers = of.ticks(10);
-    let hold = refusal(&answers).expect("the operator gets an answer");
-    assert_eq!(hold.kind(), HoldCode::Aborted);
-    assert!(timed_out(&hold, SwitchoverStep::CatchUp), "{hold}");
+    let blocker = refusal(&answers).expect("the operator gets an answer");
+    assert_eq!(blocker.kind(), BlockerKind::Aborted);
+    assert!(timed_out(&blocker, SwitchoverStep::CatchUp), "{blocker}");
     assert_eq!(
-        of.from(HELD_BACK, 100),
+        of.from(PAUSED, 100),
         (true, false),
         "the primary keeps serving"
     );
 }
 
-fn timed_out(hold: &Hold, at: SwitchoverStep) -> bool {
-    matches!(hold, Hold::SwitchoverTimedOut { to, step, .. } if to.as_str() == "n2" && *step == at)
+fn timed_out(blocker: &Blocker, at: SwitchoverStep) -> bool {
+    matches!(blocker, Blocker::SwitchoverTimedOut { to, step, .. } if to.as_str() == "n2" && *step == at)
 }

@@ -5,7 +5,7 @@ use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::Setup;
 use tenure_core::{
     Cause, DesiredRole, FenceProof, Health, InstanceStatus, LossPolicy, Millis, Presence, ServerId,
-    controller::{ControllerInput, Hold},
+    controller::{Blocker, ControllerInput},
     decision::Activity,
 };
 
@@ -30,7 +30,7 @@ fn a_primary_that_answers_its_replicas_fails_after_the_grace_of_its_agent() {
     scene.statuses.remove(&1);
     scene.statuses.get_mut(&2).unwrap().sees_primary = Some(true);
     scene.run(9_999);
-    assert!(matches!(scene.after(0), Err(Hold::AgentSilent { .. })));
+    assert!(matches!(scene.after(0), Err(Blocker::AgentSilent { .. })));
     scene.run(1);
     assert!(matches!(scene.after(0), Ok(Activity::Surveying { .. })));
 }
@@ -56,12 +56,15 @@ fn a_long_stall_of_the_leader_restarts_the_count_of_a_silence() {
 #[test]
 fn silence_counts_only_while_more_than_half_of_the_voters_relay() {
     let mut scene = Scene::elected(&strict());
-    assert!(matches!(scene.after(249), Err(Hold::LeaseMayRun { .. })));
-    assert!(matches!(scene.after(250), Err(Hold::ServersSilent { .. })));
+    assert!(matches!(scene.after(249), Err(Blocker::LeaseMayRun { .. })));
+    assert!(matches!(
+        scene.after(250),
+        Err(Blocker::ServersSilent { .. })
+    ));
     scene
         .bench
         .tell(ControllerInput::Voters((1..=6).map(ServerId).collect()));
-    assert!(matches!(scene.after(0), Err(Hold::ServersSilent { .. })));
+    assert!(matches!(scene.after(0), Err(Blocker::ServersSilent { .. })));
 }
 
 #[test]
@@ -84,7 +87,7 @@ fn an_idle_primary_is_stuck_unless_its_process_is_starting() {
     );
     let mut scene = idling(Presence::Running, Health::Starting);
     scene.run(2_100);
-    assert!(matches!(scene.after(0), Err(Hold::Starting { .. })));
+    assert!(matches!(scene.after(0), Err(Blocker::Starting { .. })));
 }
 
 /// An idle primary serves no client, so a survey costs nothing.
@@ -126,7 +129,7 @@ fn another_hold_gives_a_stuck_primary_no_second_switchover() {
     scene.run(3_200);
     scene.pause();
     scene.run(600);
-    assert!(matches!(scene.after(0), Err(Hold::Paused { .. })));
+    assert!(matches!(scene.after(0), Err(Blocker::Paused { .. })));
     scene.resume();
     scene.run(500);
     assert!(matches!(scene.after(0), Ok(Activity::Fencing { .. })));
@@ -137,7 +140,7 @@ fn a_pause_does_not_use_up_the_switchover_of_a_stuck_primary() {
     let mut scene = stalled();
     scene.pause();
     scene.run(2_100);
-    assert!(matches!(scene.after(0), Err(Hold::Paused { .. })));
+    assert!(matches!(scene.after(0), Err(Blocker::Paused { .. })));
     scene.resume();
     scene.run(500);
     assert!(matches!(scene.after(0), Ok(Activity::Switchover { .. })));
@@ -165,7 +168,7 @@ fn linked_replicas_outweigh_a_new_agents_report_of_an_exit_for_the_grace() {
     assert_eq!(scene.says(3, unlinked).wanted, DesiredRole::Standby);
     assert_ne!(scene.says(2, following()).wanted, DesiredRole::Standby);
     scene.run(9_999);
-    assert!(matches!(scene.after(0), Err(Hold::StillLinked { .. })));
+    assert!(matches!(scene.after(0), Err(Blocker::StillLinked { .. })));
     scene.run(1);
     assert!(matches!(scene.after(0), Ok(Activity::Surveying { .. })));
 }
@@ -224,7 +227,7 @@ fn a_first_primary_is_held_until_its_instance_is_registered() {
     });
     assert!(matches!(
         scene.ask(start_on_n1(false)),
-        Some(Hold::NoInstance { .. })
+        Some(Blocker::NoInstance { .. })
     ));
 }
 
@@ -238,7 +241,7 @@ fn an_empty_first_primary_would_wipe_the_others_and_needs_a_word() {
     }
     assert!(matches!(
         scene.ask(start_on_n1(false)),
-        Some(Hold::FirstIsEmpty { .. })
+        Some(Blocker::FirstIsEmpty { .. })
     ));
     assert_eq!(scene.ask(start_on_n1(true)), None);
 }

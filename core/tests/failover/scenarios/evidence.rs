@@ -3,8 +3,8 @@
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Place, Setup, World, service};
 use crate::fixture::node_name;
-use tenure_core::controller::HoldCode;
-use tenure_core::decision::Hold;
+use tenure_core::controller::BlockerKind;
+use tenure_core::decision::Blocker;
 use tenure_core::{
     Cause, Completeness, Epoch, FenceProof, InstanceRole, LossPolicy, Millis, NodeId, Phase,
 };
@@ -86,9 +86,9 @@ fn a_killed_agent_gets_a_grace_period() {
     world.kill_agent(1);
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
-    let held = world.held().unwrap();
-    let Hold::AgentSilent { replicas, .. } = held else {
-        panic!("{held}")
+    let blocked = world.blocked().unwrap();
+    let Blocker::AgentSilent { replicas, .. } = blocked else {
+        panic!("{blocked}")
     };
     assert_eq!(replicas, ["n2", "n3"].map(node_name));
     let told = |world: &World| {
@@ -141,8 +141,8 @@ fn a_stuck_primary_is_left_alone_until_another_instance_could_take_over() {
     let fenced = world.comes(Millis(10_000), |world| world.store(1).fenced);
     assert!(!fenced, "{}", world.describe());
     assert_eq!(
-        world.held().map(|it| it.kind()),
-        Some(HoldCode::NoCandidate)
+        world.blocked().map(|it| it.kind()),
+        Some(BlockerKind::NoCandidate)
     );
     world.thaw_store(2);
     world.thaw_store(3);

@@ -2,13 +2,14 @@
 
 use super::{begun, done, note, pin, world};
 use crate::failover::world::{Setup, World, policy, service};
-use tenure_core::decision::{Hold, PassedOver};
+use tenure_core::decision::{Blocker, PassedOver};
 use tenure_core::{
-    Command, Epoch, LossPolicy, Millis, NodeId, PinKind, PrimaryPolicy, Scope, controller::HoldCode,
+    Command, Epoch, LossPolicy, Millis, NodeId, PinKind, PrimaryPolicy, Scope,
+    controller::BlockerKind,
 };
 
-fn hold_code(world: &World) -> Option<HoldCode> {
-    world.held().map(|hold| hold.kind())
+fn blocker_kind(world: &World) -> Option<BlockerKind> {
+    world.blocked().map(|blocker| blocker.kind())
 }
 
 #[test]
@@ -40,7 +41,7 @@ fn a_node_that_is_pinned_up_keeps_its_primary() {
     world.kill_store(1);
     world.run(Millis(2_000));
     assert_eq!(world.epoch(), 1);
-    assert_eq!(hold_code(&world), Some(HoldCode::Pinned));
+    assert_eq!(blocker_kind(&world), Some(BlockerKind::Pinned));
     // An operator may still fail over.
     let ask = world.failover(None, false, false);
     assert_eq!(world.answer(ask, Millis(500)).unwrap().epoch, Epoch(2));
@@ -96,13 +97,13 @@ fn no_automatic_change_happens_while_automation_is_paused() {
         world.kill_store(1);
         world.run(Millis(2_000));
         assert_eq!(world.epoch(), 1, "{scope}");
-        let held = world.held().unwrap();
-        assert_eq!(held.kind(), HoldCode::Paused, "{held}");
-        let paused = Hold::Paused {
+        let blocked = world.blocked().unwrap();
+        assert_eq!(blocked.kind(), BlockerKind::Paused, "{blocked}");
+        let paused = Blocker::Paused {
             scope: scope.clone(),
             reason: note("a test"),
         };
-        assert_eq!(held, paused);
+        assert_eq!(blocked, paused);
         let expected = world.state.pauses()[&scope].modified;
         world.must(Command::RemovePause { scope, expected });
         world.run_until(Millis(700), |world| world.moved_to(2));
@@ -144,11 +145,11 @@ fn each_store_may_exit_once_and_then_waits_for_the_window_or_for_an_operator() {
         world.kill_store(1);
         world.run(Millis(5_000));
         assert_eq!(world.epoch(), 3);
-        let held = world.held().unwrap();
-        assert_eq!(held.kind(), HoldCode::AntiFlap, "{held}");
+        let blocked = world.blocked().unwrap();
+        assert_eq!(blocked.kind(), BlockerKind::AntiFlap, "{blocked}");
         assert!(
-            matches!(&held, Hold::AntiFlap { service, .. } if *service == world.services[0]),
-            "{held}"
+            matches!(&blocked, Blocker::AntiFlap { service, .. } if *service == world.services[0]),
+            "{blocked}"
         );
         if acknowledged {
             world.must(Command::Acknowledge {

@@ -5,8 +5,8 @@ use crate::failover::world::World;
 use crate::fixture::node_name;
 use tenure_core::{
     Cause, Command, Epoch, Health, LossPolicy, Millis, NodeId, PinKind, PrimaryState, Scope,
-    controller::HoldCode,
-    decision::{Activity, Fact, Hold, SwitchoverStep},
+    controller::BlockerKind,
+    decision::{Activity, Blocker, Fact, SwitchoverStep},
 };
 
 #[test]
@@ -67,9 +67,9 @@ fn the_loss_of_a_replica_has_no_forecast() {
 /// For each obstacle to a failover, `what-if` and `explain` give the same reason.
 #[test]
 fn the_forecast_and_the_real_hold_have_the_same_reason() {
-    type Obstacle = (HoldCode, fn(&mut World));
+    type Obstacle = (BlockerKind, fn(&mut World));
     let obstacles: [Obstacle; 4] = [
-        (HoldCode::Paused, |world| {
+        (BlockerKind::Paused, |world| {
             world.must(Command::SetPause {
                 scope: Scope::Cluster,
                 expected: None,
@@ -77,12 +77,12 @@ fn the_forecast_and_the_real_hold_have_the_same_reason() {
                 reason: note("a move of racks"),
             });
         }),
-        (HoldCode::Pinned, |world| world.must(pin(1, PinKind::Up))),
-        (HoldCode::NoCandidate, |world| {
+        (BlockerKind::Pinned, |world| world.must(pin(1, PinKind::Up))),
+        (BlockerKind::NoCandidate, |world| {
             world.must(pin(2, PinKind::Down));
             world.must(pin(3, PinKind::Down));
         }),
-        (HoldCode::NotProven, |world| {
+        (BlockerKind::NotProven, |world| {
             world.power_off(2);
             world.run(Millis(2_000));
         }),
@@ -97,12 +97,12 @@ fn the_forecast_and_the_real_hold_have_the_same_reason() {
         assert_eq!(forecast.outage_ms, None);
         let explained = world.explain_of(&world.services[0].clone()).unwrap();
         let weakness = explained.decision.unwrap_err();
-        assert_eq!(weakness.kind(), HoldCode::Unguarded, "{weakness}");
-        let hold = Box::new(foreseen.clone());
-        assert_eq!(weakness, Hold::Unguarded { hold });
+        assert_eq!(weakness.kind(), BlockerKind::Unguarded, "{weakness}");
+        let blocker = Box::new(foreseen.clone());
+        assert_eq!(weakness, Blocker::Unguarded { blocker });
         world.kill_store(1);
         world.run(Millis(2_000));
-        assert_eq!(world.held(), Some(foreseen));
+        assert_eq!(world.blocked(), Some(foreseen));
         assert_eq!(world.epoch(), 1);
     }
 }
@@ -112,7 +112,7 @@ fn an_explanation_lists_its_facts() {
     let mut world = world(123);
     let service = world.services[0].clone();
     let quiet = world.explain_of(&service).unwrap();
-    assert_eq!(quiet.decision.unwrap_err().kind(), HoldCode::Nothing);
+    assert_eq!(quiet.decision.unwrap_err().kind(), BlockerKind::Nothing);
     let facts = quiet.facts;
     for fact in [
         Fact::Policy {
@@ -152,11 +152,11 @@ fn an_explanation_lists_its_facts() {
         world.leader() == Some(2) || world.leader() == Some(3)
     });
     world.run(Millis(300));
-    let watching = world.held().unwrap();
-    assert_eq!(watching.kind(), HoldCode::Watching, "{watching}");
+    let watching = world.blocked().unwrap();
+    assert_eq!(watching.kind(), BlockerKind::Watching, "{watching}");
     let other = tenure_core::ServiceName::new("other").unwrap();
     let unknown = world.explain_of(&other).unwrap().decision.unwrap_err();
-    assert_eq!(unknown.kind(), HoldCode::NotThatKind);
+    assert_eq!(unknown.kind(), BlockerKind::NotThatKind);
     world.run(Millis(4_000));
     done(world);
 }
@@ -218,6 +218,6 @@ fn a_deposed_leader_answers_that_it_no_longer_leads() {
     world.run(Millis(900));
     world.heal();
     let answer = world.answer(ask, Millis(3_000));
-    assert_eq!(answer.unwrap_err().kind(), HoldCode::NotLeading);
+    assert_eq!(answer.unwrap_err().kind(), BlockerKind::NotLeading);
     done(world);
 }

@@ -7,7 +7,7 @@ use crate::failover::{
 };
 use tenure_core::{
     Completeness, LossPolicy, Millis, NodeId,
-    controller::{Hold, HoldCode},
+    controller::{Blocker, BlockerKind},
     decision::Evidence,
 };
 
@@ -32,14 +32,14 @@ fn the_policy_never_holds_an_unproven_failover() {
     let mut world = behind(LossPolicy::Never, 60);
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
-    let held = world.held().unwrap();
-    assert_eq!(held.kind(), HoldCode::NotProven, "{held}");
+    let blocked = world.blocked().unwrap();
+    assert_eq!(blocked.kind(), BlockerKind::NotProven, "{blocked}");
     super::assert_missing(&world, "n2", super::Unusable::NoAnswer);
     // While nothing changes, the leader repeats no survey and commits nothing.
     let committed = world.committed();
     world.run(Millis(20_000));
     assert_eq!(world.committed(), committed);
-    assert_eq!(world.held(), Some(held));
+    assert_eq!(world.blocked(), Some(blocked));
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn a_failover_over_the_loss_bound_is_held() {
     let mut world = behind(LossPolicy::Bounded(50), 62);
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
-    assert_eq!(world.held().unwrap().kind(), HoldCode::NotProven);
+    assert_eq!(world.blocked().unwrap().kind(), BlockerKind::NotProven);
 }
 
 #[test]
@@ -190,9 +190,9 @@ fn after_a_power_cut_a_stale_node_does_not_overwrite_the_others() {
         let mut world = stale_node_boots_first(flavor, seed);
         world.run(Millis(5_000));
         assert!(
-            matches!(world.held(), Some(Hold::MayHaveMore { .. })),
+            matches!(world.blocked(), Some(Blocker::MayHaveMore { .. })),
             "{:?}",
-            world.held()
+            world.blocked()
         );
         world.restart_store(2);
         world.power_on(3).expect("a leader");
@@ -274,7 +274,10 @@ fn a_stuck_primary_gets_some_time_before_a_stale_replica_replaces_it() {
     let mut world = stuck_with_stale_replicas(77);
     world.run(Millis(8_000));
     assert_eq!(world.epoch(), 1);
-    assert_eq!(world.held().map(|it| it.kind()), Some(HoldCode::NotProven));
+    assert_eq!(
+        world.blocked().map(|it| it.kind()),
+        Some(BlockerKind::NotProven)
+    );
 
     let mut stays_stuck = world.clone();
     stays_stuck.run_until(Millis(4_000), |world| world.moved_to(2));

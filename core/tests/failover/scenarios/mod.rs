@@ -73,7 +73,7 @@ fn assert_missing(world: &World, node: &str, why: Unusable) {
     let Some(ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing }) =
         world.gap()
     else {
-        panic!("{:?}", world.held())
+        panic!("{:?}", world.blocked())
     };
     let node = crate::fixture::node_name(node);
     assert!(

@@ -3,14 +3,14 @@
 use super::{done, note, pin, seamless, world};
 use crate::failover::world::{Place, Setup, World, policy};
 use crate::fixture::node_name;
-use tenure_core::decision::{Excluded, Hold, PassedOver};
+use tenure_core::decision::{Blocker, Excluded, PassedOver};
 use tenure_core::{
     Cause, Command, Completeness, Epoch, FenceProof, Lifecycle, LossPolicy, Millis, NodeId,
-    NodeRef, PinKind, Policy, PrimaryPolicy, agent::AgentInput, controller::HoldCode,
+    NodeRef, PinKind, Policy, PrimaryPolicy, agent::AgentInput, controller::BlockerKind,
 };
 
-fn hold_code(world: &World) -> Option<HoldCode> {
-    world.held().map(|hold| hold.kind())
+fn blocker_kind(world: &World) -> Option<BlockerKind> {
+    world.blocked().map(|blocker| blocker.kind())
 }
 
 #[test]
@@ -36,8 +36,8 @@ fn a_switchover_is_rolled_back_when_the_candidate_stalls() {
     let mut world = world(16);
     let ask = world.switchover(Some(2));
     world.stall_node(2, Millis(1_900));
-    let hold = world.answer(ask, Millis(1_500)).unwrap_err();
-    assert_eq!(hold.kind(), HoldCode::Aborted, "{hold}");
+    let blocker = world.answer(ask, Millis(1_500)).unwrap_err();
+    assert_eq!(blocker.kind(), BlockerKind::Aborted, "{blocker}");
     world.run(Millis(200));
     assert!(world.moved_to(1));
     done(world);
@@ -63,8 +63,8 @@ fn one_change_at_a_time() {
     let mut world = world(21);
     let first = world.switchover(Some(2));
     let second = world.switchover(Some(3));
-    let hold = world.answer(second, Millis(10)).unwrap_err();
-    assert_eq!(hold.kind(), HoldCode::Busy, "{hold}");
+    let blocker = world.answer(second, Millis(10)).unwrap_err();
+    assert_eq!(blocker.kind(), BlockerKind::Busy, "{blocker}");
     assert_eq!(world.answer(first, Millis(300)).unwrap().to, NodeId(2));
     done(world);
 }
@@ -98,8 +98,8 @@ fn a_node_in_drain_or_maintenance_hands_over_and_gets_no_role() {
         world.kill_store(second);
         world.run(Millis(1_000));
         assert_eq!(world.epoch(), 2);
-        let Some(Hold::NoCandidate { excluded }) = world.held() else {
-            panic!("{:?}", world.held())
+        let Some(Blocker::NoCandidate { excluded }) = world.blocked() else {
+            panic!("{:?}", world.blocked())
         };
         let (node, why) = (node_name("n1"), PassedOver::NodeNotActive { lifecycle });
         assert!(excluded.contains(&Excluded { node, why }), "{excluded:?}");
@@ -113,7 +113,7 @@ fn a_drain_that_cannot_succeed_does_not_pause_the_writes_again_and_again() {
     world.run(Millis(200));
     world.must(set_lifecycle(&world, Lifecycle::Draining));
     world.run(Millis(5_000));
-    assert_eq!(hold_code(&world), Some(HoldCode::Aborted));
+    assert_eq!(blocker_kind(&world), Some(BlockerKind::Aborted));
 
     world.checks.longest_gap = Millis(0);
     world.run(Millis(20_000));
@@ -179,16 +179,16 @@ fn an_operator_replaces_a_primary_that_is_held() {
 fn an_invalid_failover_is_refused_before_any_fence() {
     let mut world = world(32);
     let itself = world.failover(Some(1), false, false);
-    let hold = world.answer(itself, Millis(10)).unwrap_err();
-    assert_eq!(hold.kind(), HoldCode::NotThatOne);
+    let blocker = world.answer(itself, Millis(10)).unwrap_err();
+    assert_eq!(blocker.kind(), BlockerKind::NotThatOne);
     let node = node_name("n1");
-    assert_eq!(hold, Hold::AlreadyPrimary { node });
+    assert_eq!(blocker, Blocker::AlreadyPrimary { node });
     world.must(pin(2, PinKind::Down));
     let pinned = world.failover(Some(2), false, false);
-    let hold = world.answer(pinned, Millis(10)).unwrap_err();
+    let blocker = world.answer(pinned, Millis(10)).unwrap_err();
     let (node, reason) = (node_name("n2"), note("bad fan"));
     let why = PassedOver::PinnedDown { reason };
-    assert_eq!(hold, Hold::Unfit { node, why });
+    assert_eq!(blocker, Blocker::Unfit { node, why });
     seamless(&world);
     done(world);
 }
@@ -215,14 +215,14 @@ fn an_operator_vouches_for_a_node_that_is_off() {
     world.run(Millis(3_000));
     assert_eq!(world.epoch(), 1);
     assert_eq!(
-        hold_code(&world),
-        Some(HoldCode::NotFenced),
+        blocker_kind(&world),
+        Some(BlockerKind::NotFenced),
         "{}",
         world.describe()
     );
     let ask = world.failover(Some(3), true, false);
-    let hold = world.answer(ask, Millis(5_000)).unwrap_err();
-    assert_eq!(hold.kind(), HoldCode::NotFenced, "{hold}");
+    let blocker = world.answer(ask, Millis(5_000)).unwrap_err();
+    assert_eq!(blocker.kind(), BlockerKind::NotFenced, "{blocker}");
     let ask = world.failover(Some(3), true, true);
     assert_eq!(world.answer(ask, Millis(5_000)).unwrap().epoch, Epoch(2));
     assert_eq!(world.receipt().account.fence, FenceProof::Operator);
@@ -253,10 +253,10 @@ fn the_first_primary_is_named_by_an_operator() {
     let setup = Setup::new(35, LossPolicy::Never).unassigned();
     let mut world = World::new(&setup);
     world.run(Millis(500));
-    assert_eq!(hold_code(&world), Some(HoldCode::NoPrimary));
+    assert_eq!(blocker_kind(&world), Some(BlockerKind::NoPrimary));
     let nameless = world.failover(None, false, false);
-    let hold = world.answer(nameless, Millis(10)).unwrap_err();
-    assert_eq!(hold.kind(), HoldCode::NoPrimary, "{hold}");
+    let blocker = world.answer(nameless, Millis(10)).unwrap_err();
+    assert_eq!(blocker.kind(), BlockerKind::NoPrimary, "{blocker}");
     let ask = world.failover(Some(2), false, false);
     assert_eq!(world.answer(ask, Millis(100)).unwrap().to, NodeId(2));
     world.run_until(Millis(3_000), World::is_whole);

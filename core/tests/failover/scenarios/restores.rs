@@ -2,7 +2,7 @@
 
 use super::{begun, done, seamless, world};
 use crate::failover::world::{Setup, World, service};
-use tenure_core::{Era, LossPolicy, Millis, NodeId, State, controller::Hold};
+use tenure_core::{Era, LossPolicy, Millis, NodeId, State, controller::Blocker};
 
 /// Moves the primary from n1 to n2. Returns the state from before.
 fn backup_before_a_switchover(world: &mut World) -> State {
@@ -92,7 +92,7 @@ fn a_missing_answer_is_a_hold_under_every_policy() {
         world.power_off(2);
         world.restore(backup);
         world.run(Millis(10_000));
-        let Some(Hold::RollCall { missing, .. }) = world.held() else {
+        let Some(Blocker::RollCall { missing, .. }) = world.blocked() else {
             panic!("{}", world.describe())
         };
         assert_eq!(missing, [crate::fixture::node_name("n2")]);

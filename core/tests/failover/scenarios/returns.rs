@@ -6,7 +6,7 @@ use crate::failover::{
     world::{Place, Setup, World, policy},
 };
 use crate::fixture::node_name;
-use tenure_core::controller::HoldCode;
+use tenure_core::controller::BlockerKind;
 use tenure_core::{
     Cause, FenceProof, Incarnation, LossPolicy, Millis, NodeId, PrimaryPolicy, Rejoin,
     decision::Evidence,
@@ -108,7 +108,10 @@ fn the_only_instance_serves_again_after_its_machine_was_rebooted() {
             world.describe()
         );
         if !serves {
-            assert_eq!(world.held().map(|it| it.kind()), Some(HoldCode::NotProven));
+            assert_eq!(
+                world.blocked().map(|it| it.kind()),
+                Some(BlockerKind::NotProven)
+            );
         }
         done(world);
     }
@@ -317,7 +320,7 @@ fn pledges_are_asked_for_once_a_heartbeat() {
     let mut world = world(112);
     world.cut_from_servers(1);
     world.run_until(Millis(3_000), |world| {
-        world.epoch() == 2 || world.held().is_some()
+        world.epoch() == 2 || world.blocked().is_some()
     });
     world.run(Millis(12_000));
     let asked = world.node(1).asked;

@@ -3,7 +3,7 @@
 
 use super::{begun, done, world};
 use crate::failover::world::{Place, Setup, World, service};
-use tenure_core::controller::HoldCode;
+use tenure_core::controller::BlockerKind;
 use tenure_core::{Command, Health, LossPolicy, Millis, NodeId, NodeRef, Policy, PrimaryPolicy};
 
 fn require(world: &mut World, write_acks: u32) {
@@ -34,8 +34,8 @@ fn a_higher_number_of_acknowledgements_proves_nothing_about_earlier_writes() {
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1, "{}", world.describe());
     assert_eq!(
-        world.held().map(|hold| hold.kind()),
-        Some(HoldCode::NotProven)
+        world.blocked().map(|blocker| blocker.kind()),
+        Some(BlockerKind::NotProven)
     );
     done(world);
 }

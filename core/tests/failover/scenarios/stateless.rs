@@ -2,7 +2,7 @@
 
 use super::{done, pin};
 use crate::failover::world::{Setup, World};
-use tenure_core::decision::Hold;
+use tenure_core::decision::Blocker;
 use tenure_core::{
     Cause, Command, Completeness, FenceProof, Millis, NodeId, Outcome, PinKind, Policy,
     PrimaryPolicy,
@@ -184,11 +184,13 @@ fn an_instance_that_outlives_its_agent_is_replaced_only_once_it_is_gone() {
     world.run(Millis(300));
     world.kill_agent(primary);
     world.run(Millis(15_000));
-    assert!(matches!(world.held(), Some(Hold::NotStopped { replicas, .. }) if replicas.len() == 2));
+    assert!(
+        matches!(world.blocked(), Some(Blocker::NotStopped { replicas, .. }) if replicas.len() == 2)
+    );
     let ask = world.failover(None, false, false);
     assert!(matches!(
         world.answer(ask, SOON),
-        Err(Hold::NotStopped { .. })
+        Err(Blocker::NotStopped { .. })
     ));
 
     world.kill_store(primary);

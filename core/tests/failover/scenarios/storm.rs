@@ -2,7 +2,7 @@
 
 use super::begun;
 use crate::failover::world::{Setup, World, policy, service};
-use tenure_core::{Command, LossPolicy, Millis, Policy, ServiceName, controller::HoldCode};
+use tenure_core::{Command, LossPolicy, Millis, Policy, ServiceName, controller::BlockerKind};
 
 /// Four nodes in one zone and two in another.
 fn zones(seed: u64) -> Setup {
@@ -88,8 +88,8 @@ fn over_the_storm_budget_only_proven_failovers_happen() {
     world.run(Millis(3_000));
     let unsure = world.services[1].clone();
     assert_eq!(world.assignment_of(&unsure).epoch.0, 1);
-    let held = world.explain_of(&unsure).unwrap().decision.unwrap_err();
-    assert_eq!(held.kind(), HoldCode::Storm, "{held}");
+    let blocked = world.explain_of(&unsure).unwrap().decision.unwrap_err();
+    assert_eq!(blocked.kind(), BlockerKind::Storm, "{blocked}");
     // After the storm, the service fails over as its policy allows.
     world.run_until(Millis(10_000), |world| world.serves_as(1));
     assert_eq!(world.checks.broken, Vec::<String>::new());
@@ -120,10 +120,10 @@ fn in_a_storm_an_operator_decides() {
     world.power_off(1);
     world.power_off(2);
     world.run(Millis(3_000));
-    assert_eq!(world.held().unwrap().kind(), HoldCode::Storm);
+    assert_eq!(world.blocked().unwrap().kind(), BlockerKind::Storm);
     let cautious = world.failover(Some(3), false, false);
-    let hold = world.answer(cautious, Millis(1_000)).unwrap_err();
-    assert_eq!(hold.kind(), HoldCode::NotProven, "{hold}");
+    let blocker = world.answer(cautious, Millis(1_000)).unwrap_err();
+    assert_eq!(blocker.kind(), BlockerKind::NotProven, "{blocker}");
     let ask = world.failover(Some(3), true, false);
     assert_eq!(world.answer(ask, Millis(2_000)).unwrap().to.0, 3);
     assert_eq!(world.state.assignment(&service()).unwrap().loss.0, 1);

@@ -6,7 +6,7 @@ use crate::failover::world::{Place, Setup, World, policy, service};
 use tenure_core::{
     Command, Completeness, Endpoint, Epoch, Health, Lifecycle, LossPolicy, Millis, NodeId, NodeRef,
     Note, Outcome, Policy, PrimaryPolicy, RejectCode, ServiceKind, Unfit, Unmanaged,
-    controller::Hold,
+    controller::Blocker,
 };
 
 #[track_caller]
@@ -25,12 +25,12 @@ fn a_restart_of_all_stores_is_critical_and_loss_is_the_last_advice() {
     world.restart_store(1);
     comes_to_say(&mut world, "CRITICAL writes_fail");
     world.run(Millis(4_000));
-    let advice = |world: &World| world.held().expect("held").why();
+    let advice = |world: &World| world.blocked().expect("blocked").why();
     assert!(!advice(&world).contains("allow loss"), "{}", advice(&world));
     world.power_on(3);
     world.run_until(Millis(5_000), |world| {
         world
-            .held()
+            .blocked()
             .is_some_and(|it| it.why().contains("allow loss"))
     });
 }
@@ -40,7 +40,7 @@ fn a_primary_whose_replicas_are_cut_off_is_critical() {
     let mut world = world(301);
     (2..=3).for_each(|node| world.net.cut_both(Place::Node(1), Place::Node(node)));
     comes_to_say(&mut world, "CRITICAL writes_fail");
-    assert!(matches!(world.held(), Some(Hold::WritesFail { .. })));
+    assert!(matches!(world.blocked(), Some(Blocker::WritesFail { .. })));
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn the_last_replica_is_no_spare() {
         assert!(
             matches!(
                 decision,
-                Err(Hold::TooFewLeft {
+                Err(Blocker::TooFewLeft {
                     left: 0,
                     need: 1,
                     ..
@@ -292,19 +292,19 @@ fn servers_that_were_set_back_give_no_epoch_out_twice() {
     world.run(Millis(5_000));
     assert!(
         matches!(
-            world.held(),
-            Some(Hold::LaterEpoch {
+            world.blocked(),
+            Some(Blocker::LaterEpoch {
                 heard: Epoch(2),
                 ..
             })
         ),
         "{:?}",
-        world.held()
+        world.blocked()
     );
     let ask = world.failover(Some(1), true, true);
     assert!(matches!(
         world.answer(ask, Millis(100)),
-        Err(Hold::LaterEpoch { .. })
+        Err(Blocker::LaterEpoch { .. })
     ));
     assert_eq!(world.epoch(), 1);
     assert!(!world.store(2).log.is_empty());
@@ -383,7 +383,7 @@ fn a_first_primary_must_be_healthy_and_not_the_empty_one() {
         let ask = world.failover(Some(on), false, false);
         world.answer(ask, Millis(1_000))
     };
-    assert!(matches!(start(1), Err(Hold::FirstIsUnhealthy { .. })));
-    assert!(matches!(start(2), Err(Hold::FirstIsEmpty { .. })));
+    assert!(matches!(start(1), Err(Blocker::FirstIsUnhealthy { .. })));
+    assert!(matches!(start(2), Err(Blocker::FirstIsEmpty { .. })));
     assert!(start(3).is_ok());
 }

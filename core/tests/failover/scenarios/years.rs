@@ -55,8 +55,8 @@ fn a_node_that_was_away_too_long_replicates_but_gets_no_role_until_it_is_let_in(
     world.power_on(3);
     world.run_until(Millis(10_000), World::is_whole);
     let asked = world.switchover(Some(3));
-    let hold = world.answer(asked, Millis(2_000)).unwrap_err();
-    assert!(hold.to_string().contains("away_max"), "{hold}");
+    let blocker = world.answer(asked, Millis(2_000)).unwrap_err();
+    assert!(blocker.to_string().contains("away_max"), "{blocker}");
 
     let expected = world.state.pins()[&NodeId(3)].modified;
     let node = NodeId(3).into();

@@ -50,9 +50,9 @@ fn heals(world: &mut World) {
     befalls(world, "all replicas are in sync");
 }
 
-fn held(world: &mut World) {
-    let held = world.held().expect("it is held").to_string();
-    world.tell("=", &format!("explain: {held}"));
+fn blocked(world: &mut World) {
+    let blocked = world.blocked().expect("it is held").to_string();
+    world.tell("=", &format!("explain: {blocked}"));
 }
 
 pub const ALL: &[Case] = &[
@@ -102,7 +102,7 @@ pub const ALL: &[Case] = &[
             befalls(world, "n1's agent is killed");
             world.kill_agent(1);
             world.run(Millis(5_000));
-            held(world);
+            blocked(world);
             befalls(world, "n1's agent is restarted");
             world.start_agent(1);
             heals(world);
@@ -179,7 +179,7 @@ pub const ALL: &[Case] = &[
             world.power_off(1);
             world.power_off(2);
             world.run(Millis(4_000));
-            held(world);
+            blocked(world);
             befalls(world, "an operator accepts a possible loss");
             world.checks.forgiven = true;
             world.failover(None, true, false);
@@ -255,7 +255,7 @@ pub const ALL: &[Case] = &[
                 world.net.cut_both(Place::Node(node), Place::Node(3));
             }
             world.run(Millis(4_000));
-            held(world);
+            blocked(world);
             befalls(world, "the network heals");
             world.heal();
             heals(world);

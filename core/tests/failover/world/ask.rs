@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tenure_core::{
     Assignment, Cause, Command, Epoch, LossPolicy, Millis, NodeId, NodeRef, Note, Outcome, Policy,
     PrimaryPolicy, Receipt, Revision, Service, ServiceName,
-    controller::{Explanation, Forecast, Hold, Moved, OperatorRequest},
+    controller::{Blocker, Explanation, Forecast, Moved, OperatorRequest},
     decision::ProofGap,
 };
 
@@ -112,17 +112,17 @@ impl World {
     }
 
     /// The current hold of the first service.
-    pub fn held(&self) -> Option<Hold> {
+    pub fn blocked(&self) -> Option<Blocker> {
         self.explain_of(&self.services[0])?.decision.err()
     }
 
     /// What the first service's proof of completeness lacks, outside a storm.
     pub fn gap(&self) -> Option<ProofGap> {
-        let mut held = self.held()?;
-        if let Hold::Unguarded { hold } = held {
-            held = *hold;
+        let mut blocked = self.blocked()?;
+        if let Blocker::Unguarded { blocker } = blocked {
+            blocked = *blocker;
         }
-        let Hold::NotProven { gap, storm, .. } = held else {
+        let Blocker::NotProven { gap, storm, .. } = blocked else {
             return None;
         };
         (!storm).then_some(gap)
@@ -155,7 +155,7 @@ impl World {
     }
 
     /// Waits for the answer to an operator's request.
-    pub fn answer(&mut self, ask: u64, within: Millis) -> Result<Moved, Hold> {
+    pub fn answer(&mut self, ask: u64, within: Millis) -> Result<Moved, Blocker> {
         self.run_until(within, |world| world.answers.contains_key(&ask));
         self.answers[&ask].clone()
     }

@@ -119,7 +119,7 @@ impl Shelf {
     }
 
     /// The given version of an item, or else its latest version.
-    fn held(&self, item: &ItemName, version: u64) -> Option<StoredCopy> {
+    fn stored(&self, item: &ItemName, version: u64) -> Option<StoredCopy> {
         let versions = self.files.get(item)?;
         let found = versions.get_key_value(&version);
         let (version, sum) = found.or_else(|| versions.last_key_value())?;
@@ -305,12 +305,12 @@ impl World {
                 self.count("copy deleted");
                 let shelf = self.items.shelf(node);
                 shelf.let_go(&order.item, |version| version <= order.version);
-                let later = shelf.held(&order.item, order.version);
+                let later = shelf.stored(&order.item, order.version);
                 later.map_or(OrderProgress::Missing, OrderProgress::Stored)
             }
             OrderKind::Verify => {
-                let held = self.items.shelf(node).held(&order.item, order.version);
-                held.map_or(OrderProgress::Missing, OrderProgress::Stored)
+                let stored = self.items.shelf(node).stored(&order.item, order.version);
+                stored.map_or(OrderProgress::Missing, OrderProgress::Stored)
             }
         };
         self.items.shelf(node).reports.insert(key(&order), progress);

@@ -36,7 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
     Millis, Moment, ServiceName, State, Timestamp,
     agent::{AgentInput, Shape},
-    controller::{Hold, Moved},
+    controller::{Blocker, Moved},
 };
 use told::Told;
 use watching::Watching;
@@ -60,7 +60,7 @@ pub struct World {
     pub services: Vec<ServiceName>,
     pub net: Network,
     pub dice: Dice,
-    pub answers: BTreeMap<u64, Result<Moved, Hold>>,
+    pub answers: BTreeMap<u64, Result<Moved, Blocker>>,
     pub notes: Vec<String>,
     /// Whether notes are recorded. Their events are counted either way.
     pub noting: bool,

@@ -231,9 +231,9 @@ impl World {
         let has_tried_again =
             copy.epoch() == epoch && !copy.assignment().syncing.is_subset(&syncing);
         if !survived && !has_tried_again {
-            let (held, picture) = (copy.held(), copy.picture());
+            let (blocked, picture) = (copy.blocked(), copy.picture());
             self.broken(&format!(
-                "said to survive the loss of n{primary}, but: {held:?}\n{picture}"
+                "said to survive the loss of n{primary}, but: {blocked:?}\n{picture}"
             ));
         }
     }

@@ -146,8 +146,8 @@ impl World {
                 }
                 ControllerOutput::Answer { ask, answer } => drop(self.answers.insert(ask, answer)),
                 ControllerOutput::Note(notice) => {
-                    if let Notice::Held { hold, .. } = &notice {
-                        self.count(&format!("held: {}", hold.kind()));
+                    if let Notice::Blocked { blocker, .. } = &notice {
+                        self.count(&format!("blocked: {}", blocker.kind()));
                     }
                     let text = notice.to_string();
                     self.note(&format!("s{id}: {text}"));

@@ -13,7 +13,7 @@ use std::fmt::Debug;
 use tenure_core::{
     Command, ControlLoss, Detail, Event, Grant, Heartbeat, Key, PledgeRequest, Receipt, Record,
     Reject, RejectCode, Subject, TopologyStep,
-    controller::{Explanation, Hold},
+    controller::{Blocker, Explanation},
 };
 use tenure_garble::{frugally, garbled};
 
@@ -133,13 +133,13 @@ proptest! {
     #[test]
     fn rejects_and_holds(
         reject in any_of::<v1::Reason, Reject>(rejects()),
-        hold in any_of::<v1::Hold, Hold>(super::operate::holds()),
+        blocker in any_of::<v1::Blocker, Blocker>(super::operate::holds()),
     ) {
         parsed::<v1::Reason, Reject>(&reject);
-        parsed::<v1::Hold, Hold>(&hold);
+        parsed::<v1::Blocker, Blocker>(&blocker);
         // A message of one kind in the place of another.
-        parsed::<v1::Hold, Hold>(&reject);
-        parsed::<v1::ExplainResponse, Explanation>(&hold);
+        parsed::<v1::Blocker, Blocker>(&reject);
+        parsed::<v1::ExplainResponse, Explanation>(&blocker);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use crate::v1;
 use tenure_core::{
     Account, Cause, Completeness, Considered, Epoch, FenceProof, Incarnation, Member, Millis,
     NodeId, NodeRef, Phase, Position, Receipt, Rejoin, Returned, Timestamp,
-    controller::{Explanation, Forecast, Hold, HoldCode, OperatorRequest},
+    controller::{Blocker, BlockerKind, Explanation, Forecast, OperatorRequest},
     decision::{Activity, Evidence, Fact, PassedOver},
     wording::Unknown,
 };
@@ -40,7 +40,7 @@ fn receipt() -> Receipt {
                 heard: [NodeId(8), NodeId(9)].into(),
             },
             evidence: vec![
-                Evidence::WritesHeldBack { node: name() },
+                Evidence::WritesPaused { node: name() },
                 Evidence::OperatorAsked,
             ],
             considered: vec![
@@ -177,8 +177,8 @@ fn unknown(sentence: &str) -> v1::Reason {
 }
 
 /// An unknown hold of every kind, and known ones with and without values.
-pub(super) fn holds() -> Vec<Hold> {
-    let newer = |kind: &HoldCode| Hold::Unknown {
+pub(super) fn holds() -> Vec<Blocker> {
+    let newer = |kind: &BlockerKind| Blocker::Unknown {
         kind: *kind,
         reason: Unknown {
             code: "new".into(),
@@ -186,16 +186,16 @@ pub(super) fn holds() -> Vec<Hold> {
         },
     };
     let (node, why) = (name(), PassedOver::Behind { by: 7 });
-    let hold = Box::new(Hold::Unfit { node, why });
-    let known = [Hold::Serving, Hold::Unguarded { hold }];
-    HoldCode::ALL.iter().map(newer).chain(known).collect()
+    let blocker = Box::new(Blocker::Unfit { node, why });
+    let known = [Blocker::Serving, Blocker::Unguarded { blocker }];
+    BlockerKind::ALL.iter().map(newer).chain(known).collect()
 }
 
 #[test]
 fn an_unknown_hold_keeps_its_kind_and_its_sentence() {
-    let (code, why) = (HoldCode::Pinned.number(), Some(unknown("to the moon")));
-    let hold = Hold::try_from(v1::Hold { code, why }).unwrap();
-    assert_eq!(hold.to_string(), "pinned: to the moon");
+    let (code, why) = (BlockerKind::Pinned.number(), Some(unknown("to the moon")));
+    let blocker = Blocker::try_from(v1::Blocker { code, why }).unwrap();
+    assert_eq!(blocker.to_string(), "pinned: to the moon");
 }
 
 fn heard(nodes: Vec<u64>) -> v1::Completeness {
@@ -208,9 +208,12 @@ fn heard(nodes: Vec<u64>) -> v1::Completeness {
 #[test]
 fn holds_explanations_and_forecasts_come_back_as_they_were() {
     let cause = Cause::Stuck;
-    for hold in holds() {
-        assert_eq!(there_and_back::<v1::Hold, _>(&hold).as_ref(), Ok(&hold));
-        for decision in [Ok(Activity::Fencing { cause }), Err(hold.clone())] {
+    for blocker in holds() {
+        assert_eq!(
+            there_and_back::<v1::Blocker, _>(&blocker).as_ref(),
+            Ok(&blocker)
+        );
+        for decision in [Ok(Activity::Fencing { cause }), Err(blocker.clone())] {
             let explanation = Explanation {
                 decision,
                 facts: vec![Fact::NeverHeard { node: name() }, Fact::Storm],
@@ -220,7 +223,7 @@ fn holds_explanations_and_forecasts_come_back_as_they_were() {
                 Ok(&explanation)
             );
         }
-        for (decision, outage_ms) in [(Ok(NodeId(8)), Some((0, 0))), (Err(hold), None)] {
+        for (decision, outage_ms) in [(Ok(NodeId(8)), Some((0, 0))), (Err(blocker), None)] {
             let forecast = Forecast {
                 service: service(),
                 decision,
@@ -237,26 +240,26 @@ fn holds_explanations_and_forecasts_come_back_as_they_were() {
 
 #[test]
 fn a_decision_and_a_hold_exclude_one_another() {
-    let hold = || v1::Hold::from(&Hold::NoQuorum);
-    let newer = v1::Hold {
+    let blocker = || v1::Blocker::from(&Blocker::NoQuorum);
+    let newer = v1::Blocker {
         code: 9_999,
-        ..hold()
+        ..blocker()
     };
-    for (decision, hold, field) in [
-        ("", None, "hold"),
-        ("promotes", Some(hold()), "hold"),
+    for (decision, blocker, field) in [
+        ("", None, "blocker"),
+        ("promotes", Some(blocker()), "blocker"),
         ("", Some(newer), "hold.code"),
     ] {
         let wire = v1::ExplainResponse {
             decision: (!decision.is_empty()).then(|| unknown(decision)),
-            hold: hold.clone(),
+            blocker: blocker.clone(),
             ..v1::ExplainResponse::default()
         };
         assert_eq!(Explanation::try_from(wire).unwrap_err().field, field);
         let wire = v1::what_if_response::Forecast {
             service: "s".to_owned(),
             node: u64::from(!decision.is_empty()),
-            hold,
+            blocker,
             ..v1::what_if_response::Forecast::default()
         };
         assert_eq!(Forecast::try_from(wire).unwrap_err().field, field);

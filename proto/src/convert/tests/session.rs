@@ -52,19 +52,19 @@ fn item(name: &str) -> ItemName {
 }
 
 pub(super) fn holder() -> HolderStatus {
-    let held = StoredCopy {
+    let stored = StoredCopy {
         version: 7,
         checksum: Checksum::new(&[1, 2, 3]).ok(),
         size: 9,
     };
     let bare = StoredCopy {
         checksum: None,
-        ..held
+        ..stored
     };
     let come_to = [
         OrderProgress::Waiting,
         OrderProgress::Moved(5),
-        OrderProgress::Stored(held),
+        OrderProgress::Stored(stored),
         OrderProgress::Stored(bare),
         OrderProgress::Missing,
         OrderProgress::Failed("the disk is full".to_owned()),

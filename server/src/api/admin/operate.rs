@@ -98,7 +98,7 @@ impl Service {
         });
         let within = PATIENCE + Duration::from_millis(allowed.0);
         let answer = self.answered(self.control.ask(request, within).await)?;
-        let Moved { to, epoch } = answer.map_err(|hold| refusal::held(&hold))?;
+        let Moved { to, epoch } = answer.map_err(|blocker| refusal::blocked(&blocker))?;
         let receipt = self.confirmed(&service, epoch).await;
         Ok(v1::MovedResponse {
             node: to.0,

@@ -10,7 +10,7 @@ use tenure_core::{
     Ask, Assignment, DiskUsage, Finding, LogIndex, LogState, Millis, Note, Problem, ServerId,
     ServiceName, Severity, State, Subject,
     access::AccessProblem,
-    controller::{Controller, Hold},
+    controller::{Blocker, Controller},
 };
 use tenure_proto::v1;
 use tokio::{
@@ -254,7 +254,7 @@ impl HealthRounds {
             .await?;
         let mut findings: Vec<Finding> = found.into_iter().flatten().flatten().collect();
         // A pause has its own finding. A pause of the cluster would otherwise be repeated for each service.
-        findings.retain(|it| !matches!(it.what, Problem::Unguarded(Hold::Paused { .. })));
+        findings.retain(|it| !matches!(it.what, Problem::Unguarded(Blocker::Paused { .. })));
         let own = Subject::Server(self.consensus.id());
         for (hook, why) in self.consensus.meters().failing_hooks() {
             let why = Note::truncated(&why);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::controller::{Controller, Hold, ServiceForecast};
+use tenure_core::controller::{Blocker, Controller, ServiceForecast};
 use tenure_core::{Finding, OrderKind, Problem, ServiceKind, ServiceName, Severity, Subject};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -200,19 +200,19 @@ fn write_forecast(page: &mut Page, service: &ServiceName, forecast: &ServiceFore
         &[service],
         forecast.successor.is_ok(),
     );
-    if let Err(hold) = &forecast.successor {
-        page.put(names::FAILOVER_BLOCKED, &[service, &reason(hold)], 1);
+    if let Err(blocker) = &forecast.successor {
+        page.put(names::FAILOVER_BLOCKED, &[service, &reason(blocker)], 1);
     }
-    if let Some(hold) = &forecast.held {
-        page.put(names::HELD, &[service, &reason(hold)], 1);
+    if let Some(blocker) = &forecast.blocked {
+        page.put(names::HELD, &[service, &reason(blocker)], 1);
     }
     for (node, behind) in &forecast.behind {
         page.put(names::BEHIND, &[service, node], *behind);
     }
 }
 
-/// The kind of a hold, by its name in JSON.
-fn reason(hold: &Hold) -> String {
-    let name = serde_json::json!(hold.kind());
+/// The kind of a blocker, by its name in JSON.
+fn reason(blocker: &Blocker) -> String {
+    let name = serde_json::json!(blocker.kind());
     name.as_str().unwrap_or_default().to_owned()
 }

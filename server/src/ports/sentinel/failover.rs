@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use tenure_core::ServiceName;
-use tenure_core::controller::HoldCode;
+use tenure_core::controller::BlockerKind;
 use tenure_proto::refusal;
 use tenure_proto::v1::{SwitchoverRequest, admin_client::AdminClient};
 use tokio::time::timeout;
@@ -50,9 +50,9 @@ pub(super) async fn switch_over(
 }
 
 fn code(status: &Status) -> &'static str {
-    match refusal::refusal(status).and_then(|it| it.hold) {
-        Some(hold) if hold.code == HoldCode::Busy as u32 => "INPROG",
-        Some(hold) if hold.code == HoldCode::NoCandidate as u32 => "NOGOODSLAVE",
+    match refusal::refusal(status).and_then(|it| it.blocker) {
+        Some(blocker) if blocker.code == BlockerKind::Busy as u32 => "INPROG",
+        Some(blocker) if blocker.code == BlockerKind::NoCandidate as u32 => "NOGOODSLAVE",
         Some(_) | None => "ERR",
     }
 }

@@ -37,8 +37,8 @@ proptest! {
                 (Event::Write { data, wins }, ..) => {
                     shelf.receive(write, &mut [data].as_slice()).unwrap();
                     let write = Write { write, base: base.map(|it| it.0), source: None, version: ledger.len() as u64 + 1 };
-                    let held = shelf.lock(&name).unwrap().stage(write, None).unwrap();
-                    ledger.extend(wins.then_some((held.id, data)));
+                    let stored = shelf.lock(&name).unwrap().stage(write, None).unwrap();
+                    ledger.extend(wins.then_some((stored.id, data)));
                 }
                 (Event::Read, Some((id, data)), _) => prop_assert_eq!(shelf.open(&name, id).unwrap().2().unwrap(), [data]),
                 (Event::Forget, ..) => {

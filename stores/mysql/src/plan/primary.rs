@@ -32,13 +32,13 @@ pub(super) fn as_primary(
         // The leader would count on more acknowledgements than commits wait for. So take no writes.
         return match facts.was_primary() && !own.read_only {
             true => Next::Step(Step::Close { gently: true }),
-            false => Next::Held(format!(
+            false => Next::Blocked(format!(
                 "write_acks is {acks}, but MariaDB can wait for only one replica: set write_acks to 1"
             )),
         };
     }
     if facts.notes.doubt == Some(Doubt::Shrunk) {
-        return Next::Held(
+        return Next::Blocked(
             "its GTID set was reset, so no replica could follow it: fail over to another instance"
                 .to_owned(),
         );

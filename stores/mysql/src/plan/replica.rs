@@ -52,7 +52,7 @@ pub(super) fn as_replica(
         );
     }
     if let Some(filter) = facts.replica().and_then(|it| it.filter.as_ref()) {
-        return Next::Held(filtered(filter));
+        return Next::Blocked(filtered(filter));
     }
     // It would bring transactions that the primary lacks, and the server refuses to attach beside it.
     if let Some((name, from)) = &own.replication.channel {
@@ -141,7 +141,7 @@ impl Choice<'_> {
             } else {
                 "its primary"
             };
-            return Next::Held(format!(
+            return Next::Blocked(format!(
                 "{here} and {other} {primary} both have server-id {id}: set another server-id in the replica's \
                  configuration, and restart the replica"
             ));
@@ -155,7 +155,7 @@ impl Choice<'_> {
         // MySQL's clone sets the position by itself.
         if own.replication.done.is_empty() && own.lineage.epoch().is_some() {
             return facts.lost_position.clone().map_or_else(
-                || Next::Held(format!(
+                || Next::Blocked(format!(
                     "{here} has data but an empty binary log, so its position is not known: set gtid_binlog_state \
                      (MySQL: gtid_purged) to the position of its data"
                 )),
@@ -202,7 +202,7 @@ impl Choice<'_> {
         if !self.facts.notes.may_be_importing {
             return self.copy("the primary has purged binary logs that this instance needs");
         }
-        Next::Held(format!(
+        Next::Blocked(format!(
             "{} has gained transactions that are in no binary log, and a copy during an import would lack the rest of it; \
              once the import has ended, run `STOP REPLICA` at {}",
             self.primary, self.facts.terms.endpoint
@@ -217,7 +217,7 @@ impl Choice<'_> {
                 self.copying(&format!("its filter {filter} left transactions out"), None)
             }
             // The reset has deleted the logs, so nothing shows which commits never reached a replica.
-            Doubt::Shrunk if never_waited && !facts.terms.keeps_old_data => Next::Held(format!(
+            Doubt::Shrunk if never_waited && !facts.terms.keeps_old_data => Next::Blocked(format!(
                 "somebody has reset the GTID set of {}, and it may have commits that {primary} lacks: save what you \
                  need, and set it up as a new server",
                 facts.terms.endpoint
@@ -334,12 +334,12 @@ impl Choice<'_> {
             ),
         };
         if !tail.is_complete && !facts.terms.keeps_old_data {
-            return Next::Held(format!(
+            return Next::Blocked(format!(
                 "{trouble}: save what you need, and copy all data from the primary by hand"
             ));
         }
         if !facts.terms.may_resync {
-            return Next::Held(format!(
+            return Next::Blocked(format!(
                 "{trouble}, and on_diverged is \"hold\": save what you need and copy all data from the primary, or set \
                  on_diverged = \"save-and-resync\""
             ));
@@ -402,7 +402,7 @@ impl Choice<'_> {
                     .was_primary()
                     .then(|| (Rejoin::Diverged, format!("all data copied: {why}"))),
             ),
-            false => Next::Held(format!(
+            false => Next::Blocked(format!(
                 "{why}, and on_diverged is \"hold\": copy all data from {}",
                 self.primary
             )),

@@ -154,7 +154,7 @@ fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
         ("Destroy", |it| saved(it, 1)),
         ("Step(Attach", |it| saved(it, 0)),
         ("Behind", |it| saved(it, 0)),
-        ("Held", |it| { saved(it, 1); it.terms.on_diverged = OnDiverged::Hold; }),
+        ("Held", |it| { saved(it, 1); it.terms.on_diverged = OnDiverged::Block; }),
         ("offset: None", |it| it.own.replication = at("x", 9, None)),
         ("it has no data", |it| (it.own.replication, it.own.keys) = (at("x", 9, None), 1)),
         ("SaveTail", |it| (it.own.replication, it.notes.role) = (at("x", 9, None), Some(Role::Replica))),

@@ -1,12 +1,12 @@
 //! Tests of `choose`, as tables.
 
+mod blockers;
 mod enumeration;
-mod holds;
 
 use super::*;
 use crate::{
     Epoch, Health, HistoryId, Incarnation, LossPolicy, Member, Note, Revision, ServiceName,
-    decision::{HoldCode, Missing, ProofGap, Unusable},
+    decision::{BlockerKind, Missing, ProofGap, Unusable},
     position::tests::position,
 };
 
@@ -99,7 +99,7 @@ impl Told {
         found.expect("the node is a candidate")
     }
 
-    fn choose(&self) -> Result<FailoverDecision, Hold> {
+    fn choose(&self) -> Result<FailoverDecision, Blocker> {
         let policy = PrimaryPolicy {
             loss: self.loss,
             write_acks: self.write_acks,
@@ -184,7 +184,7 @@ fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
     ];
     for (label, wanted, change) in rows {
         let choice = changed(change).choose();
-        let choice = choice.unwrap_or_else(|hold| panic!("{label}: {hold}"));
+        let choice = choice.unwrap_or_else(|blocker| panic!("{label}: {blocker}"));
         assert_eq!(choice.to, NodeId(wanted), "{label}");
         let proven = matches!(choice.completeness, Completeness::Proven { .. });
         assert!(proven, "{label}: {}", choice.completeness);
@@ -301,10 +301,10 @@ fn policies_that_allow_loss_say_how_much() {
         change(&mut told);
         let decided = told.choose();
         assert_eq!(
-            decided.as_ref().err().map(|hold| hold.kind()),
+            decided.as_ref().err().map(|blocker| blocker.kind()),
             match wanted {
                 Some(_) => None,
-                None => Some(HoldCode::NotProven),
+                None => Some(BlockerKind::NotProven),
             }
         );
         assert_eq!(
@@ -333,9 +333,9 @@ fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
         it.candidates.truncate(1);
         it.of(2).data_intact = false;
     });
-    let hold = alone.choose().unwrap_err();
-    let gap = holds::one_too_few(0, "n2", Unusable::Restarted);
-    assert_eq!(hold, holds::unproven(gap, LossPolicy::Never));
+    let blocker = alone.choose().unwrap_err();
+    let gap = blockers::one_too_few(0, "n2", Unusable::Restarted);
+    assert_eq!(blocker, blockers::unproven(gap, LossPolicy::Never));
 }
 
 #[test]
@@ -351,7 +351,7 @@ fn offsets_of_other_histories_do_not_compare() {
     assert_eq!(agreed.choose().unwrap().to, NodeId(3));
     // Candidates that agree prove nothing if their history is not an ancestor of the old primary's.
     let foreign = changed(|it| it.primary = at("later", 200));
-    assert_eq!(foreign.choose().unwrap_err().kind(), HoldCode::NotProven);
+    assert_eq!(foreign.choose().unwrap_err().kind(), BlockerKind::NotProven);
     let ancestor = changed(|it| it.primary = position("later:200 h:100"));
     assert!(ancestor.choose().unwrap().completeness.is_lossless());
 }

@@ -2,18 +2,18 @@
 
 use super::{aside, join};
 use crate::decision::{
-    Excluded, Hold, HoldCode, Missing, PassedOver, ProofGap, SwitchoverStep, Unusable,
+    Blocker, BlockerKind, Excluded, Missing, PassedOver, ProofGap, SwitchoverStep, Unusable,
 };
 use crate::{LossPolicy, NodeName, ServiceName};
 use std::fmt::{self, Display, Formatter};
 
-impl Display for Hold {
+impl Display for Blocker {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.kind(), Why(self))
     }
 }
 
-impl Hold {
+impl Blocker {
     /// The sentence without its kind: what is missing, the values that disagree, and what would help.
     #[must_use]
     pub fn why(&self) -> String {
@@ -21,44 +21,47 @@ impl Hold {
     }
 }
 
-struct Why<'a>(&'a Hold);
+struct Why<'a>(&'a Blocker);
 
-#[expect(clippy::too_many_lines, reason = "a table with one row for each hold")]
+#[expect(
+    clippy::too_many_lines,
+    reason = "a table with one row for each blocker"
+)]
 impl Display for Why<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Hold::Unknown { reason, .. } => reason.fmt(f),
-            Hold::Serving => write!(f, "the primary has just confirmed a write"),
-            Hold::WritesFail { node, why } => {
+            Blocker::Unknown { reason, .. } => reason.fmt(f),
+            Blocker::Serving => write!(f, "the primary has just confirmed a write"),
+            Blocker::WritesFail { node, why } => {
                 write!(
                     f,
                     "{node} keeps its role, but does not confirm its agent's write{}",
                     aside(why)
                 )
             }
-            Hold::WritesUnknown { node, why } => {
+            Blocker::WritesUnknown { node, why } => {
                 write!(
                     f,
                     "the agent of {node} reports no recent test write{}",
                     aside(why)
                 )
             }
-            Hold::SuccessorFails { node, why } => {
+            Blocker::SuccessorFails { node, why } => {
                 write!(f, "{node} would take over, and refuse writes{}", aside(why))
             }
-            Hold::LoginsDiffer { node, primary } => write!(
+            Blocker::LoginsDiffer { node, primary } => write!(
                 f,
                 "{node} may refuse the clients of {primary}; give both the same users, passwords and protected-mode"
             ),
-            Hold::LessMemory { node, primary } => write!(
+            Blocker::LessMemory { node, primary } => write!(
                 f,
                 "{node} has less memory than {primary}, and would evict keys when it takes over; give both the same maxmemory"
             ),
-            Hold::FirstFollows { node } => write!(
+            Blocker::FirstFollows { node } => write!(
                 f,
                 "{node} is a replica, so the latest writes of its primary would be lost; start on that primary, or give --accept-loss"
             ),
-            Hold::FirstHasNonMembers {
+            Blocker::FirstHasNonMembers {
                 node,
                 attached,
                 heard,
@@ -67,78 +70,78 @@ impl Display for Why<'_> {
                 "{node} has {attached} replica(s), and only {heard} have a healthy agent; start the other agents, or set `replicas` \
                  to {heard} to detach the rest"
             ),
-            Hold::TooFewLeft { node, left, need } => write!(
+            Blocker::TooFewLeft { node, left, need } => write!(
                 f,
                 "without {node}, {left} replica(s) would follow the primary, and a write needs {need}; bring a \
                  replica back, or add one"
             ),
-            Hold::LaterEpoch { node, heard, own } => write!(
+            Blocker::LaterEpoch { node, heard, own } => write!(
                 f,
                 "{node} has seen epoch {heard}, but the log ends at epoch {own}; a promotion could overwrite newer \
                  data, so recover with `tenure restore` (docs/trouble.md)"
             ),
-            Hold::SetBack { node } => write!(
+            Blocker::SetBack { node } => write!(
                 f,
                 "{node} has heard of later decisions than the log has; the leader recovers once a second node says so, \
                  and otherwise `tenure restore` does (docs/trouble.md)"
             ),
-            Hold::Superseded { node } => write!(
+            Blocker::Superseded { node } => write!(
                 f,
                 "{node} follows servers that were restored later than these; stop these servers (docs/trouble.md)"
             ),
-            Hold::RollCall { service, missing } => roll_call(service, missing, f),
-            Hold::FirstIsUnhealthy { node, health, why } => {
+            Blocker::RollCall { service, missing } => roll_call(service, missing, f),
+            Blocker::FirstIsUnhealthy { node, health, why } => {
                 write!(
                     f,
                     "{node} is {health}{}; repair it, or start on another node",
                     aside(why)
                 )
             }
-            Hold::Unguarded { hold } => unguarded(hold, f),
-            Hold::NotThatKind { service } => {
+            Blocker::Unguarded { blocker } => unguarded(blocker, f),
+            Blocker::NotThatKind { service } => {
                 write!(f, "{service} does not exist, or its kind has no primary")
             }
-            Hold::NoPrimary { service } => {
+            Blocker::NoPrimary { service } => {
                 write!(
                     f,
                     "choose one with `tenure service start {service} --on NODE`"
                 )
             }
-            Hold::NoPrimaryToMove { service } => write!(
+            Blocker::NoPrimaryToMove { service } => write!(
                 f,
                 "{service} has no primary yet; choose the first one with `tenure service start \
                  {service} --on NODE`"
             ),
-            Hold::FirstNotNamed { service } => write!(
+            Blocker::FirstNotNamed { service } => write!(
                 f,
                 "name the first primary: `tenure service start {service} --on NODE`"
             ),
-            Hold::RoleNotTaken => {
+            Blocker::RoleNotTaken => {
                 write!(f, "the primary is heard, but has not started to serve yet")
             }
-            Hold::NotReported { service, node } => {
+            Blocker::NotReported { service, node } => {
                 write!(f, "the agent of {node} does not report {service}")
             }
-            Hold::Starting { node } => write!(f, "{node} is starting"),
-            Hold::Idle { node, idle } => write!(f, "{node} has not acted as primary for {idle}"),
-            Hold::ServersSilent { node } => {
+            Blocker::Starting { node } => write!(f, "{node} is starting"),
+            Blocker::Idle { node, idle } => write!(f, "{node} has not acted as primary for {idle}"),
+            Blocker::ServersSilent { node } => {
                 write!(f, "{node} is silent, but so is a majority of the servers")
             }
-            Hold::LeaseMayRun { node, silent } => write!(
+            Blocker::LeaseMayRun { node, silent } => write!(
                 f,
                 "{node} has been silent for {silent}, but its lease may still run"
             ),
-            Hold::NoOtherAgent { service } => write!(
+            Blocker::NoOtherAgent { service } => write!(
                 f,
                 "no other agent reports {service}: no instance could take over"
             ),
-            Hold::StillLinked { node, replicas } => write!(
+            Blocker::StillLinked { node, replicas } => write!(
                 f,
                 "a new agent process of {node} says that the instance is gone, but these replicas \
                  are still linked to it: {}",
                 join(replicas, ", ")
             ),
-            Hold::AgentSilent {
+            Blocker::AgentSilent {
                 node,
                 silent,
                 replicas,
@@ -149,13 +152,13 @@ impl Display for Why<'_> {
                  the agent's grace is {grace}",
                 join(replicas, ", ")
             ),
-            Hold::MayLiveOnPledges { service, node } => write!(
+            Blocker::MayLiveOnPledges { service, node } => write!(
                 f,
                 "the lease of {node} has expired, but {node} may still serve on pledges: no other \
                  in-sync member has answered that it pledges nothing; if {node} is off, use \
                  `tenure failover {service} --fenced`"
             ),
-            Hold::NotStopped {
+            Blocker::NotStopped {
                 service,
                 node,
                 replicas,
@@ -168,10 +171,10 @@ impl Display for Why<'_> {
                     all => format!("still answers {}", join(all, ", ")),
                 }
             ),
-            Hold::NotProven {
+            Blocker::NotProven {
                 service, gap, loss, ..
             } => write!(f, "{gap}; {}", advice(service, gap, *loss)),
-            Hold::MayHaveMore {
+            Blocker::MayHaveMore {
                 service,
                 best,
                 awaited,
@@ -181,40 +184,40 @@ impl Display for Why<'_> {
                  {service} --accept-loss`",
                 join(awaited, ", ")
             ),
-            Hold::NoCandidate { excluded } => match excluded.as_slice() {
+            Blocker::NoCandidate { excluded } => match excluded.as_slice() {
                 [] => write!(f, "there is no other instance"),
                 all => f.write_str(&join(all, "; ")),
             },
-            Hold::NoOtherInstance { service, node } => {
+            Blocker::NoOtherInstance { service, node } => {
                 write!(f, "{node} has no other instance of {service}")
             }
-            Hold::NoSuchNode { node } => write!(f, "there is no node {node}"),
-            Hold::NoInstance { service, node } => {
+            Blocker::NoSuchNode { node } => write!(f, "there is no node {node}"),
+            Blocker::NoInstance { service, node } => {
                 write!(f, "node {node} has no instance of {service}")
             }
-            Hold::Unfit { node, why } => {
+            Blocker::Unfit { node, why } => {
                 if *why == PassedOver::NoAnswer {
                     write!(f, "{node} {why}")
                 } else {
                     write!(f, "{node}: {why}")
                 }
             }
-            Hold::AlreadyPrimary { node } => write!(f, "{node} is the primary"),
-            Hold::FirstIsEmpty { node, other } => write!(
+            Blocker::AlreadyPrimary { node } => write!(f, "{node} is the primary"),
+            Blocker::FirstIsEmpty { node, other } => write!(
                 f,
                 "{node} reports no writes, but {other} does, and would lose them: \
                  start on the node with the data, or add --accept-loss"
             ),
-            Hold::NotRunning { node } => write!(
+            Blocker::NotRunning { node } => write!(
                 f,
                 "the agent of {node} is silent, or its instance does not run; start them and \
                  try again"
             ),
-            Hold::NotServing { service, node } => write!(
+            Blocker::NotServing { service, node } => write!(
                 f,
                 "{node} does not serve as primary now; `tenure failover {service}` replaces it"
             ),
-            Hold::AntiFlap {
+            Blocker::AntiFlap {
                 service,
                 epoch,
                 left,
@@ -223,17 +226,17 @@ impl Display for Why<'_> {
                 "the failover to epoch {epoch} has not been acknowledged; `tenure service ack \
                  {service}` allows another one now, otherwise in {left}"
             ),
-            Hold::Paused { scope, reason } => {
+            Blocker::Paused { scope, reason } => {
                 write!(f, "for {scope}: {reason}; resume it, or act by hand")
             }
-            Hold::PinnedUp { node, reason } => write!(f, "{node} is pinned up: {reason}"),
-            Hold::NoQuorum => write!(f, "this leader has not heard from a quorum lately"),
-            Hold::Busy { service, activity } => {
+            Blocker::PinnedUp { node, reason } => write!(f, "{node} is pinned up: {reason}"),
+            Blocker::NoQuorum => write!(f, "this leader has not heard from a quorum lately"),
+            Blocker::Busy { service, activity } => {
                 write!(f, "the primary of {service} is being changed: {activity}")
             }
-            Hold::FailoverOvertaken => write!(f, "the primary was changed meanwhile"),
-            Hold::SwitchoverOvertaken => write!(f, "the primary was changed meanwhile"),
-            Hold::SwitchoverTimedOut {
+            Blocker::FailoverOvertaken => write!(f, "the primary was changed meanwhile"),
+            Blocker::SwitchoverOvertaken => write!(f, "the primary was changed meanwhile"),
+            Blocker::SwitchoverTimedOut {
                 from,
                 to,
                 step,
@@ -243,20 +246,20 @@ impl Display for Why<'_> {
                 "{} within {waited}; {from} stays primary",
                 missed(*step, from, to)
             ),
-            Hold::WentAway { node } => write!(f, "{node} was lost during the switchover"),
-            Hold::NotLeading => write!(f, "another server leads now, or none does; ask again"),
-            Hold::NotCommitted { reject } => reject.fmt(f),
+            Blocker::WentAway { node } => write!(f, "{node} was lost during the switchover"),
+            Blocker::NotLeading => write!(f, "another server leads now, or none does; ask again"),
+            Blocker::NotCommitted { reject } => reject.fmt(f),
         }
     }
 }
 
-/// Writes the hold that a failover would end in. Omits the advice to allow loss, which is wrong while the primary
+/// Writes the blocker that a failover would end in. Omits the advice to allow loss, which is wrong while the primary
 /// serves.
-fn unguarded(hold: &Hold, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    if let Hold::NotProven { gap, .. } = hold {
-        return write!(f, "{}: {gap}", hold.kind());
+fn unguarded(blocker: &Blocker, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    if let Blocker::NotProven { gap, .. } = blocker {
+        return write!(f, "{}: {gap}", blocker.kind());
     }
-    write!(f, "{hold}")
+    write!(f, "{blocker}")
 }
 
 /// What an operator can do. Allowing loss is the advice only if no instance can complete the proof any more.
@@ -367,7 +370,7 @@ impl Display for Excluded {
     }
 }
 
-impl Display for HoldCode {
+impl Display for BlockerKind {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Nothing => "nothing to do",

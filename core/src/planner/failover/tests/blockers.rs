@@ -6,8 +6,8 @@ fn name(text: &str) -> NodeName {
     word(NodeName::new, text)
 }
 
-pub(super) fn unproven(gap: ProofGap, loss: LossPolicy) -> Hold {
-    Hold::NotProven {
+pub(super) fn unproven(gap: ProofGap, loss: LossPolicy) -> Blocker {
+    Blocker::NotProven {
         service: word(ServiceName::new, "db"),
         gap,
         loss,
@@ -27,8 +27,8 @@ pub(super) fn one_too_few(heard: usize, node: &str, why: Unusable) -> ProofGap {
 }
 
 #[track_caller]
-fn held(hold: Hold, change: Change) {
-    assert_eq!(changed(change).choose(), Err(hold));
+fn held(blocker: Blocker, change: Change) {
+    assert_eq!(changed(change).choose(), Err(blocker));
 }
 
 #[track_caller]
@@ -50,21 +50,25 @@ fn a_policy_can_allow_an_unproven_failover() {
 #[test]
 fn a_failover_is_held_if_no_instance_may_take_over() {
     let excluded = Vec::new();
-    held(Hold::NoCandidate { excluded }, |it| it.candidates.clear());
+    held(Blocker::NoCandidate { excluded }, |it| {
+        it.candidates.clear()
+    });
     let all = [
         (name("n2"), pinned()),
         (name("n3"), PassedOver::NoAnswer),
         (name("n4"), FAILING),
     ];
     let excluded = all.map(|(node, why)| Excluded { node, why }).into();
-    held(Hold::NoCandidate { excluded }, |it| {
+    held(Blocker::NoCandidate { excluded }, |it| {
         it.of(2).unfit = Some(pinned());
         it.of(3).answered = false;
         it.of(4).unfit = Some(FAILING);
     });
     let (service, node) = (word(ServiceName::new, "db"), NodeId(9));
-    held(Hold::NoInstance { service, node }, |it| it.only = Some(9));
-    let unfit = |why| Hold::Unfit {
+    held(Blocker::NoInstance { service, node }, |it| {
+        it.only = Some(9)
+    });
+    let unfit = |why| Blocker::Unfit {
         node: name("n3"),
         why,
     };

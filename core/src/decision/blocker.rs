@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 #[rustfmt::skip]
-pub enum Hold {
+pub enum Blocker {
     /// A reason that only a newer server knows.
-    Unknown { kind: HoldCode, reason: Unknown },
+    Unknown { kind: BlockerKind, reason: Unknown },
     /// Nothing is wrong.
     Serving,
-    /// The primary serves. If it were lost now, the failover would end in this hold.
-    Unguarded { hold: Box<Hold> },
+    /// The primary serves. If it were lost now, the failover would end in this blocker.
+    Unguarded { blocker: Box<Blocker> },
     /// The service does not exist, or its kind has no primary.
     NotThatKind { service: ServiceName },
     /// The service never had a primary.
@@ -123,11 +123,11 @@ pub enum Hold {
     NotCommitted { reject: Box<Reject> },
 }
 
-impl Hold {
+impl Blocker {
     /// Whether the leader does nothing because it sees no reason to move the primary.
     #[must_use]
     pub fn is_steady(&self) -> bool {
-        use HoldCode::{Nothing, Unguarded, WritesFail, WritesUnknown};
+        use BlockerKind::{Nothing, Unguarded, WritesFail, WritesUnknown};
         matches!(
             self.kind(),
             Nothing | Unguarded | WritesFail | WritesUnknown
@@ -136,25 +136,25 @@ impl Hold {
 
     /// The kind of reason. Most programs need no more than this.
     #[must_use]
-    pub fn kind(&self) -> HoldCode {
+    pub fn kind(&self) -> BlockerKind {
         match self {
             Self::Unknown { kind, .. } => *kind,
-            Self::NotProven { storm: true, .. } => HoldCode::Storm,
-            Self::Serving => HoldCode::Nothing,
-            Self::WritesFail { .. } => HoldCode::WritesFail,
-            Self::WritesUnknown { .. } => HoldCode::WritesUnknown,
+            Self::NotProven { storm: true, .. } => BlockerKind::Storm,
+            Self::Serving => BlockerKind::Nothing,
+            Self::WritesFail { .. } => BlockerKind::WritesFail,
+            Self::WritesUnknown { .. } => BlockerKind::WritesUnknown,
             Self::TooFewLeft { .. }
             | Self::LessMemory { .. }
             | Self::SuccessorFails { .. }
-            | Self::LoginsDiffer { .. } => HoldCode::WritesWouldStop,
+            | Self::LoginsDiffer { .. } => BlockerKind::WritesWouldStop,
             Self::LaterEpoch { .. }
             | Self::SetBack { .. }
             | Self::Superseded { .. }
-            | Self::RollCall { .. } => HoldCode::LogIsOld,
-            Self::Unguarded { .. } => HoldCode::Unguarded,
-            Self::NotThatKind { .. } => HoldCode::NotThatKind,
+            | Self::RollCall { .. } => BlockerKind::LogIsOld,
+            Self::Unguarded { .. } => BlockerKind::Unguarded,
+            Self::NotThatKind { .. } => BlockerKind::NotThatKind,
             Self::NoPrimary { .. } | Self::NoPrimaryToMove { .. } | Self::FirstNotNamed { .. } => {
-                HoldCode::NoPrimary
+                BlockerKind::NoPrimary
             }
             Self::RoleNotTaken
             | Self::NotReported { .. }
@@ -162,11 +162,11 @@ impl Hold {
             | Self::Idle { .. }
             | Self::ServersSilent { .. }
             | Self::LeaseMayRun { .. }
-            | Self::NoOtherAgent { .. } => HoldCode::Watching,
-            Self::StillLinked { .. } | Self::AgentSilent { .. } => HoldCode::AgentGrace,
-            Self::MayLiveOnPledges { .. } | Self::NotStopped { .. } => HoldCode::NotFenced,
-            Self::NotProven { .. } | Self::MayHaveMore { .. } => HoldCode::NotProven,
-            Self::NoCandidate { .. } | Self::NoOtherInstance { .. } => HoldCode::NoCandidate,
+            | Self::NoOtherAgent { .. } => BlockerKind::Watching,
+            Self::StillLinked { .. } | Self::AgentSilent { .. } => BlockerKind::AgentGrace,
+            Self::MayLiveOnPledges { .. } | Self::NotStopped { .. } => BlockerKind::NotFenced,
+            Self::NotProven { .. } | Self::MayHaveMore { .. } => BlockerKind::NotProven,
+            Self::NoCandidate { .. } | Self::NoOtherInstance { .. } => BlockerKind::NoCandidate,
             Self::NoSuchNode { .. }
             | Self::NoInstance { .. }
             | Self::Unfit { .. }
@@ -176,17 +176,17 @@ impl Hold {
             | Self::FirstFollows { .. }
             | Self::FirstHasNonMembers { .. }
             | Self::FirstIsUnhealthy { .. }
-            | Self::NotServing { .. } => HoldCode::NotThatOne,
-            Self::AntiFlap { .. } => HoldCode::AntiFlap,
-            Self::Paused { .. } => HoldCode::Paused,
-            Self::PinnedUp { .. } => HoldCode::Pinned,
-            Self::NoQuorum => HoldCode::SelfDoubt,
-            Self::Busy { .. } | Self::FailoverOvertaken => HoldCode::Busy,
+            | Self::NotServing { .. } => BlockerKind::NotThatOne,
+            Self::AntiFlap { .. } => BlockerKind::AntiFlap,
+            Self::Paused { .. } => BlockerKind::Paused,
+            Self::PinnedUp { .. } => BlockerKind::Pinned,
+            Self::NoQuorum => BlockerKind::SelfDoubt,
+            Self::Busy { .. } | Self::FailoverOvertaken => BlockerKind::Busy,
             Self::SwitchoverOvertaken | Self::SwitchoverTimedOut { .. } | Self::WentAway { .. } => {
-                HoldCode::Aborted
+                BlockerKind::Aborted
             }
-            Self::NotLeading => HoldCode::NotLeading,
-            Self::NotCommitted { .. } => HoldCode::NotCommitted,
+            Self::NotLeading => BlockerKind::NotLeading,
+            Self::NotCommitted { .. } => BlockerKind::NotCommitted,
         }
     }
 }
@@ -249,7 +249,7 @@ pub enum Unusable {
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
-pub enum HoldCode {
+pub enum BlockerKind {
     /// Nothing is wrong.
     Nothing = 1,
     /// The service does not exist, or its kind has no primary.
@@ -298,7 +298,7 @@ pub enum HoldCode {
     LogIsOld = 23,
 }
 
-impl HoldCode {
+impl BlockerKind {
     /// Every code.
     pub const ALL: &[Self] = &[
         Self::Nothing,
