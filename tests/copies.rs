@@ -1,4 +1,4 @@
-//! The holders of files and repositories on a real cluster, under load. Nodes are lost, return, drain, join and are
+//! The storage nodes of files and repositories on a real cluster, under load. Nodes are lost, return, drain, join and are
 //! removed, and a leader dies during each event. Afterwards every item must have three fresh copies
 //! of its last acknowledged write.
 
@@ -12,7 +12,7 @@ mod traffic;
 mod verdict;
 
 use testkit::cluster::Options;
-use testkit::deployment::holders::{Deployment, FILES, Wanted};
+use testkit::deployment::storage_nodes::{Deployment, FILES, Wanted};
 use traffic::Traffic;
 
 const ITEMS: &str = "TENURE_COPIES_ITEMS";
@@ -30,7 +30,7 @@ fn items() -> usize {
     number.unwrap_or_else(|| panic!("{ITEMS} = {text:?} is no number of items"))
 }
 
-/// One server is enough for a test that is about the holders. Three would double its processor time.
+/// One server is enough for a test that is about the storage nodes. Three would double its processor time.
 async fn start(wanted: Wanted) -> Deployment {
     Deployment::start(Options::servers(1), wanted).await
 }

@@ -51,10 +51,16 @@ impl CopyWorker {
                 }
                 () = self.book.told() => {}
             }
-            if let Some(holder) = self.book.news() {
+            if let Some(storage_node) = self.book.news() {
                 let service = self.service.clone();
                 // The receiver is gone when the agent ends.
-                let _ended = self.tell.send(AgentInput::Stored { service, holder }).await;
+                let _ended = self
+                    .tell
+                    .send(AgentInput::Stored {
+                        service,
+                        storage_node,
+                    })
+                    .await;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Measures the holders of files and repositories beside plain `git` and plain copies, on one disk.
+//! Measures the storage nodes of files and repositories beside plain `git` and plain copies, on one disk.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use clap::Parser;
 use tenure_benches::{run::bounded, summary};
 use testkit::Error;
 use testkit::cluster;
-use testkit::deployment::holders::{Deployment, FILES, GIT, Wanted};
+use testkit::deployment::storage_nodes::{Deployment, FILES, GIT, Wanted};
 use testkit::launcher::Launcher;
 use testkit::tools::in_repository;
 
@@ -229,7 +229,7 @@ async fn repair(deployment: &mut Deployment, items: usize) -> String {
         .says(&["copies", "adopt", "many", "--service", FILES], 0)
         .await;
     let adopted = began.elapsed().as_secs_f64();
-    let old = deployment.whole(FILES).await.holders;
+    let old = deployment.whole(FILES).await.storage_nodes;
     let store = &mut deployment.stores[0];
     store.process.kill().expect("it ran");
     store.new_disk();
@@ -242,7 +242,7 @@ async fn repair(deployment: &mut Deployment, items: usize) -> String {
                 .await
                 .map_err(|why| why.to_string())?;
             status
-                .holders
+                .storage_nodes
                 .iter()
                 .zip(&old)
                 .any(|(now, was)| now.directory != was.directory)

@@ -7,8 +7,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tenure_client::{Client, WatchEvent};
 use tenure_core::agent::{AgentInput, Observed};
 use tenure_core::{
-    Command, CopiesPolicy, Filter, HolderStatus, NodeId, PeersPolicy, Policy, RecordKind,
-    ServiceName,
+    Command, CopiesPolicy, Filter, NodeId, PeersPolicy, Policy, RecordKind, ServiceName,
+    StorageNodeStatus,
 };
 use testkit::Error;
 use testkit::failover::network::Host;
@@ -132,7 +132,7 @@ async fn attend(client: &Client, agent: usize) {
     let (node, service) = (NodeId(FIRST_NODE + agent as u64), service_of(agent));
     let mut member = LightMember::start(client, node, vec![service.clone()], Observed::Peer);
     if agent < PER_SERVICE {
-        let store = HolderStatus {
+        let store = StorageNodeStatus {
             directory: node.0,
             free: None,
             total: None,
@@ -141,7 +141,7 @@ async fn attend(client: &Client, agent: usize) {
         };
         member.handle(vec![AgentInput::Stored {
             service,
-            holder: store,
+            storage_node: store,
         }]);
     }
     member.granted().await;

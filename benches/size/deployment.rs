@@ -139,14 +139,14 @@ impl Deployment {
                 .map_err(Error::failed("placing"))?;
             let mut reports = Vec::new();
             for (item, located) in items.into_iter().zip(placed.items) {
-                let holders = located.map_err(Error::failed("placing"))?.writable;
+                let storage_nodes = located.map_err(Error::failed("placing"))?.writable;
                 reports.push(Reported {
                     item: item.name,
                     replaces: 0,
                     version: 1,
                     checksum: tenure_client::copies::Checksum::new(&[1; 8]).ok(),
                     size: 1 << 20,
-                    holders,
+                    storage_nodes,
                     directories: Vec::new(),
                 });
             }

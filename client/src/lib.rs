@@ -31,7 +31,6 @@ mod credentials;
 mod discovery;
 mod error;
 mod follow;
-mod holder;
 #[doc(hidden)]
 #[expect(
     clippy::exhaustive_enums,
@@ -49,6 +48,7 @@ mod rpc;
 mod servers;
 mod session;
 mod shared;
+mod storage_node;
 mod watch;
 
 pub use admin::{
@@ -63,9 +63,9 @@ pub use credentials::Credentials;
 pub use discovery::{Consistency, Discovery, Header, Listed, Resolved};
 pub use error::{Blocked, Error, Refusal, ServerAddress};
 pub use follow::{Primacy, Primary, PrimaryWatcher};
-pub use holder::{Holder, HolderError, HolderOptions, Order};
 pub use node::{Facts, Goal, Lease, Mode, Node, NodeBuilder, NodeError, Role, Store, Validity};
 pub use options::Options;
+pub use storage_node::{Order, StorageNode, StorageNodeError, StorageNodeOptions};
 pub use tenure_core::{
     Endpoint, Epoch, Health, Member, NodeId, NodeName, Note, Rejoin, Revision, ServiceName,
     Severity, Zone,
@@ -75,8 +75,8 @@ pub use watch::{Mirror, Watch, WatchEvent};
 // These and the hidden modules are for Tenure's agent. They may change in any version.
 #[doc(hidden)]
 pub use {
-    holder::OrderBook,
     session::{SessionState, SessionStates, Sessions},
+    storage_node::OrderBook,
 };
 
 /// The cluster's records, and the commands that change them: for [`Client::watch`] and [`Client::admin`].

@@ -56,7 +56,7 @@ requests! {
     admin.what_if(WhatIfRequest) -> WhatIfResponse;
     copies.accept(AcceptCopiesRequest) -> ReportCopiesResponse;
     copies.admit(AdmitRequest) -> AdmitResponse;
-    copies.empty_holder(EmptyHolderRequest) -> EmptyHolderResponse;
+    copies.empty_storage_node(EmptyStorageNodeRequest) -> EmptyStorageNodeResponse;
     copies.list(ListItemsRequest) -> ListItemsResponse;
     copies.locate(LocateRequest) -> LocateResponse;
     copies.obstacles(ObstaclesRequest) -> ObstaclesResponse;

@@ -251,7 +251,7 @@ async fn a_report_that_is_refused_after_its_answer_was_lost_has_an_unknown_outco
         version: 2,
         checksum: None,
         size: 0,
-        holders: vec![NodeId(1)],
+        storage_nodes: vec![NodeId(1)],
         directories: Vec::new(),
     }];
     assert!(copies.report(&report).await.unwrap()[0].is_err());

@@ -56,7 +56,7 @@ fn beat(sequence: u64) -> Heartbeat {
         sees_primary: None,
         surveyed: None,
         returned: None,
-        holder: None,
+        storage_node: None,
     };
     Heartbeat {
         horizon: Default::default(),

@@ -172,7 +172,7 @@ impl State {
             && known.is_some_and(|it| it.modified < since && !it.revoked)
     }
 
-    /// Whether a service's ledger may lack what its holders have. So it is from the beginning of an era, until an
+    /// Whether a service's ledger may lack what its storage nodes have. So it is from the beginning of an era, until an
     /// operator ends the pause that began then.
     #[must_use]
     pub fn is_ledger_in_doubt(&self, service: &ServiceName) -> bool {

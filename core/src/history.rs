@@ -69,7 +69,7 @@ pub enum HistoryEvent {
         #[n(3)] cause: Option<Cause>,
     },
     /// An operator discarded all copies of an instance.
-    #[n(14)] Emptied { #[n(0)] holder: Subject, #[n(1)] accept_loss: bool },
+    #[n(14)] Emptied { #[n(0)] storage_node: Subject, #[n(1)] accept_loss: bool },
     /// An operator entered what the disks have of this many items into a ledger.
     #[n(26)] Accepted { #[n(0)] service: ServiceName, #[n(1)] items: u64, #[n(2)] first: Note },
     /// An admin made a join token.

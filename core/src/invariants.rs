@@ -287,7 +287,7 @@ fn revisions(state: &State, found: &mut Found) {
             Record::Automation(automation) => automation.modified,
             Record::Pause(pause) => pause.modified,
             Record::Receipt(_)
-            | Record::Holder(_)
+            | Record::StorageNode(_)
             | Record::Access(_)
             | Record::Rebalance(_)
             | Record::Floor(_)

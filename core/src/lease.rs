@@ -15,7 +15,7 @@ const ROUNDING: Millis = Millis(2);
 
 /// When the holder must stop. `sent` is when it sent the message that the grant answers.
 #[must_use]
-pub fn holder_until(sent: Moment, lease: Millis) -> Moment {
+pub fn leaseholder_until(sent: Moment, lease: Millis) -> Moment {
     sent.after(lease)
 }
 
@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn the_granter_alone_adds_drift_and_rounding() {
         let (begun, lease) = (Moment(5), Millis(1_001));
-        assert_eq!(holder_until(begun, lease), Moment(1_001_005));
+        assert_eq!(leaseholder_until(begun, lease), Moment(1_001_005));
         assert_eq!(cautious(lease, 0), Millis(1_003));
         // The drift is 1.001 ms, and counts as 2 ms.
         assert_eq!(cautious(lease, 1), Millis(1_005));
@@ -56,7 +56,7 @@ mod tests {
         for permille in [0u64, 1, 10, 100] {
             let drift = u32::try_from(permille).unwrap();
             // The holder's clock is slower by the whole drift: its second lasts longer.
-            let holder_real = holder_until(Moment(0), lease).0 * (1_000 + permille) / 1_000;
+            let holder_real = leaseholder_until(Moment(0), lease).0 * (1_000 + permille) / 1_000;
             let granter_real = granter_until(Moment(0), lease, drift).0;
             assert!(holder_real < granter_real, "{permille}");
         }

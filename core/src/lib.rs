@@ -86,7 +86,7 @@ pub use instance_facts::{
 pub use name::{HookName, NameError, NodeName, ServiceName, UserName, Zone};
 pub use node::{Lifecycle, NodeRecord, NodeRef};
 pub use orders::{
-    CopyOrder, HolderStatus, OrderKind, OrderProgress, OrderReport, Source, StoredCopy,
+    CopyOrder, OrderKind, OrderProgress, OrderReport, Source, StorageNodeStatus, StoredCopy,
 };
 pub use outcome::{Applied, Created, Done, Outcome};
 pub use pause::{Pause, Scope};

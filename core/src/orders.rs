@@ -1,4 +1,4 @@
-//! The orders for holders of copies, and the reports on them. Grants contain the orders, and heartbeats
+//! The orders for storage nodes of copies, and the reports on them. Grants contain the orders, and heartbeats
 //! the reports.
 //!
 //! An order is identified by its kind, item and version. So a new leader continues with the orders of the old one.
@@ -8,7 +8,7 @@
 use crate::copies::{Checksum, ItemName};
 use crate::{Endpoint, NodeId};
 
-/// What a holder does with an item.
+/// What a storage node does with an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OrderKind {
     /// Fetch the item from another node.
@@ -19,7 +19,7 @@ pub enum OrderKind {
     Verify,
 }
 
-/// The leader's order to a holder: fetch, delete or verify one copy.
+/// The leader's order to a storage node: fetch, delete or verify one copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyOrder {
     /// What to do.
@@ -28,7 +28,7 @@ pub struct CopyOrder {
     pub item: ItemName,
     /// Fetch: the version to get. Drop: a copy of a later version is kept. Verify: the version expected.
     pub version: u64,
-    /// The checksum of the fetched data. The holder discards data with another one. None if the service
+    /// The checksum of the fetched data. The storage node discards data with another one. None if the service
     /// reports none.
     pub checksum: Option<Checksum>,
     /// The size of that version in bytes, if known.
@@ -46,7 +46,7 @@ pub struct Source {
     pub endpoint: Endpoint,
 }
 
-/// A holder's report on an order.
+/// A storage node's report on an order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OrderReport {
     /// The kind of the order. Together with the item and the version, it identifies the order.
@@ -62,7 +62,7 @@ pub struct OrderReport {
 /// The progress of an order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OrderProgress {
-    /// The holder has not started the order.
+    /// The storage node has not started the order.
     Waiting,
     /// The order is running, and has moved this many bytes so far. Any change of the number counts as progress.
     Moved(u64),
@@ -86,22 +86,22 @@ pub struct StoredCopy {
     pub size: u64,
 }
 
-/// The report of a holder of copies on itself.
+/// The report of a storage node of copies on itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct HolderStatus {
-    /// The id of the holder's data. A new id means that all old data are gone. 0 if unknown.
+pub struct StorageNodeStatus {
+    /// The id of the storage node's data. A new id means that all old data are gone. 0 if unknown.
     pub directory: u64,
     /// Bytes free for copies.
     pub free: Option<u64>,
     /// Bytes for copies in total, free or not.
     pub total: Option<u64>,
-    /// The holder's load, in thousandths of its capacity.
+    /// The storage node's load, in thousandths of its capacity.
     pub load: u32,
     /// The reports on its orders.
     pub orders: Vec<OrderReport>,
 }
 
-impl HolderStatus {
+impl StorageNodeStatus {
     /// The part of a report whose change triggers a heartbeat at once. It omits the progress of transfers, the free
     /// space and the load.
     pub(crate) fn essence(&self) -> Self {

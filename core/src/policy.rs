@@ -150,7 +150,7 @@ pub struct CopiesPolicy {
     #[n(3)] pub repair_grace_ms: Millis,
     /// How many transfers one node may send at once, and as many that it may receive; 1 to 128.
     #[n(4)] pub transfers_per_node: u32,
-    /// How often the holders read each copy and compare its checksum; up to a year. 0 means never.
+    /// How often the storage nodes read each copy and compare its checksum; up to a year. 0 means never.
     #[n(5)] pub verify_every_ms: Millis,
 }
 

@@ -1,7 +1,7 @@
 //! The state as records. Watchers receive them, checkpoints write them, and snapshots contain them.
 
 use crate::access::{AccessKey, AccessRecord};
-use crate::copies::{Floor, HolderRecord, ItemName, ItemRecord, Rebalance};
+use crate::copies::{Floor, ItemName, ItemRecord, Rebalance, StorageNodeRecord};
 use crate::{
     Assignment, Automation, ClientId, ClientRecord, Epoch, HistoryEntry, Instance, NodeId,
     NodeRecord, Pause, Pin, Receipt, Revision, Scope, ServerId, ServerRecord, Service, ServiceName,
@@ -39,8 +39,8 @@ pub enum Key {
     Pause(Scope),
     /// The receipt of a change of primary.
     Receipt(ServiceName, Epoch),
-    /// What the state knows about a holder of copies, in addition to its node's record.
-    Holder(ServiceName, NodeId),
+    /// What the state knows about a storage node of copies, in addition to its node's record.
+    StorageNode(ServiceName, NodeId),
     /// A running or paused rebalance.
     Rebalance(ServiceName),
     /// An item.
@@ -64,7 +64,7 @@ impl Key {
                 | Self::Client(_)
                 | Self::Receipt(..)
                 | Self::Delivery(_)
-                | Self::Holder(..)
+                | Self::StorageNode(..)
                 | Self::Rebalance(_)
                 | Self::Floor(_)
                 | Self::Item(..)
@@ -79,7 +79,7 @@ impl Key {
             | Self::Assignment(name)
             | Self::Instance(name, _)
             | Self::Receipt(name, _)
-            | Self::Holder(name, _)
+            | Self::StorageNode(name, _)
             | Self::Rebalance(name)
             | Self::Floor(name)
             | Self::Item(name, _)
@@ -114,7 +114,7 @@ impl fmt::Display for Key {
             Self::Automation => write!(f, "automation"),
             Self::Pause(scope) => write!(f, "pause of {scope}"),
             Self::Receipt(service, epoch) => write!(f, "receipt of {service} at epoch {epoch}"),
-            Self::Holder(service, node) => write!(f, "copies of {service} on node {node}"),
+            Self::StorageNode(service, node) => write!(f, "copies of {service} on node {node}"),
             Self::Floor(service) => write!(f, "floor of {service}"),
             Self::Rebalance(service) => write!(f, "rebalance of {service}"),
             Self::Item(service, item) => write!(f, "item {item} of {service}"),
@@ -150,8 +150,8 @@ pub enum Record {
     Pause(Arc<Pause>),
     /// The receipt of a change of primary.
     Receipt(Arc<Receipt>),
-    /// What the state knows about a holder of copies, in addition to its node's record.
-    Holder(Arc<HolderRecord>),
+    /// What the state knows about a storage node of copies, in addition to its node's record.
+    StorageNode(Arc<StorageNodeRecord>),
     /// A running or paused rebalance.
     Rebalance(Arc<Rebalance>),
     /// An item.
@@ -182,7 +182,9 @@ impl Record {
             Self::Automation(_) => Key::Automation,
             Self::Pause(pause) => Key::Pause(pause.scope.clone()),
             Self::Receipt(receipt) => Key::Receipt(receipt.service.clone(), receipt.epoch),
-            Self::Holder(holder) => Key::Holder(holder.service.clone(), holder.node),
+            Self::StorageNode(storage_node) => {
+                Key::StorageNode(storage_node.service.clone(), storage_node.node)
+            }
             Self::Floor(floor) => Key::Floor(floor.service.clone()),
             Self::Rebalance(rebalance) => Key::Rebalance(rebalance.service.clone()),
             Self::Item(item) => Key::Item(item.service.clone(), item.item.name.clone()),

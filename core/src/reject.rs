@@ -93,7 +93,7 @@ codes! {
     /// Items would be left with too few fresh copies; the detail names the first of them.
     CopiesNeeded = 32;
     /// Copies on the node are still known.
-    HolderHasCopies = 33;
+    StorageNodeHasCopies = 33;
     /// The service still has items.
     ServiceHasItems = 34;
     /// The service does not store copies of items by its kind.

@@ -5,8 +5,8 @@
 //! the log.
 
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, HolderStatus, Horizon, Incarnation, InstanceRole,
-    Lifecycle, Member, Millis, NodeId, Note, Position, Report, Roster, ServerId, ServiceName,
+    ControlLoss, CopyOrder, Endpoint, Epoch, Horizon, Incarnation, InstanceRole, Lifecycle, Member,
+    Millis, NodeId, Note, Position, Report, Roster, ServerId, ServiceName, StorageNodeStatus,
 };
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
@@ -73,7 +73,7 @@ pub struct InstanceStatus {
     /// How a former primary rejoined as a replica.
     pub returned: Option<Returned>,
     /// As holder of copies: the report on itself.
-    pub holder: Option<HolderStatus>,
+    pub storage_node: Option<StorageNodeStatus>,
     /// While the instance has no directive: the latest roster that it was told. This answers a roll call.
     pub roster: Option<Roster>,
 }

@@ -3,7 +3,7 @@
 use crate::access::{
     DAY, Denied, Fingerprint, Identity, JOIN_TOKEN_LASTS_MAX, JoinTokenRecord, Principal, Registry,
 };
-use crate::copies::{HolderRecord, ItemName, ItemRecord, Ledger, Rebalance, TooFew};
+use crate::copies::{ItemName, ItemRecord, Ledger, Rebalance, StorageNodeRecord, TooFew};
 use crate::rules::{Ask, require};
 use crate::subject::Subject;
 use crate::{
@@ -210,7 +210,7 @@ impl State {
             Key::Receipt(service, epoch) => {
                 self.receipt(service, *epoch).cloned().map(Record::Receipt)
             }
-            Key::Holder(service, node) => self.holder(service, *node),
+            Key::StorageNode(service, node) => self.storage_node(service, *node),
             Key::Rebalance(service) => self.rebalance(service).cloned().map(Record::Rebalance),
             Key::Item(service, name) => self.item(service, name),
             Key::Floor(service) => self.floor(service),
@@ -248,7 +248,7 @@ impl State {
                 let of_service = self.receipts.entry(receipt.service.clone()).or_default();
                 drop(of_service.insert(receipt.epoch, receipt));
             }
-            Record::Holder(holder) => self.put_holder(&holder),
+            Record::StorageNode(storage_node) => self.put_storage_node(&storage_node),
             Record::Rebalance(one) => drop(self.rebalances.insert(one.service.clone(), one)),
             Record::Item(item) => self.put_item(&item),
             Record::Floor(floor) => self.set_floor(&floor.service, floor.version),
@@ -275,7 +275,7 @@ impl State {
             Key::Automation => self.automation = Arc::default(),
             Key::Pause(scope) => drop(self.pauses.remove(scope)),
             Key::Receipt(service, epoch) => self.delete_receipt(service, *epoch),
-            Key::Holder(service, node) => self.delete_holder(service, *node),
+            Key::StorageNode(service, node) => self.delete_storage_node(service, *node),
             Key::Rebalance(service) => drop(self.rebalances.remove(service)),
             Key::Item(service, name) => self.delete_item(service, name),
             Key::Floor(service) => self.set_floor(service, 0),
@@ -359,7 +359,7 @@ impl State {
         }
         let id = node.id;
         self.nodes.insert(id, node);
-        self.sync_holders(id);
+        self.sync_storage_nodes(id);
     }
 
     fn delete_node(&mut self, id: NodeId) {
@@ -388,7 +388,7 @@ impl State {
             self.derived.instance_count = self.derived.instance_count.saturating_add(1);
             let services = self.derived.services_on.entry(node).or_default();
             services.insert(service.clone());
-            self.add_holder(&service, node);
+            self.add_storage_node(&service, node);
         }
     }
 
@@ -414,7 +414,7 @@ impl State {
         if of_service.is_empty() {
             self.instances.remove(service);
         }
-        self.remove_holder(service, node);
+        self.remove_storage_node(service, node);
         self.derived.instance_count = self.derived.instance_count.saturating_sub(1);
         if let Some(services) = self.derived.services_on.get_mut(&node) {
             services.remove(service);
@@ -481,23 +481,25 @@ impl State {
         }
     }
 
-    fn holder(&self, service: &ServiceName, node: NodeId) -> Option<Record> {
-        let holder = self.ledger(service)?.holder(node)?;
-        let (lost, directory) = (holder.is_lost(), holder.directory());
-        let record = HolderRecord {
+    fn storage_node(&self, service: &ServiceName, node: NodeId) -> Option<Record> {
+        let storage_node = self.ledger(service)?.storage_node(node)?;
+        let (lost, directory) = (storage_node.is_lost(), storage_node.directory());
+        let record = StorageNodeRecord {
             service: service.clone(),
             node,
             lost,
             directory,
         };
-        (lost || directory != 0).then(|| Record::Holder(Arc::new(record)))
+        (lost || directory != 0).then(|| Record::StorageNode(Arc::new(record)))
     }
 
     /// Records of stores, rebalances and items, in key order.
     fn copies_records(&self) -> impl Iterator<Item = Record> {
-        let holders = self.ledgers.iter().flat_map(|(service, ledger)| {
-            let nodes = ledger.holders().map(crate::copies::HolderState::node);
-            nodes.filter_map(|node| self.holder(service, node))
+        let storage_nodes = self.ledgers.iter().flat_map(|(service, ledger)| {
+            let nodes = ledger
+                .storage_nodes()
+                .map(crate::copies::StorageNodeState::node);
+            nodes.filter_map(|node| self.storage_node(service, node))
         });
         let rebalances = self.rebalances.values().cloned().map(Record::Rebalance);
         let items = self.ledgers.iter().flat_map(|(service, ledger)| {
@@ -507,7 +509,7 @@ impl State {
             };
             ledger.all_stored().map(record)
         });
-        holders.chain(rebalances).chain(items)
+        storage_nodes.chain(rebalances).chain(items)
     }
 
     fn put_service(&mut self, service: Arc<Service>) {
@@ -529,7 +531,7 @@ impl State {
         self.ledgers.remove(service);
     }
 
-    fn put_holder(&mut self, record: &HolderRecord) {
+    fn put_storage_node(&mut self, record: &StorageNodeRecord) {
         let Some(ledger) = self.ledger_mut(&record.service) else {
             return;
         };
@@ -542,7 +544,7 @@ impl State {
         });
     }
 
-    fn delete_holder(&mut self, service: &ServiceName, node: NodeId) {
+    fn delete_storage_node(&mut self, service: &ServiceName, node: NodeId) {
         if let Some(ledger) = self.ledger_mut(service) {
             drop(ledger.set_directory(node, 0));
             drop(ledger.regain(node));
@@ -563,34 +565,37 @@ impl State {
     }
 
     /// Adds a node as a store, because it has an instance of the service.
-    fn add_holder(&mut self, service: &ServiceName, node: NodeId) {
+    fn add_storage_node(&mut self, service: &ServiceName, node: NodeId) {
         if let Some(ledger) = self.ledger_mut(service)
-            && ledger.holder(node).is_none()
+            && ledger.storage_node(node).is_none()
         {
             drop(ledger.add_node(node, None, 0));
-            self.sync_holder(service, node);
+            self.sync_storage_node(service, node);
         }
     }
 
-    fn remove_holder(&mut self, service: &ServiceName, node: NodeId) {
+    fn remove_storage_node(&mut self, service: &ServiceName, node: NodeId) {
         if let Some(ledger) = self.ledger_mut(service) {
             drop(ledger.remove_node(node, TooFew::AcceptLoss));
         }
     }
 
     /// Copies the zone, the weight and the lifecycle of a node to its stores.
-    fn sync_holders(&mut self, node: NodeId) {
+    fn sync_storage_nodes(&mut self, node: NodeId) {
         let services: Vec<ServiceName> = self.services_on(node).cloned().collect();
         for service in services {
-            self.sync_holder(&service, node);
+            self.sync_storage_node(&service, node);
         }
     }
 
-    fn sync_holder(&mut self, service: &ServiceName, node: NodeId) {
+    fn sync_storage_node(&mut self, service: &ServiceName, node: NodeId) {
         let Some(record) = self.nodes.get(&node).cloned() else {
             return;
         };
-        let Some(holder) = self.ledger(service).and_then(|ledger| ledger.holder(node)) else {
+        let Some(storage_node) = self
+            .ledger(service)
+            .and_then(|ledger| ledger.storage_node(node))
+        else {
             return;
         };
         let weight = match record.lifecycle {
@@ -598,8 +603,8 @@ impl State {
             Lifecycle::Joining | Lifecycle::Maintenance | Lifecycle::Removed => 0,
         };
         let drains = record.lifecycle == Lifecycle::Draining;
-        let stands = (holder.zone(), holder.weight()) == (record.zone.as_ref(), weight);
-        let turns = holder.is_draining() != drains;
+        let stands = (storage_node.zone(), storage_node.weight()) == (record.zone.as_ref(), weight);
+        let turns = storage_node.is_draining() != drains;
         let Some(ledger) = self.ledger_mut(service).filter(|_| !stands || turns) else {
             return;
         };

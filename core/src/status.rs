@@ -102,15 +102,15 @@ pub enum Problem {
     TooFewReplicas { have: u32, need: u32 },
     /// Fewer peers serve than the policy needs.
     TooFewPeers { have: u32, need: u32 },
-    /// Fewer holders serve than a write must reach.
-    TooFewHoldersToWrite { have: u32, need: u32 },
-    /// Fewer holders serve than an item should have copies.
-    TooFewHolders { have: u32, need: u32 },
+    /// Fewer storage nodes serve than a write must reach.
+    TooFewStorageNodesToWrite { have: u32, need: u32 },
+    /// Fewer storage nodes serve than an item should have copies.
+    TooFewStorageNodes { have: u32, need: u32 },
     /// This many items have no fresh copy on a node that is not lost.
     ItemsUnreadable(u64),
     /// This many items have fewer fresh copies than the policy wants.
     ItemsLackCopies(u64),
-    /// This many items may have their only fresh copies on holders that do not serve.
+    /// This many items may have their only fresh copies on storage nodes that do not serve.
     ItemsInDoubt(u64),
     /// An instance is degraded or failing. `why` quotes its agent.
     InstanceUnhealthy {
@@ -194,7 +194,7 @@ pub enum Problem {
         epoch: Epoch,
         tail: Note,
     },
-    /// The ledger is older than the holders' data may be.
+    /// The ledger is older than the storage nodes' data may be.
     LedgerInDoubt(ServiceName),
     /// A server should write backups, and its latest is this old. `why` is its latest error.
     BackupOld { age: Millis, why: String },

@@ -50,7 +50,7 @@ pub enum Subject {
     /// The instances of a service that are in sync or syncing.
     #[n(17)] Members(#[n(0)] ServiceName),
     /// The nodes that hold copies for a service.
-    #[n(18)] Holders(#[n(0)] ServiceName),
+    #[n(18)] StorageNodes(#[n(0)] ServiceName),
     /// The rebalance of a service.
     #[n(19)] Rebalance(#[n(0)] ServiceName),
     /// The receipt of a change of primary.

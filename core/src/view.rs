@@ -61,7 +61,7 @@ impl RecordKind {
             | Key::Client(_)
             | Key::Receipt(..)
             | Key::Delivery(_)
-            | Key::Holder(..)
+            | Key::StorageNode(..)
             | Key::Access(_)
             | Key::Rebalance(_)
             | Key::Floor(_)

@@ -69,7 +69,7 @@ impl World {
                 | Record::Client(_)
                 | Record::Receipt(_)
                 | Record::Delivery(_)
-                | Record::Holder(_)
+                | Record::StorageNode(_)
                 | Record::Access(_)
                 | Record::Rebalance(_)
                 | Record::Floor(_)

@@ -283,7 +283,7 @@ fn a_joining_node_is_removed_only_after_its_copies() {
     world.must(on_git(CopiesCommand::Place(vec![placing])));
     world.must(instance(&world, "sql"));
     let reject = world.must_reject(instance(&world, "git"));
-    assert_eq!(reject.code, RejectCode::HolderHasCopies);
+    assert_eq!(reject.code, RejectCode::StorageNodeHasCopies);
     let reject = world.must_reject(remove_node(4, world.at_node(4)));
     assert_eq!(reject.code, RejectCode::NodeHasInstances);
     world.must(on_git(CopiesCommand::Empty {

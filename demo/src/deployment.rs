@@ -65,8 +65,8 @@ impl Ports {
         loopback(self.first + 10 * node + 5)
     }
 
-    /// The port of a node's holder of files, or of repositories.
-    pub fn holder(&self, node: u16, driver: &str) -> SocketAddr {
+    /// The port of a node's storage node of files, or of repositories.
+    pub fn storage_node(&self, node: u16, driver: &str) -> SocketAddr {
         loopback(self.first + 10 * node + 7 + u16::from(driver == "git"))
     }
 
@@ -86,7 +86,7 @@ pub struct Deployment {
     /// The path of `redis-server`. None if the stand-in takes its place.
     pub redis: Option<PathBuf>,
     /// The drivers of the services that keep copies. Each service has its driver's name.
-    pub holders: Vec<&'static str>,
+    pub storage_nodes: Vec<&'static str>,
     /// The service with a primary.
     pub service: ServiceName,
     pub ports: Ports,
@@ -104,7 +104,7 @@ impl Deployment {
                 Some(_) => ServiceName::new(REDIS).expect("a valid name"),
                 None => stand_in::service(),
             },
-            holders: ["files"]
+            storage_nodes: ["files"]
                 .into_iter()
                 .chain(has_git().then_some("git"))
                 .collect(),
@@ -132,7 +132,7 @@ impl Deployment {
             self.start_store(number)?;
             self.start_agent(number)?;
         }
-        self.start_holders()?;
+        self.start_storage_nodes()?;
         let (proxy, service) = (self.ports.proxy(), &self.service);
         let proxies = format!("[[proxies]]\nlisten = \"{proxy}\"\nservice = \"{service}\"\n");
         let file = self.write_agent("app-1", &proxies)?;
@@ -140,20 +140,22 @@ impl Deployment {
         self.processes.start("agent-app-1", &self.tenure, &words)
     }
 
-    fn start_holders(&mut self) -> Result<(), Error> {
+    fn start_storage_nodes(&mut self) -> Result<(), Error> {
         for number in THREE {
             let node = format!("storage-{number}");
             let table = |driver: &&str| {
                 let (at, directory) = (
-                    self.ports.holder(number, driver),
+                    self.ports.storage_node(number, driver),
                     self.path(&format!("{node}/{driver}")),
                 );
                 format!(
                     "\n[[services]]\nname = \"{driver}\"\ndriver = \"{driver}\"\nendpoint = \"{at}\"\nsettings.directory = {directory}\n"
                 )
             };
-            let file =
-                self.write_agent(&node, &self.holders.iter().map(table).collect::<String>())?;
+            let file = self.write_agent(
+                &node,
+                &self.storage_nodes.iter().map(table).collect::<String>(),
+            )?;
             self.processes.start(
                 &format!("agent-{node}"),
                 &self.tenure,

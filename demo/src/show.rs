@@ -79,7 +79,7 @@ impl Show<'_> {
         .await?;
         for name in self
             .deployment
-            .holders
+            .storage_nodes
             .iter()
             .flat_map(|it| ServiceName::new(it))
         {
@@ -203,9 +203,9 @@ impl Show<'_> {
     async fn store(&self) -> Result<(), Error> {
         let deployment = self.deployment;
         deployment.write("hello.txt", "Three nodes have a copy of this.\n")?;
-        for driver in &deployment.holders {
+        for driver in &deployment.storage_nodes {
             let name = ServiceName::new(driver).expect("a valid name");
-            until("three holders", async || {
+            until("three storage nodes", async || {
                 let now = self
                     .client
                     .discovery()
@@ -233,7 +233,7 @@ impl Show<'_> {
                 .arg(&deployment.tenure)
                 .args([
                     deployment.servers().join(","),
-                    deployment.ports.holder(1, driver).to_string(),
+                    deployment.ports.storage_node(1, driver).to_string(),
                 ])
                 .current_dir(deployment.processes.directory())
                 .env_clear()
@@ -247,7 +247,7 @@ impl Show<'_> {
             });
             ran.map_err(Error::system(format!("store an item of {name}")))?;
         }
-        say(match deployment.holders.len() {
+        say(match deployment.storage_nodes.len() {
             1 => "The storage nodes have three copies of the file hello.txt.",
             _ => {
                 "The storage nodes have three copies of the file hello.txt, and of the repository hello.git."
@@ -339,7 +339,7 @@ impl Show<'_> {
         ];
         lines.push(format!("{tenure} copies status"));
         lines.push(format!("{tenure} copies get hello.txt - --service files"));
-        if self.deployment.holders.contains(&"git") {
+        if self.deployment.storage_nodes.contains(&"git") {
             let into = quoted(
                 &self
                     .deployment
@@ -350,7 +350,7 @@ impl Show<'_> {
             );
             lines.push(format!(
                 "git clone http://{}/hello.git {into}",
-                ports.holder(2, "git")
+                ports.storage_node(2, "git")
             ));
         }
         if on_path("redis-cli").is_some() {

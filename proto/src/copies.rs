@@ -7,8 +7,8 @@ use tenure_core::{
     NodeId,
     controller::{RebalanceProgress, RepairProgress, VerifyProgress},
     copies::{
-        Accepted, Checksum, CopiesRefusal, CopyState, HolderState, Item, ItemName, Located,
-        Reported, Summary,
+        Accepted, Checksum, CopiesRefusal, CopyState, Item, ItemName, Located, Reported,
+        StorageNodeState, Summary,
     },
 };
 
@@ -40,7 +40,7 @@ pub fn reported(wire: v1::ReportedItem) -> Result<Reported, CopiesRefusal> {
         version: wire.version,
         checksum: checksum_from_wire(&wire.checksum)?,
         size: wire.size,
-        holders: wire.holders.into_iter().map(NodeId).collect(),
+        storage_nodes: wire.storage_nodes.into_iter().map(NodeId).collect(),
         directories: wire.directories,
     })
 }
@@ -53,7 +53,7 @@ impl From<&Reported> for v1::ReportedItem {
             version: reported.version,
             checksum: checksum_to_wire(reported.checksum.as_ref()),
             size: reported.size,
-            holders: ids(&reported.holders),
+            storage_nodes: ids(&reported.storage_nodes),
             directories: reported.directories.clone(),
         }
     }
@@ -223,16 +223,19 @@ impl From<&VerifyProgress> for v1::VerifyStatus {
     }
 }
 
-impl From<&HolderState> for v1::HolderSummary {
-    fn from(holder: &HolderState) -> Self {
-        let (fresh, fresh_bytes) = holder.fresh();
+impl From<&StorageNodeState> for v1::StorageNodeSummary {
+    fn from(storage_node: &StorageNodeState) -> Self {
+        let (fresh, fresh_bytes) = storage_node.fresh();
         Self {
-            node: holder.node().0,
-            zone: holder.zone().map(ToString::to_string).unwrap_or_default(),
-            weight: holder.weight(),
-            lost: holder.is_lost(),
-            draining: holder.is_draining(),
-            items: holder.items(),
+            node: storage_node.node().0,
+            zone: storage_node
+                .zone()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+            weight: storage_node.weight(),
+            lost: storage_node.is_lost(),
+            draining: storage_node.is_draining(),
+            items: storage_node.items(),
             fresh,
             fresh_bytes,
             ..Self::default()

@@ -57,7 +57,7 @@ pub(crate) struct HeartbeatHub {
     /// Heartbeats for the leader. Open while a relay to the leader is up.
     pub(crate) outbox: CoalescingQueue<Member, Heartbeat>,
     grants: Mutex<BTreeMap<ServerId, Arc<GrantQueue>>>,
-    /// What holders of copies reported about their disks.
+    /// What storage nodes of copies reported about their disks.
     pub(crate) disks: DiskReports,
     pub(crate) dismissal: crate::raft::dismissal::Dismissal,
 }
@@ -152,8 +152,11 @@ impl HeartbeatHub {
 
 /// Whether the heartbeat may be delayed, because no failover or repair depends on it.
 fn is_routine(beat: &Heartbeat) -> bool {
-    let mut holders = beat.statuses.iter().filter_map(|it| it.holder.as_ref());
-    beat.is_of_peers() && holders.all(|holder| holder.orders.is_empty())
+    let mut storage_nodes = beat
+        .statuses
+        .iter()
+        .filter_map(|it| it.storage_node.as_ref());
+    beat.is_of_peers() && storage_nodes.all(|storage_node| storage_node.orders.is_empty())
 }
 
 #[cfg(test)]

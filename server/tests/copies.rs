@@ -27,7 +27,12 @@ async fn every_server_locates_placed_and_written_items() {
         assert_eq!((item.version, item.fresh.len()), (0, 0));
         assert_eq!(item.writable.len(), 3, "{item:?}");
     }
-    assert!(placed.holders.iter().all(|it| !it.endpoint.is_empty()));
+    assert!(
+        placed
+            .storage_nodes
+            .iter()
+            .all(|it| !it.endpoint.is_empty())
+    );
     let [a, b] = [&placed.items[0].writable, &placed.items[1].writable];
     let written = vec![wrote("a", 0, a), wrote("b", 0, &b[..2])];
     let told = leader.report(reports(written)).await.expect("reported");
@@ -54,7 +59,7 @@ async fn every_server_locates_placed_and_written_items() {
         let status = there.status(status).await.expect("numbers").into_inner();
         assert_eq!((status.items, status.unwritten), (3, 1));
         assert_eq!(status.under_replicated, 1);
-        assert_eq!(status.holders.len(), 5);
+        assert_eq!(status.storage_nodes.len(), 5);
     }
     let list = v1::ListItemsRequest {
         service: SERVICE.into(),

@@ -1,4 +1,4 @@
-//! Two writers of files and of pushes, five holders in network namespaces, and random faults. After each fault an oracle
+//! Two writers of files and of pushes, five storage nodes in network namespaces, and random faults. After each fault an oracle
 //! reads the disks: every copy that counts as fresh has every acknowledged write.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use testkit::cluster::Options;
-use testkit::deployment::holders::{Application, Deployment, FILES, GIT, Wanted};
+use testkit::deployment::storage_nodes::{Application, Deployment, FILES, GIT, Wanted};
 use testkit::failover::network::{Network, enter_new};
 use testkit::power_loss::chance::Chance;
 use testkit::seeded::Seeded;
@@ -117,7 +117,7 @@ impl Writer {
     }
 }
 
-/// The tips of a version that is durable, but whose commit has not reached this holder.
+/// The tips of a version that is durable, but whose commit has not reached this storage node.
 fn staged_tips(repository: &std::path::Path, version: u64) -> Vec<String> {
     let files = repository
         .join("tenure")
@@ -397,7 +397,11 @@ async fn trial(run: &Seeded) {
 #[test]
 #[ignore = "needs root for namespaces, git"]
 fn every_fresh_copy_has_every_acknowledged_write() {
-    let run = Seeded::from_env("TENURE_HOLDERS", 9, "cargo xtask stress copies faults");
+    let run = Seeded::from_env(
+        "TENURE_STORAGE_NODES",
+        9,
+        "cargo xtask stress copies faults",
+    );
     let dir = tempfile::tempdir().expect("a directory");
     // The runtime's threads must inherit the namespace, and the other tests must not.
     let inside = || {

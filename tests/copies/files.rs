@@ -2,7 +2,7 @@
 
 use tenure_core::access::AccessRole;
 use tenure_proto::net::Wire;
-use testkit::deployment::holders::{Deployment, FILES, Wanted};
+use testkit::deployment::storage_nodes::{Deployment, FILES, Wanted};
 use testkit::small_disk::SmallDisk;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -142,7 +142,7 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
         .says(&["what-if", "node", "lost", "store-1"], 0)
         .await;
     assert!(
-        said.contains("2 holders serve (store-2, store-3)")
+        said.contains("2 storage nodes serve (store-2, store-3)")
             && said.contains("1 lack copies, 0 cannot be read"),
         "{said}"
     );
@@ -284,10 +284,10 @@ async fn after_a_restore_one_command_brings_back_every_later_write() {
     deployment.stores[4].process.kill().expect("it ran");
     deployment.restore("old").await;
 
-    // An operator who takes the old ledger as it is must not make the holders lose anything.
+    // An operator who takes the old ledger as it is must not make the storage nodes lose anything.
     deployment.says(&["resume", FILES], 0).await;
     deployment
-        .wait("the holders refuse the ledger", async || {
+        .wait("the storage nodes refuse the ledger", async || {
             let said = String::from_utf8_lossy(
                 &deployment
                     .begin(&["copies", "status"])
@@ -320,7 +320,7 @@ async fn after_a_restore_one_command_brings_back_every_later_write() {
         .await;
     deployment.stores[4].process.start().expect("it starts");
     deployment
-        .wait("the last holder is entered", async || {
+        .wait("the last storage node is entered", async || {
             let output = deployment
                 .begin(&["copies", "rebuild"])
                 .await
@@ -359,7 +359,7 @@ async fn another_cluster_touches_no_directory_until_its_ledger_is_rebuilt() {
         .await;
         to.process.start().expect("it starts");
     }
-    new.wait("the holders refuse the ledger", async || {
+    new.wait("the storage nodes refuse the ledger", async || {
         let said = String::from_utf8_lossy(
             &new.begin(&["copies", "status"])
                 .await
@@ -427,7 +427,7 @@ async fn reads_go_on_without_servers_and_writes_do_not() {
     );
 }
 
-/// Sends the body of a request only after its refusal, and then a second request. Returns all that the holder answered.
+/// Sends the body of a request only after its refusal, and then a second request. Returns all that the storage node answered.
 async fn refused_before_its_body(mut wire: Box<dyn Wire>, item: &str) -> String {
     let head = format!("PUT /{item} HTTP/1.1\r\nhost: x\r\ncontent-length: 1\r\n\r\n");
     wire.write_all(head.as_bytes()).await.expect("it reads");
@@ -440,9 +440,9 @@ async fn refused_before_its_body(mut wire: Box<dyn Wire>, item: &str) -> String 
     String::from_utf8_lossy(&answers).into_owned()
 }
 
-/// A holder that stops reading at its refusal resets a caller that is still sending, and `curl` then loses the refusal.
+/// A storage node that stops reading at its refusal resets a caller that is still sending, and `curl` then loses the refusal.
 #[tokio::test]
-async fn a_holder_reads_the_rest_of_a_request_that_it_has_refused() {
+async fn a_storage_node_reads_the_rest_of_a_request_that_it_has_refused() {
     let deployment = start(Wanted::THREE).await;
     let at = deployment.stores[0].port(FILES);
     let without_credentials = tokio::net::TcpStream::connect(at)
@@ -466,7 +466,7 @@ async fn a_holder_reads_the_rest_of_a_request_that_it_has_refused() {
 
 #[tokio::test]
 #[ignore = "needs curl"]
-async fn a_holder_serves_only_logins_with_the_right_to_its_items() {
+async fn a_storage_node_serves_only_logins_with_the_right_to_its_items() {
     let deployment = start(Wanted::THREE).await;
     for (role, name, services) in [
         (AccessRole::Service, "shop", &[FILES][..]),
@@ -565,7 +565,7 @@ async fn full_disks_refuse_a_write_and_go_on_serving() {
         .shell("head -c 30000000 /dev/urandom | tenure copies put one -", 1)
         .await;
     assert!(
-        said.contains("No space left") && said.contains("needs 2 holders"),
+        said.contains("No space left") && said.contains("needs 2 storage nodes"),
         "{said}"
     );
     assert_eq!(
@@ -686,7 +686,7 @@ async fn a_late_disk_of_another_cluster_adds_its_items_and_replaces_no_write() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_late_disk_replaces_no_write_whose_holders_are_away() {
+async fn a_late_disk_replaces_no_write_whose_storage_nodes_are_away() {
     late_disk(true).await;
 }
 
@@ -709,7 +709,7 @@ async fn late_disk(others_are_away: bool) {
     )
     .await;
     new.stores[2].process.start().expect("it starts");
-    new.wait("the holder refuses the ledger", async || {
+    new.wait("the storage node refuses the ledger", async || {
         let output = new.begin(&["copies", "status"]).await.expect("it ends");
         String::from_utf8_lossy(&output.stdout)
             .contains("tenure copies rebuild")
@@ -767,7 +767,7 @@ async fn a_rebuild_names_an_item_whose_disks_are_all_behind_the_ledger() {
         .iter_mut()
         .for_each(|it| it.process.start().expect("it starts"));
     let output = deployment
-        .wait("the holders list their directories", async || {
+        .wait("the storage nodes list their directories", async || {
             let output = deployment
                 .begin(&["copies", "rebuild"])
                 .await

@@ -1,6 +1,6 @@
 //! Repositories, as a person uses them with the real `git`.
 
-use testkit::deployment::holders::{Deployment, GIT, Wanted};
+use testkit::deployment::storage_nodes::{Deployment, GIT, Wanted};
 use testkit::tools::in_repository;
 
 use super::{start, start_with_production_timing, verdict};
@@ -201,7 +201,7 @@ async fn pushes_to_different_branches_all_win_and_to_one_branch_only_one() {
 
 #[tokio::test]
 #[ignore = "needs git"]
-async fn this_repository_outlives_a_holder_and_rot() {
+async fn this_repository_outlives_a_storage_node_and_rot() {
     let mut deployment = start_with_production_timing(Wanted {
         services: &[GIT],
         ..Wanted::FIVE
@@ -222,8 +222,8 @@ async fn this_repository_outlives_a_holder_and_rot() {
         )
         .await;
     deployment.whole(GIT).await;
-    let holders = verdict::fresh(&deployment, GIT, "tenure").await.1;
-    let (dead, rotten) = (holders[0].0, holders[1].0);
+    let storage_nodes = verdict::fresh(&deployment, GIT, "tenure").await.1;
+    let (dead, rotten) = (storage_nodes[0].0, storage_nodes[1].0);
     assert_eq!(deployment.stores[rotten].rot(GIT, "tenure"), 1);
     deployment.stores[dead].process.kill().expect("it ran");
     std::fs::remove_dir_all(&deployment.stores[dead].disk).expect("it can be removed");
@@ -252,8 +252,8 @@ async fn this_repository_outlives_a_holder_and_rot() {
         })
         .await;
     for at in deployment.ports(GIT) {
-        let holder = deployment.application.url(at);
-        deployment.shell(&format!("git clone -q {holder}/tenure clone; diff -r -x .git work clone; test $(git -C clone rev-parse HEAD) = $(git -C work rev-parse HEAD); rm -rf clone"), 0).await;
+        let storage_node = deployment.application.url(at);
+        deployment.shell(&format!("git clone -q {storage_node}/tenure clone; diff -r -x .git work clone; test $(git -C clone rev-parse HEAD) = $(git -C work rev-parse HEAD); rm -rf clone"), 0).await;
     }
     deployment.stop().await;
 }

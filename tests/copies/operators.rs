@@ -6,7 +6,7 @@ use serde_json::Value;
 use tenure_core::copies::ItemName;
 
 use super::{MORE, judge, set_up};
-use testkit::deployment::holders::{Deployment, FILES, Wanted};
+use testkit::deployment::storage_nodes::{Deployment, FILES, Wanted};
 
 fn told(output: &Output) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -34,7 +34,10 @@ async fn tenure(deployment: &Deployment, args: &[&str], code: i32) -> Output {
 /// How many items each node has copies of, by name.
 async fn held(deployment: &Deployment) -> Vec<(String, u64)> {
     let status = deployment.whole(FILES).await;
-    let held = status.holders.into_iter().map(|it| (it.name, it.items));
+    let held = status
+        .storage_nodes
+        .into_iter()
+        .map(|it| (it.name, it.items));
     held.collect()
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use testkit::deployment::holders::{Application, Deployment, FILES};
+use testkit::deployment::storage_nodes::{Application, Deployment, FILES};
 use tokio::task::JoinSet;
 
 /// How long a user retries across nodes before that counts as an error. Longer than a node's own

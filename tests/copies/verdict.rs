@@ -1,10 +1,10 @@
-//! The oracle. It reads the disks of the copies that count as fresh, and shares no code with the holders.
+//! The oracle. It reads the disks of the copies that count as fresh, and shares no code with the storage nodes.
 
 use std::path::PathBuf;
 
 use tenure_client::Consistency;
 use tenure_core::copies::{CopyState, ItemName};
-use testkit::deployment::holders::{Deployment, FILES};
+use testkit::deployment::storage_nodes::{Deployment, FILES};
 
 use super::traffic::is_write;
 
@@ -35,7 +35,10 @@ pub async fn fresh(
         .iter()
         .filter(|it| matches!(it.state, CopyState::InSync | CopyState::Leaving) && !it.lost);
     let place = |node| {
-        let name = found.holders[&node].name.as_ref().expect("it has a name");
+        let name = found.storage_nodes[&node]
+            .name
+            .as_ref()
+            .expect("it has a name");
         let at = deployment
             .stores
             .iter()

@@ -107,9 +107,9 @@ async fn waiting_proxy(deployment: &mut Deployment, node: usize) -> String {
 async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
     let hook = "[[hooks]]\nname = 'all'\nevents = ['*']\nprogram = ['true']";
     let mut deployment = deployment(Options::servers(1), hook).await;
-    let (server, _holders) = (
+    let (server, _storage_nodes) = (
         &deployment.cluster.endpoints()[0],
-        deployment.holders().await,
+        deployment.storage_nodes().await,
     );
     tenure(&deployment.cluster, "pause blobs --reason test").await;
     tenure(&deployment.cluster, "raft checkpoint 1").await;

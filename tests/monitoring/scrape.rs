@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use tenure_client::copies::PlaceItem;
-use tenure_client::{Client, Holder, HolderOptions};
+use tenure_client::{Client, StorageNode, StorageNodeOptions};
 use tenure_core::access::AccessRole;
 use tenure_core::copies::{ItemName, Reported};
 use tenure_core::{CopiesPolicy, Endpoint, Policy, ServiceName};
@@ -131,8 +131,8 @@ pub trait Monitored {
     async fn whole(&mut self) -> [usize; 3];
     /// Where an agent answers scrapes.
     fn agent(&self, node: usize) -> String;
-    /// Adds the service `blobs`, with one item on three holders. A dropped holder is a lost node.
-    async fn holders(&self) -> Vec<Holder>;
+    /// Adds the service `blobs`, with one item on three storage nodes. A dropped storage node is a lost node.
+    async fn storage_nodes(&self) -> Vec<StorageNode>;
     /// Stops the deployment, and checks that no server has logged an error.
     async fn stop_with_clean_logs(self);
 }
@@ -150,13 +150,13 @@ impl Monitored for Deployment {
         table["listen"].as_str().expect("an address").to_owned()
     }
 
-    async fn holders(&self) -> Vec<Holder> {
+    async fn storage_nodes(&self) -> Vec<StorageNode> {
         let (client, service) = (&self.client, ServiceName::new("blobs").expect("a name"));
         let policy = Policy::Copies(CopiesPolicy::default());
         operator::add_service(client, &service, policy, WAIT)
             .await
             .expect("added");
-        let mut holders = Vec::new();
+        let mut storage_nodes = Vec::new();
         for number in 1..=3 {
             let node = format!("store-{number}");
             let credentials = self
@@ -168,7 +168,7 @@ impl Monitored for Deployment {
                 .client_options()
                 .with_credentials(credentials.expect("a credentials file"));
             let own = Client::new(self.cluster.endpoints(), own).expect("a client");
-            let options = HolderOptions::new(
+            let options = StorageNodeOptions::new(
                 node.parse().expect("a name"),
                 service.clone(),
                 Endpoint::new(&format!("127.0.0.1:{number}")).expect("an endpoint"),
@@ -177,9 +177,11 @@ impl Monitored for Deployment {
             .with_zone(None)
             .with_weight(None)
             .with_directory(number);
-            let holder = Holder::join(&own, options).await.expect("a holder");
-            holder.set_space(700_000, 1_000_000);
-            holders.push(holder);
+            let storage_node = StorageNode::join(&own, options)
+                .await
+                .expect("a storage node");
+            storage_node.set_space(700_000, 1_000_000);
+            storage_nodes.push(storage_node);
             let joined = format!(
                 r#"instance_health{{service="blobs",node="store-{number}",health="healthy"}} = 1"#
             );
@@ -199,12 +201,12 @@ impl Monitored for Deployment {
             version: 1,
             checksum: tenure_client::copies::Checksum::new(&[1; 8]).ok(),
             size: 1,
-            holders: holders.iter().map(|it| it.member().node).collect(),
+            storage_nodes: storage_nodes.iter().map(|it| it.member().node).collect(),
             directories: Vec::new(),
         };
         let answers = copies.report(&[report]).await.expect("an answer");
         assert!(answers[0].is_ok(), "{answers:?}");
-        holders
+        storage_nodes
     }
 
     async fn stop_with_clean_logs(self) {

@@ -225,10 +225,10 @@ async fn each_alert_fires_on_its_fault() {
     trial.fires(&["SlowDisk"]).await;
     drop(slow);
 
-    let mut holders = trial.deployment.holders().await;
+    let mut storage_nodes = trial.deployment.storage_nodes().await;
     trial.chat.answer(500);
     trial.run("pause blobs --reason forgotten").await;
-    holders.truncate(1);
+    storage_nodes.truncate(1);
     trial
         .fires(&[
             "AutomationPaused",
@@ -285,7 +285,7 @@ async fn each_alert_fires_on_its_fault() {
 async fn no_alert_fires_in_normal_operation() {
     let seconds = testkit::seeded::number("TENURE_ALERTS_QUIET_S").unwrap_or(60);
     let mut trial = Trial::start(RULES).await;
-    let (_holders, began) = (trial.deployment.holders().await, Instant::now());
+    let (_storage_nodes, began) = (trial.deployment.storage_nodes().await, Instant::now());
     for number in (0..).take_while(|_| began.elapsed().as_secs() < seconds) {
         trial.act(number).await;
         tokio::time::sleep(ACT_EVERY).await;

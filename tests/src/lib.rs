@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`cluster::Cluster`] | servers as processes; it also starts agents and commands, and hands out their credentials files |
 //! | [`deployment::processes::Deployment`] | a cluster, and three nodes with an agent and a store each, on loopback or in namespaces |
-//! | [`deployment::holders::Deployment`] | a cluster, and storage nodes for files and repositories |
+//! | [`deployment::storage_nodes::Deployment`] | a cluster, and storage nodes for files and repositories |
 //! | [`cluster::in_process::Servers`] | servers inside the test's process; `tests/stores/deployment.rs` adds agents and stores |
 //!
 //! All four take [`cluster::Options`], so they are secure and have relaxed timing unless a test asks otherwise.

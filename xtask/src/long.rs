@@ -295,7 +295,7 @@ impl Stores {
     }
 }
 
-/// Lose, drain, remove and join holders under load. The test `faults` also cuts, rots and restores them.
+/// Lose, drain, remove and join storage nodes under load. The test `faults` also cuts, rots and restores them.
 #[derive(Debug, Args)]
 pub struct Copies {
     /// Items in the store; the full tier has 50.
@@ -326,8 +326,8 @@ impl Copies {
         let only = self.only.as_deref().unwrap_or_default();
         tests_named(&format!("copies::{only}"))
             .env("TENURE_COPIES_ITEMS", self.items.to_string())
-            .env("TENURE_HOLDERS_STEPS", self.steps.to_string())
-            .env("TENURE_HOLDERS_SEED", seed(self.seed))
+            .env("TENURE_STORAGE_NODES_STEPS", self.steps.to_string())
+            .env("TENURE_STORAGE_NODES_SEED", seed(self.seed))
     }
 }
 

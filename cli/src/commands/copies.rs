@@ -276,9 +276,11 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
         }
     };
     drop(bar);
-    let holders = ops.copies(service).await?.holders;
+    let storage_nodes = ops.copies(service).await?.storage_nodes;
     let differing = now.differing.iter().map(|it| {
-        let name = holders.iter().find(|holder| holder.node == it.node);
+        let name = storage_nodes
+            .iter()
+            .find(|storage_node| storage_node.node == it.node);
         let name = name.map_or_else(|| format!("id:{}", it.node), |it| it.name.clone());
         format!("  {} on {name}: {}", it.item, it.why)
     });
@@ -345,14 +347,14 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Comma
 async fn dry_run(of: OfService, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let shown = ops.rebalance_dry_run(of.service).await?;
-    let (it, holders) = (
+    let (it, storage_nodes) = (
         &shown.balanced,
-        ops.copies(shown.service.clone()).await?.holders,
+        ops.copies(shown.service.clone()).await?.storage_nodes,
     );
     let table = context
         .out
         .table(["node", "copies in", "copies out"], &it.nodes, |node| {
-            let name = holders.iter().find(|it| it.node == node.node);
+            let name = storage_nodes.iter().find(|it| it.node == node.node);
             let name = name.map_or_else(|| format!("id:{}", node.node), |it| it.name.clone());
             [name, node.comes.to_string(), node.leaves.to_string()]
         });

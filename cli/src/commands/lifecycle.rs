@@ -180,8 +180,11 @@ impl<'a> Changing<'a> {
         }
         for name in &self.holding {
             let status = self.ops.copies(name.clone()).await?;
-            let own = status.holders.iter().find(|it| it.node == self.node.id);
-            // A lost holder never reports that it has deleted its copies.
+            let own = status
+                .storage_nodes
+                .iter()
+                .find(|it| it.node == self.node.id);
+            // A lost storage node never reports that it has deleted its copies.
             let left = match own {
                 Some(own) if own.lost => {
                     let all = self.ops.obstacles(&self.node.id.into(), 1).await?;
@@ -283,7 +286,7 @@ impl<'a> Changing<'a> {
         let (client, node) = (self.ops.client(), self.node.id.into());
         if let Err(why) = client
             .copies(service.clone())
-            .empty_holder(&node, accept_loss)
+            .empty_storage_node(&node, accept_loss)
             .await
         {
             let (why, name) = (

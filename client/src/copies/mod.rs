@@ -8,13 +8,13 @@ mod wire;
 
 pub use operate::{Balanced, BalancedNode, ObstacleReport, RebalanceAction};
 pub use status::{
-    CopiesStatus, Differing, HolderSummary, RebalanceStatus, RepairStatus, VerifyStatus,
+    CopiesStatus, Differing, RebalanceStatus, RepairStatus, StorageNodeSummary, VerifyStatus,
 };
 pub use tenure_core::copies::{
     Checksum, CopiesRefusal as ItemRefusal, CopyState, ItemName, Reported,
 };
 pub use tenure_core::{CopyOrder, OrderKind, StoredCopy};
-pub use types::{CopyOf, HolderAt, ItemCopies, Items, Located, Locations, PlaceItem};
+pub use types::{CopyOf, ItemCopies, Items, Located, Locations, PlaceItem, StorageNodeAt};
 
 use crate::call::{Plan, Repeat, Route};
 use crate::discovery::read_plan;
@@ -107,7 +107,7 @@ impl Copies {
         Ok(Locations {
             header: Header::from_wire(answer.header)?,
             items: same_number(found?, items.len())?,
-            holders: wire::holders(answer.holders),
+            storage_nodes: wire::storage_nodes(answer.storage_nodes),
         })
     }
 
@@ -186,7 +186,7 @@ impl Copies {
             header: Header::from_wire(answer.header)?,
             items: items?,
             more: answer.more,
-            holders: wire::holders(answer.holders),
+            storage_nodes: wire::storage_nodes(answer.storage_nodes),
         })
     }
 
@@ -212,7 +212,7 @@ impl Copies {
         Ok(Locations {
             header: Header::from_wire(answer.header)?,
             items: same_number(placed?, items.len())?,
-            holders: wire::holders(answer.holders),
+            storage_nodes: wire::storage_nodes(answer.storage_nodes),
         })
     }
 
@@ -240,7 +240,7 @@ impl Copies {
         same_number(results, items.len())
     }
 
-    /// Records what an operator has found on the disks: each item gets this version, and exactly these holders are
+    /// Records what an operator has found on the disks: each item gets this version, and exactly these storage nodes are
     /// fresh. The item need not be known. A version below one that the ledger has, or has removed, is refused.
     ///
     /// # Errors
@@ -256,7 +256,7 @@ impl Copies {
         same_number(results.collect(), items.len())
     }
 
-    /// For a holder: why the owner of this certificate may not read and write the items. None if it may. This needs no
+    /// For a storage node: why the owner of this certificate may not read and write the items. None if it may. This needs no
     /// quorum.
     ///
     /// # Errors

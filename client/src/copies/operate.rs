@@ -153,8 +153,12 @@ impl Copies {
     /// # Errors
     /// [`Error::Rejected`] without `accept_loss` while an item needs its copy there; the error names the
     /// items. [`Error::OutcomeUnknown`] when there was no answer; a retry is safe.
-    pub async fn empty_holder(&self, node: &NodeRef, accept_loss: bool) -> Result<Header, Error> {
-        let request = v1::EmptyHolderRequest {
+    pub async fn empty_storage_node(
+        &self,
+        node: &NodeRef,
+        accept_loss: bool,
+    ) -> Result<Header, Error> {
+        let request = v1::EmptyStorageNodeRequest {
             service: self.name(),
             node: Some(node.into()),
             accept_loss,

@@ -19,7 +19,7 @@ pub struct CopiesStatus {
     /// The numbers of items and copies.
     pub summary: Summary,
     /// The nodes that hold copies, by id.
-    pub holders: Vec<HolderSummary>,
+    pub storage_nodes: Vec<StorageNodeSummary>,
     /// The progress of the repair. Only the leader knows it, so this is None when another server answered.
     pub repair: Option<RepairStatus>,
     /// The current rebalance, if there is one.
@@ -31,7 +31,7 @@ pub struct CopiesStatus {
 /// One node that holds copies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
-pub struct HolderSummary {
+pub struct StorageNodeSummary {
     /// The node's id.
     #[serde(rename = "node_id")]
     pub node: NodeId,
@@ -203,7 +203,7 @@ impl Copies {
         let status = CopiesStatus {
             header: Header::from_wire(wire.header)?,
             summary: summary(&wire),
-            holders: wire.holders.into_iter().map(holder).collect(),
+            storage_nodes: wire.storage_nodes.into_iter().map(storage_node).collect(),
             repair: wire.repair.map(repair),
             rebalance: wire.rebalance.map(rebalance),
             verify: wire.verify.map(verify),
@@ -226,8 +226,8 @@ fn summary(wire: &v1::CopiesStatusResponse) -> Summary {
     }
 }
 
-fn holder(wire: v1::HolderSummary) -> HolderSummary {
-    HolderSummary {
+fn storage_node(wire: v1::StorageNodeSummary) -> StorageNodeSummary {
+    StorageNodeSummary {
         node: NodeId(wire.node),
         name: wire.name,
         zone: wire.zone,

@@ -31,7 +31,7 @@ impl PlaceItem {
 /// The address of a node that holds copies, for readers and writers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct HolderAt {
+pub struct StorageNodeAt {
     /// The node's name. None if this build cannot read it.
     pub name: Option<NodeName>,
     /// The node's failure domain, if it has one.
@@ -51,21 +51,21 @@ pub struct Locations {
     /// The location of each item, or the reason why there is none, in the order of the request.
     pub items: Vec<Result<Located, ItemRefusal>>,
     /// The nodes that `items` names.
-    pub holders: BTreeMap<NodeId, HolderAt>,
+    pub storage_nodes: BTreeMap<NodeId, StorageNodeAt>,
 }
 
 impl Locations {
     /// The ids of these nodes' data directories, for [`Reported::directories`](super::Reported::directories).
     #[must_use]
     pub fn directories(&self, nodes: &[NodeId]) -> Vec<u64> {
-        let directory = |node| self.holders.get(node).map_or(0, |it| it.directory);
+        let directory = |node| self.storage_nodes.get(node).map_or(0, |it| it.directory);
         nodes.iter().map(directory).collect()
     }
 
     /// The address of a node's instance.
     #[must_use]
     pub fn endpoint(&self, node: NodeId) -> Option<&Endpoint> {
-        self.holders.get(&node)?.endpoint.as_ref()
+        self.storage_nodes.get(&node)?.endpoint.as_ref()
     }
 }
 
@@ -112,5 +112,5 @@ pub struct Items {
     /// Whether there are more items.
     pub more: bool,
     /// The nodes that `items` names.
-    pub holders: BTreeMap<NodeId, HolderAt>,
+    pub storage_nodes: BTreeMap<NodeId, StorageNodeAt>,
 }

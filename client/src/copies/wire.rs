@@ -1,6 +1,6 @@
 //! Parses the answers of the servers.
 
-use super::{CopyOf, HolderAt, ItemCopies, ItemRefusal, Located};
+use super::{CopyOf, ItemCopies, ItemRefusal, Located, StorageNodeAt};
 use crate::Error;
 use std::collections::BTreeMap;
 use tenure_core::{
@@ -31,9 +31,9 @@ pub(super) fn checksum(bytes: &[u8]) -> Result<Option<Checksum>, Error> {
 
 /// The nodes of an answer. A name or an address that this build cannot read becomes None; the node stays in
 /// the map.
-pub(super) fn holders(wire: Vec<v1::Holder>) -> BTreeMap<NodeId, HolderAt> {
-    let holder = |wire: v1::Holder| {
-        let at = HolderAt {
+pub(super) fn storage_nodes(wire: Vec<v1::StorageNode>) -> BTreeMap<NodeId, StorageNodeAt> {
+    let storage_node = |wire: v1::StorageNode| {
+        let at = StorageNodeAt {
             name: NodeName::new(&wire.name).ok(),
             zone: Zone::new(&wire.zone).ok(),
             endpoint: Endpoint::new(&wire.endpoint).ok(),
@@ -41,7 +41,7 @@ pub(super) fn holders(wire: Vec<v1::Holder>) -> BTreeMap<NodeId, HolderAt> {
         };
         (NodeId(wire.node), at)
     };
-    wire.into_iter().map(holder).collect()
+    wire.into_iter().map(storage_node).collect()
 }
 
 pub(super) fn item(wire: v1::Item) -> Result<ItemCopies, Error> {

@@ -253,7 +253,7 @@ fn is_peer(service: &ServiceName, wanted: &Wanted, records: &[Record]) -> Result
         Policy::Peers(_) => {
             "is of the kind peers: join it with `instance_at`, or add it with kind=primary"
         }
-        Policy::Copies(_) => "is of the kind copies: join it as a `Holder`",
+        Policy::Copies(_) => "is of the kind copies: join it as a `StorageNode`",
     };
     Err(NodeError::Invalid(format!("service {service} {why}")))
 }

@@ -6,8 +6,8 @@
 
 use super::{Ops, find_node, not_found};
 use crate::copies::{
-    Balanced, CopyOf, HolderSummary, ItemCopies, Items, ObstacleReport, RebalanceAction,
-    RebalanceStatus, RepairStatus, VerifyStatus,
+    Balanced, CopyOf, ItemCopies, Items, ObstacleReport, RebalanceAction, RebalanceStatus,
+    RepairStatus, StorageNodeSummary, VerifyStatus,
 };
 use crate::{Consistency, Copies, Error};
 use schemars::JsonSchema;
@@ -27,8 +27,8 @@ pub struct CopiesView {
     pub status: Severity,
     #[serde(flatten)]
     pub summary: Summary,
-    pub holders: Vec<HolderSummary>,
-    /// What holders say about themselves, by node: why one fails, or that it has data that the ledger lacks.
+    pub storage_nodes: Vec<StorageNodeSummary>,
+    /// What storage nodes say about themselves, by node: why one fails, or that it has data that the ledger lacks.
     pub notes: std::collections::BTreeMap<String, String>,
     pub repair: Option<RepairStatus>,
     pub rebalance: Option<RebalanceStatus>,
@@ -96,9 +96,9 @@ pub struct CopyView {
 #[non_exhaustive]
 pub struct LocationView {
     pub version: u64,
-    /// The holders of a fresh copy, the best first.
+    /// The storage nodes of a fresh copy, the best first.
     pub read: Vec<Endpoint>,
-    /// The holders that the next write should reach.
+    /// The storage nodes that the next write should reach.
     pub write: Vec<Endpoint>,
 }
 
@@ -165,7 +165,7 @@ impl Ops {
             .by_usable
             .get(&0)
             .is_some_and(|items| *items > 0);
-        let lost = now.holders.iter().any(|it| it.lost);
+        let lost = now.storage_nodes.iter().any(|it| it.lost);
         let differ = now.verify.as_ref().is_some_and(|it| it.differ > 0);
         let state = self
             .state(super::OF_SERVICES, std::slice::from_ref(&service))
@@ -188,7 +188,7 @@ impl Ops {
                 now.summary.under_replicated > 0 || lost || differ,
             ),
             summary: now.summary,
-            holders: now.holders,
+            storage_nodes: now.storage_nodes,
             repair: now.repair,
             rebalance: now.rebalance,
             verify: now.verify,
@@ -238,7 +238,7 @@ impl Ops {
         })
     }
 
-    /// The addresses of an item's holders. Those in the reader's `zone` come first.
+    /// The addresses of an item's storage nodes. Those in the reader's `zone` come first.
     pub async fn locate(
         &self,
         service: Option<ServiceName>,
@@ -300,7 +300,7 @@ fn severity(is_critical: bool, is_warning: bool) -> Severity {
 fn item(item: &ItemCopies, found: &Items) -> ItemView {
     let copy = |copy: &CopyOf| {
         let name = found
-            .holders
+            .storage_nodes
             .get(&copy.node)
             .and_then(|it| it.name.as_ref());
         CopyView {

@@ -161,7 +161,7 @@ pub struct ReceiptView {
     pub other_writes: Option<String>,
     /// How the old primary returned; null until it has returned.
     pub returned: Option<ReturnedView>,
-    /// The receipt as the cluster holders it.
+    /// The receipt as the cluster stores it.
     #[serde(skip)]
     pub record: Receipt,
 }

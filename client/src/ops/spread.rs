@@ -33,7 +33,7 @@ pub struct ItemsAtRisk {
     pub lacking: u64,
     /// Those without any.
     pub unreadable: u64,
-    /// Those with fewer holders than a write needs, until the repair.
+    /// Those with fewer storage nodes than a write needs, until the repair.
     pub unwritable: u64,
     /// How many fresh copies the policy wants.
     pub wanted: u32,
@@ -66,7 +66,7 @@ impl fmt::Display for SpreadView {
         };
         write!(
             f,
-            "{count} holders serve{names}, and a write needs {needed}; "
+            "{count} storage nodes serve{names}, and a write needs {needed}; "
         )?;
         if it.lacking == 0 {
             return write!(f, "all {} items have their copies", it.written);
@@ -78,7 +78,7 @@ impl fmt::Display for SpreadView {
             "of {written} items, {lacking} lack copies, {unreadable} cannot be read and {unwritable} cannot be written; "
         )?;
         match count < it.wanted as usize {
-            true => write!(f, "a full repair needs {} holders", it.wanted),
+            true => write!(f, "a full repair needs {} storage nodes", it.wanted),
             false => write!(
                 f,
                 "the repair begins within {}",

@@ -35,7 +35,7 @@ service! {
     obstacles(ObstaclesRequest) -> ObstaclesResponse,
     verify(VerifyRequest) -> VerifyResponse,
     rebalance(RebalanceRequest) -> RebalanceResponse,
-    empty_holder(EmptyHolderRequest) -> EmptyHolderResponse,
+    empty_storage_node(EmptyStorageNodeRequest) -> EmptyStorageNodeResponse,
     accept(AcceptCopiesRequest) -> ReportCopiesResponse,
     admit(AdmitRequest) -> AdmitResponse,
 }

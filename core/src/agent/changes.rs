@@ -154,7 +154,10 @@ fn essence(status: &InstanceStatus) -> InstanceStatus {
     if let PrimaryState::Idle(epoch) = &mut essence.primary_state {
         *epoch = Epoch(0);
     }
-    essence.holder = status.holder.as_ref().map(crate::HolderStatus::essence);
+    essence.storage_node = status
+        .storage_node
+        .as_ref()
+        .map(crate::StorageNodeStatus::essence);
     if let Some(surveyed) = &mut essence.surveyed {
         surveyed.pledged = Millis(0);
     }

@@ -110,7 +110,7 @@ impl Instance {
         if self.epoch < FIRST && directive.epoch == FIRST {
             let until = allowed
                 .sent
-                .map(|sent| lease::holder_until(sent, allowed.lease));
+                .map(|sent| lease::leaseholder_until(sent, allowed.lease));
             self.lease.adopted_until = until.unwrap_or(Moment(0));
         }
         if directive.epoch > self.epoch {
@@ -187,7 +187,7 @@ impl Instance {
             return;
         }
         if let Some(sent) = allowed.sent {
-            let until = lease::holder_until(sent, allowed.lease);
+            let until = lease::leaseholder_until(sent, allowed.lease);
             self.lease.until = self.lease.until.max(until);
         }
     }

@@ -5,8 +5,8 @@ mod running;
 
 use super::{Action, Observed, PersistentService};
 use crate::{
-    CopyOrder, DesiredRole, Directive, Endpoint, Epoch, Health, HolderStatus, Millis, Moment,
-    NodeId, Presence, PrimaryState, Roster,
+    CopyOrder, DesiredRole, Directive, Endpoint, Epoch, Health, Millis, Moment, NodeId, Presence,
+    PrimaryState, Roster, StorageNodeStatus,
 };
 use parts::{Answers, DriverObservation, Effects, Lease, Pledge, Work};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,9 +41,9 @@ pub(super) struct Instance {
     pub(super) effects: Effects,
     pub(super) answers: Answers,
     pub(super) work: Work,
-    /// The latest report of the instance as a holder of copies.
-    pub(super) holder: Option<HolderStatus>,
-    /// The latest orders for the holder of copies.
+    /// The latest report of the instance as a storage node of copies.
+    pub(super) storage_node: Option<StorageNodeStatus>,
+    /// The latest orders for the storage node of copies.
     pub(super) orders: Vec<CopyOrder>,
 }
 
@@ -71,7 +71,7 @@ impl Instance {
             effects: Effects::new(&kept),
             answers: Answers::default(),
             work: Work::default(),
-            holder: None,
+            storage_node: None,
             orders: Vec::new(),
         }
     }

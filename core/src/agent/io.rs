@@ -2,8 +2,8 @@
 
 use super::{Action, ActionError, ActionResult, Observation};
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, HolderStatus, Horizon, Lifecycle,
-    Member, Millis, Moment, NodeId, PledgeRequest, Roster, ServiceName,
+    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, Horizon, Lifecycle, Member, Millis,
+    Moment, NodeId, PledgeRequest, Roster, ServiceName, StorageNodeStatus,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -25,13 +25,13 @@ pub enum AgentInput {
         /// What the driver observed.
         seen: Observation,
     },
-    /// A holder of copies reports on itself and on its orders. The report must contain only the orders
-    /// that the holder has now.
+    /// A storage node of copies reports on itself and on its orders. The report must contain only the orders
+    /// that the storage node has now.
     Stored {
-        /// The service whose copies the holder stores.
+        /// The service whose copies the storage node stores.
         service: ServiceName,
-        /// The holder's report on itself and on its orders.
-        holder: HolderStatus,
+        /// The storage node's report on itself and on its orders.
+        storage_node: StorageNodeStatus,
     },
     /// A driver finished an action.
     Acted {
@@ -79,7 +79,7 @@ pub enum AgentOutput {
         /// What the driver must do.
         what: Action,
     },
-    /// Give a holder of copies its orders. They replace all earlier ones. Late orders are harmless,
+    /// Give a storage node of copies its orders. They replace all earlier ones. Late orders are harmless,
     /// because the log has decided each of them.
     Orders {
         /// The service whose copies the orders concern.
@@ -171,7 +171,7 @@ pub struct PersistentService {
     pub surveyed: Epoch,
     /// The primary that the latest directive named. Without it a restarted agent could not pledge to any
     /// primary.
-    #[serde(rename = "holder", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "storage_node", skip_serializing_if = "Option::is_none")]
     pub leaseholder: Option<Member>,
     /// The terms of the last promotion: how many replicas must have a write, and whether that is strict.
     /// None while unknown.

@@ -175,9 +175,12 @@ impl Agent {
         match input {
             AgentInput::Granted(grant) => self.granted(now, grant, done),
             AgentInput::Observed { service, seen } => self.observed(now, &service, seen),
-            AgentInput::Stored { service, holder } => {
+            AgentInput::Stored {
+                service,
+                storage_node,
+            } => {
                 if let Some(instance) = self.instances.get_mut(&service) {
-                    instance.holder = Some(holder);
+                    instance.storage_node = Some(storage_node);
                 }
             }
             AgentInput::Acted {

@@ -129,7 +129,7 @@ impl Instance {
             sees_primary: self.answers.sees_primary,
             surveyed,
             returned: self.answers.returned.clone(),
-            holder: self.holder.clone(),
+            storage_node: self.storage_node.clone(),
             roster: self
                 .roster
                 .as_ref()

@@ -43,7 +43,7 @@ impl Pledges {
         if self.rounds.len() >= ROUNDS_MAX {
             self.rounds.pop_front();
         }
-        let until = lease::holder_until(now, lasting);
+        let until = lease::leaseholder_until(now, lasting);
         if pledgers.is_empty() {
             self.until = self.until.max(until);
         }

@@ -3,8 +3,8 @@
 
 use super::{ApplyResult, at_most, known_service, present_node};
 use crate::copies::{
-    Accepted, CopiesCommand, CopiesRefusal, HolderRecord, ItemName, Ledger, Obstacles, OneCopy,
-    Placing, Rebalance, RebalanceStep, Removing,
+    Accepted, CopiesCommand, CopiesRefusal, ItemName, Ledger, Obstacles, OneCopy, Placing,
+    Rebalance, RebalanceStep, Removing, StorageNodeRecord,
 };
 use crate::{
     Detail, Instance, Key, Member, NodeId, NodeRecord, NodeRef, Record, Reject, RejectCode,
@@ -135,7 +135,7 @@ fn each<'a>(
     (answers, copies.iter().map(|copy| &copy.item).collect())
 }
 
-/// The node of a member, if the node is still in that incarnation and is a holder of copies.
+/// The node of a member, if the node is still in that incarnation and is a storage node of copies.
 fn member(
     change: &Change<'_>,
     name: &ServiceName,
@@ -161,17 +161,22 @@ fn instance(
 
 fn turn(change: &mut Change<'_>, name: &ServiceName, of: Member, lost: bool) -> ApplyResult {
     let node = member(change, name, of)?;
-    let holder = change.state.ledger(name).and_then(|it| it.holder(node.id));
-    let Some((was, directory)) = holder.map(|holder| (holder.is_lost(), holder.directory())) else {
+    let storage_node = change
+        .state
+        .ledger(name)
+        .and_then(|it| it.storage_node(node.id));
+    let Some((was, directory)) =
+        storage_node.map(|storage_node| (storage_node.is_lost(), storage_node.directory()))
+    else {
         return Ok(None);
     };
     if was != lost {
-        put_holder(change, name, node.id, lost, directory);
+        put_storage_node(change, name, node.id, lost, directory);
     }
     Ok(None)
 }
 
-fn put_holder(
+fn put_storage_node(
     change: &mut Change<'_>,
     name: &ServiceName,
     node: NodeId,
@@ -180,14 +185,14 @@ fn put_holder(
 ) {
     if lost || directory != 0 {
         let service = name.clone();
-        change.put(Record::Holder(Arc::new(HolderRecord {
+        change.put(Record::StorageNode(Arc::new(StorageNodeRecord {
             service,
             node,
             lost,
             directory,
         })));
     } else {
-        change.delete(&Key::Holder(name.clone(), node));
+        change.delete(&Key::StorageNode(name.clone(), node));
     }
 }
 
@@ -201,8 +206,8 @@ fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, directory: u64
         return Ok(None);
     };
     let known = ledger
-        .holder(node)
-        .map_or(0, crate::copies::HolderState::directory);
+        .storage_node(node)
+        .map_or(0, crate::copies::StorageNodeState::directory);
     if known == directory {
         return Ok(None);
     }
@@ -213,7 +218,7 @@ fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, directory: u64
     };
     drop(ledger.renew(node, directory));
     touch(change, name, stored);
-    change.touched.push(Key::Holder(name.clone(), node));
+    change.touched.push(Key::StorageNode(name.clone(), node));
     Ok(None)
 }
 
@@ -293,14 +298,18 @@ pub(super) fn check_removal(
     name: &ServiceName,
     node: &NodeRecord,
 ) -> Result<(), Reject> {
-    let Some(holder) = state.ledger(name).and_then(|ledger| ledger.holder(node.id)) else {
+    let Some(storage_node) = state
+        .ledger(name)
+        .and_then(|ledger| ledger.storage_node(node.id))
+    else {
         return Ok(());
     };
-    if holder.items() == 0 {
+    if storage_node.items() == 0 {
         return Ok(());
     }
     let subject = Subject::instance(name, &node.name);
-    let reject = Reject::new(RejectCode::HolderHasCopies, subject).values(0, holder.items());
+    let reject =
+        Reject::new(RejectCode::StorageNodeHasCopies, subject).values(0, storage_node.items());
     Err(reject)
 }
 

@@ -76,8 +76,8 @@ fn event(state: &State, command: &Command) -> Option<Event> {
             cause: Some(account.cause),
         },
         Command::Copies { service, what: CopiesCommand::Empty { node, accept_loss } } => {
-            let holder = instance(service, &NodeRef::Id(*node));
-            Event::Emptied { holder, accept_loss: *accept_loss }
+            let storage_node = instance(service, &NodeRef::Id(*node));
+            Event::Emptied { storage_node, accept_loss: *accept_loss }
         }
         Command::Copies { service, what: CopiesCommand::Accept(items) } => {
             Event::Accepted { service: service.clone(), items: items.len() as u64, first: Note::truncated(items.first()?.item.as_str()) }

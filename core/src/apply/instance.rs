@@ -4,7 +4,7 @@ use super::{ApplyResult, known_service, node, present_node, unchanged, within_li
 use crate::{
     Assignment, Command, Detail, Endpoint, Incarnation, Instance, Key, Member, NodeId, NodeRecord,
     NodeRef, Record, Reject, RejectCode, Report, Revision, ServiceKind, ServiceName, State,
-    Subject, change::Change, copies::HOLDERS_MAX, limits::INSTANCES_MAX,
+    Subject, change::Change, copies::STORAGE_NODES_MAX, limits::INSTANCES_MAX,
 };
 use std::sync::Arc;
 
@@ -68,8 +68,8 @@ fn add(
         INSTANCES_MAX,
     )?;
     if let Some(ledger) = change.state.ledger(name) {
-        let subject = Subject::Holders(name.clone());
-        within_limit(subject, ledger.holders().count(), HOLDERS_MAX)?;
+        let subject = Subject::StorageNodes(name.clone());
+        within_limit(subject, ledger.storage_nodes().count(), STORAGE_NODES_MAX)?;
     }
     let instance = Instance {
         service: name.clone(),
@@ -109,7 +109,7 @@ fn update(
 }
 
 /// Promise 11: an agent acts on the store at its endpoint. Two agents at one store would fence it, or make it follow
-/// itself. Two holders at one endpoint would count one copy twice. Peers and stateless instances may share one.
+/// itself. Two storage nodes at one endpoint would count one copy twice. Peers and stateless instances may share one.
 fn check_endpoint(
     state: &State,
     name: &ServiceName,
@@ -171,7 +171,7 @@ fn remove(
         }
     }
     super::copies::check_removal(change.state, name, &node)?;
-    change.delete(&Key::Holder(name.clone(), node.id));
+    change.delete(&Key::StorageNode(name.clone(), node.id));
     change.delete(&Key::Instance(name.clone(), node.id));
     Ok(None)
 }

@@ -36,8 +36,8 @@ pub(super) enum CopiesProposal {
     Plan,
     /// The results of nodes' orders, in the order of the batch.
     Results(Vec<(NodeId, OrderKey)>),
-    /// Holders that were lost, that are back, or whose data were replaced.
-    Holders(Vec<NodeId>),
+    /// Storage nodes that were lost, that are back, or whose data were replaced.
+    StorageNodes(Vec<NodeId>),
 }
 
 /// Identifies one order of a node.

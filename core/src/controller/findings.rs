@@ -16,7 +16,7 @@ use crate::{
 
 /// A verdict names this many instances with trouble, and counts the rest.
 const NAMED_MAX: usize = 10;
-/// A holder's disk is low when less than this part of it is free.
+/// A storage node's disk is low when less than this part of it is free.
 const LOW_PART: u64 = 20;
 
 /// What the leader hears of one service's instances.
@@ -56,7 +56,7 @@ impl<'a> Heard<'a> {
         let mut found = match self.service.policy {
             Policy::Primary(_) => Vec::from_iter(self.ctx.state.unacknowledged(&self.service.name)),
             Policy::Peers(policy) => Vec::from_iter(self.of_peers(policy)),
-            Policy::Copies(policy) => self.of_holders(policy),
+            Policy::Copies(policy) => self.of_storage_nodes(policy),
         };
         found.extend(self.of_instances().map(|it| it.of(self.subject(), Warning)));
         found
@@ -115,17 +115,21 @@ impl<'a> Heard<'a> {
         )
     }
 
-    fn of_holders(&self, policy: crate::CopiesPolicy) -> Vec<Finding> {
+    fn of_storage_nodes(&self, policy: crate::CopiesPolicy) -> Vec<Finding> {
         let (serving, need) = (self.serving(|_| true), policy.write_min);
         let have = serving.0;
         let lacking = (have < policy.copies).then(|| {
             let need = policy.copies;
-            Problem::TooFewHolders { have, need }.of(self.subject(), Warning)
+            Problem::TooFewStorageNodes { have, need }.of(self.subject(), Warning)
         });
-        let too_few = self.too_few(serving, need, Problem::TooFewHoldersToWrite { have, need });
+        let too_few = self.too_few(
+            serving,
+            need,
+            Problem::TooFewStorageNodesToWrite { have, need },
+        );
         let disks = self.heard().filter_map(|(node, status)| {
-            let holder = status.holder.as_ref()?;
-            let (free, total) = holder.free.zip(holder.total)?;
+            let storage_node = status.storage_node.as_ref()?;
+            let (free, total) = storage_node.free.zip(storage_node.total)?;
             let subject = Subject::Node(self.ctx.state.named(node));
             (free < total / LOW_PART).then(|| Problem::DiskLow { free, total }.of(subject, Warning))
         });
@@ -136,10 +140,10 @@ impl<'a> Heard<'a> {
     fn of_items(&self) -> Option<Finding> {
         let ledger = self.ctx.state.ledger(&self.service.name)?;
         let items = ledger.summary();
-        // The ledger still counts the copies of a holder that fails, or has only just fallen silent.
+        // The ledger still counts the copies of a storage node that fails, or has only just fallen silent.
         let counts = |node| {
             ledger
-                .holder(node)
+                .storage_node(node)
                 .is_some_and(|it| !it.is_lost() && it.fresh().0 > 0)
         };
         let is_down = |(node, status): &&(NodeId, Option<&InstanceStatus>)| {

@@ -246,7 +246,7 @@ impl Controller {
         )
     }
 
-    /// How many orders of a kind the holders of a service's copies have. 0 when this server does not lead.
+    /// How many orders of a kind the storage nodes of a service's copies have. 0 when this server does not lead.
     #[must_use]
     pub fn copy_orders(&self, service: &ServiceName, kind: crate::OrderKind) -> usize {
         let copies = self.leader.as_ref().and_then(|it| it.copies.get(service));

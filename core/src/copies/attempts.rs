@@ -99,7 +99,7 @@ impl Attempts {
 
 /// The progress of the search for lost data. One round tries every item that has no fresh copy.
 ///
-/// Without a pause, holders would read the data of a lost item again at every plan. The pause after a round
+/// Without a pause, storage nodes would read the data of a lost item again at every plan. The pause after a round
 /// doubles, until the number of such items changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Search {

@@ -32,11 +32,12 @@ fn items(ledger: &Ledger, found: &mut Found) {
         let Some(row) = ledger.slab.get(slot) else {
             continue;
         };
-        let holders: BTreeSet<u16> = row.cells().iter().map(|cell| cell.holder()).collect();
-        let known = holders
+        let storage_nodes: BTreeSet<u16> =
+            row.cells().iter().map(|cell| cell.storage_node()).collect();
+        let known = storage_nodes
             .iter()
-            .all(|number| ledger.holders.get(*number).is_some());
-        found.check(1, known && holders.len() == row.cells().len(), || {
+            .all(|number| ledger.storage_nodes.get(*number).is_some());
+        found.check(1, known && storage_nodes.len() == row.cells().len(), || {
             format!("copies of {slot}: {:?}", row.cells())
         });
         let bounded = row.cells().len() <= COPIES_MAX && (1..=16).contains(&row.wanted);
@@ -70,7 +71,7 @@ fn counts(ledger: &Ledger, found: &mut Found) {
         };
         counts.add(slot, row.size, ledger.tally(row));
         for cell in row.cells() {
-            let (items, fresh, bytes) = stored.entry(cell.holder()).or_default();
+            let (items, fresh, bytes) = stored.entry(cell.storage_node()).or_default();
             items.insert(slot);
             if cell.is_fresh() {
                 *fresh = fresh.saturating_add(1);
@@ -96,16 +97,16 @@ fn counts(ledger: &Ledger, found: &mut Found) {
     found.check(4, same(&counts, &ledger.counts), || {
         format!("counted {:?}, a full scan gives {counts:?}", ledger.counts)
     });
-    for (number, holder) in ledger.holders.iter() {
+    for (number, storage_node) in ledger.storage_nodes.iter() {
         let (items, fresh, bytes) = stored.remove(&number).unwrap_or_default();
-        let agrees = holder.items.iter().eq(items.iter().copied())
-            && holder.items.len() == u64::try_from(items.len()).unwrap_or(u64::MAX)
-            && (holder.fresh, holder.fresh_bytes) == (fresh, bytes);
+        let agrees = storage_node.items.iter().eq(items.iter().copied())
+            && storage_node.items.len() == u64::try_from(items.len()).unwrap_or(u64::MAX)
+            && (storage_node.fresh, storage_node.fresh_bytes) == (fresh, bytes);
         found.check(4, agrees, || {
             format!(
                 "node {}: {:?}, a full scan gives {items:?}, {fresh}, {bytes}",
-                holder.node,
-                holder.fresh()
+                storage_node.node,
+                storage_node.fresh()
             )
         });
     }
@@ -163,7 +164,7 @@ mod tests {
                 version: 1,
                 checksum: Checksum::new(&[1]).ok(),
                 size: 10,
-                holders: on,
+                storage_nodes: on,
                 directories: Vec::new(),
             };
             assert!(ledger.report(&[reported]).unwrap()[0].is_ok());
@@ -192,7 +193,7 @@ mod tests {
             (4, |ledger| ledger.counts.spare.insert(1)),
             (4, |ledger| ledger.slab.get_mut(2).unwrap().size = 11),
             (4, |ledger| {
-                ledger.holders.get_mut(0).unwrap().items.insert(77)
+                ledger.storage_nodes.get_mut(0).unwrap().items.insert(77)
             }),
             (5, |ledger| ledger.slab.get_mut(0).unwrap().version = 0),
             (5, |ledger| {
@@ -215,7 +216,7 @@ mod tests {
         older.change(0, |row| row.version = 0);
         assert!(numbers(&check_step(&before, &older, true)).contains(&6));
         let mut fewer = before.clone();
-        let node = fewer.holders().next().unwrap().node();
+        let node = fewer.storage_nodes().next().unwrap().node();
         fewer.remove_node(node, TooFew::AcceptLoss).unwrap();
         assert_eq!(
             numbers(&check_step(&before, &fewer, false)),

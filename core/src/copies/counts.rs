@@ -1,8 +1,8 @@
 //! Counts the endangered items. The counters follow each change, so no query needs a full scan.
 
-use super::holders::{HolderState, Holders};
 use super::row::Row;
 use super::slots::SlotSet;
+use super::storage_nodes::{StorageNodeState, StorageNodes};
 use std::{cmp::Reverse, collections::BTreeMap};
 
 /// How endangered an item is. Items with the fewest fresh copies to read from come first, then those that
@@ -28,7 +28,7 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub(super) fn of(row: &Row, holders: &Holders) -> Self {
+    pub(super) fn of(row: &Row, storage_nodes: &StorageNodes) -> Self {
         let mut tally = Self {
             written: row.is_written(),
             removed: row.is_removed(),
@@ -38,20 +38,20 @@ impl Tally {
         let mut leaving = false;
         let mut dropping = false;
         for cell in row.cells() {
-            let Some(holder) = holders.get(cell.holder()) else {
+            let Some(storage_node) = storage_nodes.get(cell.storage_node()) else {
                 continue;
             };
             if cell.is_dropping() {
-                dropping |= !holder.lost;
+                dropping |= !storage_node.lost;
                 continue;
             }
-            let counted = cell.is_fresh() && holder.counts();
+            let counted = cell.is_fresh() && storage_node.counts();
             tally.usable = tally
                 .usable
-                .saturating_add((cell.is_fresh() && !holder.lost).into());
+                .saturating_add((cell.is_fresh() && !storage_node.lost).into());
             tally.counted = tally.counted.saturating_add(counted.into());
-            idle |= !counted && !holder.lost;
-            leaving |= holder.draining && !holder.lost;
+            idle |= !counted && !storage_node.lost;
+            leaving |= storage_node.draining && !storage_node.lost;
         }
         if tally.written {
             tally.missing = row.wanted.saturating_sub(tally.counted);
@@ -147,7 +147,7 @@ fn lacking(size: u64, tally: Tally) -> u64 {
     size.saturating_mul(tally.missing.into())
 }
 
-impl HolderState {
+impl StorageNodeState {
     pub(super) fn count_fresh(&mut self, size: u64, more: bool) {
         (self.fresh, self.fresh_bytes) = if more {
             (

@@ -2,10 +2,10 @@
 //! search.
 
 use super::counts::{Counts, Danger, Tally};
-use super::holders::{HolderState, Holders};
 use super::item::COPIES_MAX;
 use super::names::Names;
 use super::row::{Cell, Row, Slab};
+use super::storage_nodes::{StorageNodeState, StorageNodes};
 use super::{CopiesRefusal, CopyState, Counted, ItemId, ItemName, Obstacles};
 use crate::{CopiesPolicy, NodeId, Zone};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ pub struct Ledger {
     pub(super) policy: CopiesPolicy,
     pub(super) slab: Slab,
     pub(super) names: Names,
-    pub(super) holders: Holders,
+    pub(super) storage_nodes: StorageNodes,
     pub(super) counts: Counts,
     /// The version of a new item. A late request about a removed item must not fit a new one of the same name.
     pub floor: u64,
@@ -65,8 +65,10 @@ impl PreviousCopies {
         self.cells.split_at(self.count).0
     }
 
-    fn has(&self, holder: u16) -> bool {
-        self.cells().iter().any(|cell| cell.holder() == holder)
+    fn has(&self, storage_node: u16) -> bool {
+        self.cells()
+            .iter()
+            .any(|cell| cell.storage_node() == storage_node)
     }
 }
 
@@ -112,17 +114,17 @@ impl Ledger {
         }
     }
 
-    /// Adds a node as a holder of copies.
+    /// Adds a node as a storage node of copies.
     ///
     /// # Errors
-    /// [`CopiesRefusal::NodeKnown`]; [`CopiesRefusal::TooMany`] if the service has 16,384 holders.
+    /// [`CopiesRefusal::NodeKnown`]; [`CopiesRefusal::TooMany`] if the service has 16,384 storage nodes.
     pub fn add_node(
         &mut self,
         node: NodeId,
         zone: Option<Zone>,
         weight: u32,
     ) -> Result<(), CopiesRefusal> {
-        self.holders.add(node, zone, weight)
+        self.storage_nodes.add(node, zone, weight)
     }
 
     /// Sets a node's zone and weight. This alone moves no copy.
@@ -135,22 +137,25 @@ impl Ledger {
         zone: Option<Zone>,
         weight: u32,
     ) -> Result<(), CopiesRefusal> {
-        let number = self.holders.number(node)?;
-        if let Some(holder) = self.holders.get_mut(number) {
-            (holder.zone, holder.weight) = (zone, weight);
+        let number = self.storage_nodes.number(node)?;
+        if let Some(storage_node) = self.storage_nodes.get_mut(number) {
+            (storage_node.zone, storage_node.weight) = (zone, weight);
         }
         Ok(())
     }
 
     /// The nodes that hold copies or may hold some, by id.
-    pub fn holders(&self) -> impl Iterator<Item = &HolderState> {
-        self.holders.iter().map(|(_, holder)| holder)
+    pub fn storage_nodes(&self) -> impl Iterator<Item = &StorageNodeState> {
+        self.storage_nodes
+            .iter()
+            .map(|(_, storage_node)| storage_node)
     }
 
-    /// The given node as a holder of copies.
+    /// The given node as a storage node of copies.
     #[must_use]
-    pub fn holder(&self, node: NodeId) -> Option<&HolderState> {
-        self.holders.get(self.holders.number(node).ok()?)
+    pub fn storage_node(&self, node: NodeId) -> Option<&StorageNodeState> {
+        self.storage_nodes
+            .get(self.storage_nodes.number(node).ok()?)
     }
 
     /// The totals of the service. The cost does not grow with the items.
@@ -209,14 +214,18 @@ impl Ledger {
 
     /// The first item with a copy on the node, from the slot `least` on.
     pub(crate) fn next_on(&self, node: NodeId, least: u32) -> Option<ItemId> {
-        self.holder(node)?.items.iter_from(least).next().map(ItemId)
+        self.storage_node(node)?
+            .items
+            .iter_from(least)
+            .next()
+            .map(ItemId)
     }
 
     pub(super) fn insert(&mut self, row: Row) -> ItemId {
         let slot = self.slab.insert(row);
         self.names.insert(&self.slab, slot);
         if let Some(row) = self.slab.get(slot) {
-            let tally = Tally::of(row, &self.holders);
+            let tally = Tally::of(row, &self.storage_nodes);
             self.counts.add(slot, row.size, tally);
             let stored = PreviousCopies::of(row);
             self.count_copies(slot, None, Some(&stored));
@@ -226,7 +235,7 @@ impl Ledger {
 
     pub(super) fn delete(&mut self, slot: u32) {
         if let Some(row) = self.slab.get(slot) {
-            let tally = Tally::of(row, &self.holders);
+            let tally = Tally::of(row, &self.storage_nodes);
             self.counts.subtract(slot, row.size, tally);
             let stored = PreviousCopies::of(row);
             self.count_copies(slot, Some(&stored), None);
@@ -240,9 +249,9 @@ impl Ledger {
         let Some(row) = self.slab.get_mut(slot) else {
             return;
         };
-        let (before, old) = (PreviousCopies::of(row), Tally::of(row, &self.holders));
+        let (before, old) = (PreviousCopies::of(row), Tally::of(row, &self.storage_nodes));
         change(row);
-        let (after, new) = (PreviousCopies::of(row), Tally::of(row, &self.holders));
+        let (after, new) = (PreviousCopies::of(row), Tally::of(row, &self.storage_nodes));
         if (old, before.size) != (new, after.size) {
             self.counts.subtract(slot, before.size, old);
             self.counts.add(slot, after.size, new);
@@ -259,17 +268,17 @@ impl Ledger {
         for (stored, other, more) in [(before, after, false), (after, before, true)] {
             let Some(stored) = stored else { continue };
             for cell in stored.cells() {
-                let Some(holder) = self.holders.get_mut(cell.holder()) else {
+                let Some(storage_node) = self.storage_nodes.get_mut(cell.storage_node()) else {
                     continue;
                 };
                 if cell.is_fresh() {
-                    holder.count_fresh(stored.size, more);
+                    storage_node.count_fresh(stored.size, more);
                 }
-                let stays = other.is_some_and(|other| other.has(cell.holder()));
+                let stays = other.is_some_and(|other| other.has(cell.storage_node()));
                 match (stays, more) {
                     (true, _) => {}
-                    (false, true) => holder.items.insert(slot),
-                    (false, false) => holder.items.remove(slot),
+                    (false, true) => storage_node.items.insert(slot),
+                    (false, false) => storage_node.items.remove(slot),
                 }
             }
         }
@@ -293,7 +302,7 @@ impl Ledger {
     }
 
     pub(super) fn tally(&self, row: &Row) -> Tally {
-        Tally::of(row, &self.holders)
+        Tally::of(row, &self.storage_nodes)
     }
 
     /// Marks a node as lost. Its copies no longer count and are not read, but the ledger keeps them.
@@ -301,7 +310,7 @@ impl Ledger {
     /// # Errors
     /// [`CopiesRefusal::NoSuchNode`].
     pub fn lose(&mut self, node: NodeId) -> Result<(), CopiesRefusal> {
-        self.turn(node, |holder| holder.lost = true)
+        self.turn(node, |storage_node| storage_node.lost = true)
     }
 
     /// Marks a lost node as back. Its copies count again, except those that missed a write.
@@ -309,7 +318,7 @@ impl Ledger {
     /// # Errors
     /// [`CopiesRefusal::NoSuchNode`].
     pub fn regain(&mut self, node: NodeId) -> Result<(), CopiesRefusal> {
-        self.turn(node, |holder| holder.lost = false)
+        self.turn(node, |storage_node| storage_node.lost = false)
     }
 
     /// Marks a node as draining. Its copies no longer count but are still read. So each replacement
@@ -322,7 +331,7 @@ impl Ledger {
         if let TooFew::Refuse { name } = too_few {
             self.refuse(node, self.drain_obstacles(node, name)?)?;
         }
-        self.turn(node, |holder| holder.draining = true)
+        self.turn(node, |storage_node| storage_node.draining = true)
     }
 
     /// Ends the drain of a node.
@@ -330,7 +339,7 @@ impl Ledger {
     /// # Errors
     /// [`CopiesRefusal::NoSuchNode`].
     pub fn stop_drain(&mut self, node: NodeId) -> Result<(), CopiesRefusal> {
-        self.turn(node, |holder| holder.draining = false)
+        self.turn(node, |storage_node| storage_node.draining = false)
     }
 
     /// Restores the id of a node's data from its record. This changes no copy.
@@ -339,9 +348,9 @@ impl Ledger {
         node: NodeId,
         directory: u64,
     ) -> Result<(), CopiesRefusal> {
-        let number = self.holders.number(node)?;
-        if let Some(holder) = self.holders.get_mut(number) {
-            holder.directory = directory;
+        let number = self.storage_nodes.number(node)?;
+        if let Some(storage_node) = self.storage_nodes.get_mut(number) {
+            storage_node.directory = directory;
         }
         Ok(())
     }
@@ -352,10 +361,13 @@ impl Ledger {
     /// # Errors
     /// [`CopiesRefusal::NoSuchNode`].
     pub fn renew(&mut self, node: NodeId, directory: u64) -> Result<(), CopiesRefusal> {
-        let number = self.holders.number(node)?;
-        let known = self.holders.get(number).map_or(0, HolderState::directory);
-        if let Some(holder) = self.holders.get_mut(number) {
-            holder.directory = directory;
+        let number = self.storage_nodes.number(node)?;
+        let known = self
+            .storage_nodes
+            .get(number)
+            .map_or(0, StorageNodeState::directory);
+        if let Some(storage_node) = self.storage_nodes.get_mut(number) {
+            storage_node.directory = directory;
         }
         if known == 0 || known == directory {
             return Ok(());
@@ -375,7 +387,7 @@ impl Ledger {
     /// Names of the items with a copy on the node in any state, including removed items.
     #[must_use]
     pub fn items_on(&self, node: NodeId) -> Vec<ItemName> {
-        let Ok(number) = self.holders.number(node) else {
+        let Ok(number) = self.storage_nodes.number(node) else {
             return Vec::new();
         };
         let rows = self.slots_of(number).into_iter();
@@ -386,8 +398,8 @@ impl Ledger {
     /// Whether the ledger has no copy on the node. Then its removal loses nothing.
     #[must_use]
     pub fn is_evacuated(&self, node: NodeId) -> bool {
-        self.holder(node)
-            .is_none_or(|holder| holder.items.len() == 0)
+        self.storage_node(node)
+            .is_none_or(|storage_node| storage_node.items.len() == 0)
     }
 
     /// Removes a node for good, with its copies.
@@ -400,13 +412,13 @@ impl Ledger {
             self.refuse(node, self.removal_obstacles(node, name)?)?;
         }
         self.empty(node)?;
-        self.holders.remove(node);
+        self.storage_nodes.remove(node);
         Ok(())
     }
 
     /// Forgets all copies on a node. The caller has checked that none is needed, or accepted the loss.
     pub(crate) fn empty(&mut self, node: NodeId) -> Result<(), CopiesRefusal> {
-        let number = self.holders.number(node)?;
+        let number = self.storage_nodes.number(node)?;
         for slot in self.slots_of(number) {
             self.change(slot, |row| row.remove(number));
             self.forget_if_gone(slot);
@@ -420,16 +432,20 @@ impl Ledger {
     /// # Errors
     /// [`CopiesRefusal::NoSuchNode`].
     pub fn drain_obstacles(&self, node: NodeId, name: usize) -> Result<Obstacles, CopiesRefusal> {
-        let takers: Vec<&HolderState> = self
-            .holders()
-            .filter(|holder| holder.takes_copies())
+        let takers: Vec<&StorageNodeState> = self
+            .storage_nodes()
+            .filter(|storage_node| storage_node.takes_copies())
             .collect();
-        let zones = |left: &[&HolderState]| {
-            let zones: BTreeSet<_> = left.iter().map(|holder| holder.zone()).collect();
+        let zones = |left: &[&StorageNodeState]| {
+            let zones: BTreeSet<_> = left
+                .iter()
+                .map(|storage_node| storage_node.zone())
+                .collect();
             zones.len()
         };
         let before = zones(&takers);
-        let left: Vec<&HolderState> = takers.into_iter().filter(|it| it.node != node).collect();
+        let left: Vec<&StorageNodeState> =
+            takers.into_iter().filter(|it| it.node != node).collect();
         let (nodes, after) = (left.len(), zones(&left));
         let spread = self.policy.spread_zones;
         self.obstacles(node, name, |row, number| {
@@ -454,7 +470,7 @@ impl Ledger {
         name: usize,
         stands_in_the_way: impl Fn(&Row, u16) -> bool,
     ) -> Result<Obstacles, CopiesRefusal> {
-        let number = self.holders.number(node)?;
+        let number = self.storage_nodes.number(node)?;
         let mut count = 0_u64;
         let mut first: BTreeSet<&[u8]> = BTreeSet::new();
         let rows = self.slots_of(number).into_iter();
@@ -484,29 +500,33 @@ impl Ledger {
     }
 
     fn slots_of(&self, number: u16) -> Vec<u32> {
-        let holder = self.holders.get(number);
-        holder.map_or_else(Vec::new, |holder| holder.items.iter().collect())
+        let storage_node = self.storage_nodes.get(number);
+        storage_node.map_or_else(Vec::new, |storage_node| storage_node.items.iter().collect())
     }
 
     /// Changes the status of a node, and the counters of every item with a copy there. This writes no
     /// item. It reads each item once, in memory order.
-    fn turn(&mut self, node: NodeId, turn: impl Fn(&mut HolderState)) -> Result<(), CopiesRefusal> {
-        let number = self.holders.number(node)?;
+    fn turn(
+        &mut self,
+        node: NodeId,
+        turn: impl Fn(&mut StorageNodeState),
+    ) -> Result<(), CopiesRefusal> {
+        let number = self.storage_nodes.number(node)?;
         let slots = self.slots_of(number);
-        let Some(holder) = self.holders.get_mut(number) else {
+        let Some(storage_node) = self.storage_nodes.get_mut(number) else {
             return Ok(());
         };
-        let was = (holder.lost, holder.draining);
-        turn(holder);
-        let is = (holder.lost, holder.draining);
+        let was = (storage_node.lost, storage_node.draining);
+        turn(storage_node);
+        let is = (storage_node.lost, storage_node.draining);
         for slot in slots {
             let Some(row) = self.slab.get(slot) else {
                 continue;
             };
-            self.holders.stand(number, was);
-            let old = Tally::of(row, &self.holders);
-            self.holders.stand(number, is);
-            let new = Tally::of(row, &self.holders);
+            self.storage_nodes.stand(number, was);
+            let old = Tally::of(row, &self.storage_nodes);
+            self.storage_nodes.stand(number, is);
+            let new = Tally::of(row, &self.storage_nodes);
             if old != new {
                 self.counts.subtract(slot, row.size, old);
                 self.counts.add(slot, row.size, new);

@@ -28,7 +28,6 @@ mod attempts;
 mod check;
 mod command;
 mod counts;
-mod holders;
 mod item;
 mod ledger;
 mod names;
@@ -41,6 +40,7 @@ pub mod repair;
 mod row;
 mod salvage;
 mod slots;
+mod storage_nodes;
 mod tidy;
 mod told;
 mod writes;
@@ -49,14 +49,14 @@ pub use attempts::Attempts;
 pub use check::{check, check_step};
 pub use command::{CopiesCommand, OneCopy, Placing, RebalanceStep, Removing};
 pub use counts::Danger;
-pub use holders::HolderState;
 pub use item::{
     CHECKSUM_BYTES_MAX, COPIES_MAX, Checksum, CopyState, ITEM_NAME_BYTES_MAX,
     ITEMS_PER_REQUEST_MAX, ItemId, ItemName, Stage, WANTED_MAX,
 };
 pub use ledger::{Ledger, Summary, TooFew};
-pub use records::{Floor, HolderRecord, ItemRecord, Rebalance};
+pub use records::{Floor, ItemRecord, Rebalance, StorageNodeRecord};
 pub use refusal::{CopiesRefusal, Counted, NameFault, Obstacles};
-pub(crate) use row::HOLDERS_MAX;
+pub(crate) use row::STORAGE_NODES_MAX;
+pub use storage_nodes::StorageNodeState;
 pub use told::{Item, Located, Reader};
 pub use writes::{Accepted, Checked, Reported};

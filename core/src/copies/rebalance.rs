@@ -52,7 +52,7 @@ pub fn rebalance(
             continue;
         }
         let has = |node: NodeId| {
-            let number = ledger.holders.number(node).ok();
+            let number = ledger.storage_nodes.number(node).ok();
             number.is_some_and(|number| row.cell(number).is_some())
         };
         let may = |node| has(node) || Planner::has_room(views, node, row.size);
@@ -62,9 +62,9 @@ pub fn rebalance(
             continue;
         }
         let fresh = row.cells().iter().filter(|cell| cell.is_fresh());
-        let on = fresh.filter_map(|cell| ledger.holders.get(cell.holder()));
+        let on = fresh.filter_map(|cell| ledger.storage_nodes.get(cell.storage_node()));
         let leave = on
-            .map(super::HolderState::node)
+            .map(super::StorageNodeState::node)
             .filter(|to| !ideal.contains(to));
         let item = ItemId(slot);
         moves.leave.extend(leave.map(|to| Assign { item, to }));

@@ -1,4 +1,4 @@
-//! The stored records of a service's copies. Each item has a record. A holder has one only for facts that its node's
+//! The stored records of a service's copies. Each item has a record. A storage node has one only for facts that its node's
 //! record lacks.
 
 use super::Item;
@@ -15,10 +15,10 @@ pub struct ItemRecord {
     #[n(1)] pub item: Item,
 }
 
-/// What the state knows about a node as a holder of copies, in addition to the node's own record.
+/// What the state knows about a node as a storage node of copies, in addition to the node's own record.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
-pub struct HolderRecord {
+pub struct StorageNodeRecord {
     /// The service whose copies the node holds.
     #[n(0)] pub service: ServiceName,
     /// The node that holds the copies.

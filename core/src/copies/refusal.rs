@@ -24,7 +24,7 @@ pub enum CopiesRefusal {
     BadName(NameFault),
     /// The item does not exist: place it first.
     NoSuchItem(ItemName),
-    /// The node is not a holder of copies for this service.
+    /// The node is not a storage node of copies for this service.
     NoSuchNode(NodeId),
     /// The node is known already.
     NodeKnown(NodeId),
@@ -34,7 +34,7 @@ pub enum CopiesRefusal {
     NotACopy {
         /// The item that the request named.
         item: ItemName,
-        /// The node that the request named as a holder of the item.
+        /// The node that the request named as a storage node of the item.
         node: NodeId,
     },
     /// The node has a copy of the item already.
@@ -148,6 +148,6 @@ pub enum Counted {
     Copies,
     /// Nodes on which one item is placed.
     Nodes,
-    /// Holders of one service.
-    Holders,
+    /// Storage nodes of one service.
+    StorageNodes,
 }

@@ -120,7 +120,10 @@ impl<'a> Planner<'a> {
             sending: BTreeMap::new(),
             receiving: BTreeMap::new(),
             left: limits.cluster,
-            open: ledger.holders().filter(|holder| holder.counts()).count(),
+            open: ledger
+                .storage_nodes()
+                .filter(|storage_node| storage_node.counts())
+                .count(),
             plan: RepairPlan::default(),
         };
         for ((_, to), attempt) in &attempts.0 {
@@ -197,17 +200,19 @@ impl<'a> Planner<'a> {
         let (mut kept, mut unfinished) = (Vec::new(), Vec::new());
         let (mut barred, mut given_up) = (Vec::new(), Vec::new());
         for cell in row.cells() {
-            let Some(holder) = ledger.holders.get(cell.holder()) else {
+            let Some(storage_node) = ledger.storage_nodes.get(cell.storage_node()) else {
                 continue;
             };
             if cell.is_dropping() {
-                barred.push(holder.node);
+                barred.push(storage_node.node);
                 continue;
             }
-            match (holder.counts(), cell.is_fresh()) {
-                (true, true) => kept.push(holder.node),
-                (true, false) => unfinished.push((cell.state() == CopyState::Syncing, holder.node)),
-                (false, _) => barred.push(holder.node),
+            match (storage_node.counts(), cell.is_fresh()) {
+                (true, true) => kept.push(storage_node.node),
+                (true, false) => {
+                    unfinished.push((cell.state() == CopyState::Syncing, storage_node.node))
+                }
+                (false, _) => barred.push(storage_node.node),
             }
         }
         unfinished.sort_unstable();
@@ -235,9 +240,10 @@ impl<'a> Planner<'a> {
     /// The number of copies on lost nodes that may still return within the grace. A stale one then only has to catch up.
     fn returning(&self, row: &Row) -> usize {
         let waited_for = |cell: &&Cell| {
-            let holder = self.ledger.holders.get(cell.holder());
-            let lost = holder.filter(|holder| holder.lost && !holder.draining);
-            let view = lost.and_then(|holder| self.views.get(&holder.node));
+            let storage_node = self.ledger.storage_nodes.get(cell.storage_node());
+            let lost =
+                storage_node.filter(|storage_node| storage_node.lost && !storage_node.draining);
+            let view = lost.and_then(|storage_node| self.views.get(&storage_node.node));
             let lost_at = view.and_then(|view| view.lost_at);
             !cell.is_dropping() && lost_at.is_some_and(|at| self.now < at.after(self.limits.grace))
         };
@@ -312,10 +318,11 @@ impl<'a> Planner<'a> {
     /// just failed is taken only if it is the only one. Otherwise a bad source that is always idle would always win.
     fn source(&self, row: &Row, failed: Option<NodeId>) -> Option<NodeId> {
         let fresh = row.cells().iter().filter(|cell| cell.is_fresh());
-        let holders = fresh.filter_map(|cell| self.ledger.holders.get(cell.holder()));
-        let nodes = holders
-            .filter(|holder| !holder.lost)
-            .map(|holder| holder.node);
+        let storage_nodes =
+            fresh.filter_map(|cell| self.ledger.storage_nodes.get(cell.storage_node()));
+        let nodes = storage_nodes
+            .filter(|storage_node| !storage_node.lost)
+            .map(|storage_node| storage_node.node);
         let has_others = nodes.clone().any(|it| Some(it) != failed);
         let nodes = nodes.filter(|it| !has_others || Some(*it) != failed);
         let load = |node| {

@@ -8,18 +8,18 @@ const INLINE: usize = 6;
 /// Items in one block of the slab.
 const BLOCK: usize = 1_024;
 /// Most stores of one service: a copy has 14 bits for the store's number, beside 2 bits for its state.
-pub(crate) const HOLDERS_MAX: usize = 1 << 14;
+pub(crate) const STORAGE_NODES_MAX: usize = 1 << 14;
 
 /// A copy: the store's number and a state, in two bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Cell(u16);
 
 impl Cell {
-    pub(super) fn new(holder: u16, state: CopyState) -> Self {
-        Self((holder << 2) | code(state))
+    pub(super) fn new(storage_node: u16, state: CopyState) -> Self {
+        Self((storage_node << 2) | code(state))
     }
 
-    pub(super) fn holder(self) -> u16 {
+    pub(super) fn storage_node(self) -> u16 {
         self.0 >> 2
     }
 
@@ -127,17 +127,20 @@ impl Row {
         }
     }
 
-    pub(super) fn cell(&self, holder: u16) -> Option<Cell> {
+    pub(super) fn cell(&self, storage_node: u16) -> Option<Cell> {
         self.cells()
             .iter()
             .copied()
-            .find(|cell| cell.holder() == holder)
+            .find(|cell| cell.storage_node() == storage_node)
     }
 
     /// Adds or changes the copy of a store. The caller has checked that there is room.
-    pub(super) fn set(&mut self, holder: u16, state: CopyState) {
-        let at = self.cells().iter().position(|cell| cell.holder() == holder);
-        let new = Cell::new(holder, state);
+    pub(super) fn set(&mut self, storage_node: u16, state: CopyState) {
+        let at = self
+            .cells()
+            .iter()
+            .position(|cell| cell.storage_node() == storage_node);
+        let new = Cell::new(storage_node, state);
         match (&mut self.cells, at) {
             (Cells::Few(_, cells), Some(at)) => cells[at] = new,
             (Cells::Many(_, cells), Some(at)) => cells[at] = new,
@@ -155,9 +158,9 @@ impl Row {
         self.replace(&all);
     }
 
-    pub(super) fn remove(&mut self, holder: u16) {
+    pub(super) fn remove(&mut self, storage_node: u16) {
         let mut all = self.cells().to_vec();
-        all.retain(|cell| cell.holder() != holder);
+        all.retain(|cell| cell.storage_node() != storage_node);
         self.replace(&all);
     }
 

@@ -1,6 +1,6 @@
 //! Looks for the data of items that have no fresh copy to repair from.
 //!
-//! After a disk is replaced, the ledger gives up every copy of that holder. But a writer may have reached the new
+//! After a disk is replaced, the ledger gives up every copy of that storage node. But a writer may have reached the new
 //! disk before the leader heard of it. And a copy becomes stale if its data are away during one verification. Without
 //! this search, an item that has only such copies would stay unreadable.
 
@@ -32,7 +32,7 @@ impl Planner<'_> {
 
     fn salvage(&mut self, item: ItemId) {
         let ledger = self.ledger;
-        // A holder may have other data under this version, from a write that was never reported. Only a checksum
+        // A storage node may have other data under this version, from a write that was never reported. Only a checksum
         // tells them apart.
         let row = ledger.slab.get(item.0);
         let Some(row) = row.filter(|row| row.checksum().is_some()) else {
@@ -41,12 +41,13 @@ impl Planner<'_> {
         let cells = row.cells().iter();
         let unknown =
             cells.filter(|cell| matches!(cell.state(), CopyState::Syncing | CopyState::Stale));
-        let holders = unknown.filter_map(|cell| ledger.holders.get(cell.holder()));
-        for holder in holders.filter(|holder| !holder.lost) {
+        let storage_nodes =
+            unknown.filter_map(|cell| ledger.storage_nodes.get(cell.storage_node()));
+        for storage_node in storage_nodes.filter(|storage_node| !storage_node.lost) {
             self.plan.salvage.push(Transfer {
                 item,
-                from: holder.node,
-                to: holder.node,
+                from: storage_node.node,
+                to: storage_node.node,
                 version: row.version,
                 checksum: row.checksum(),
                 bytes: 0,

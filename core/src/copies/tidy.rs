@@ -17,14 +17,14 @@ impl Planner<'_> {
         let lacks = ledger.tally(row).missing > 0;
         let (mut counted, mut unfinished) = (Vec::new(), Vec::new());
         for cell in row.cells() {
-            let Some(holder) = ledger
-                .holders
-                .get(cell.holder())
-                .filter(|holder| !holder.lost)
+            let Some(storage_node) = ledger
+                .storage_nodes
+                .get(cell.storage_node())
+                .filter(|storage_node| !storage_node.lost)
             else {
                 continue;
             };
-            let to = holder.node;
+            let to = storage_node.node;
             if cell.is_dropping() {
                 self.plan.delete.push(Assign { item, to });
                 continue;
@@ -32,7 +32,7 @@ impl Planner<'_> {
             if lacks {
                 continue;
             }
-            match (holder.draining, cell.is_fresh()) {
+            match (storage_node.draining, cell.is_fresh()) {
                 (true, _) => self.plan.drop.push(Assign { item, to }),
                 (false, true) => counted.push(to),
                 (false, false) => unfinished.push(to),

@@ -5,7 +5,7 @@ use super::ledger::{check_copies, name_of};
 use super::row::{Cell, Row};
 use super::writes::check_request;
 use super::{
-    Checksum, CopiesRefusal, CopyState, Counted, HolderState, ItemId, ItemName, Ledger, Stage,
+    Checksum, CopiesRefusal, CopyState, Counted, ItemId, ItemName, Ledger, Stage, StorageNodeState,
     placement,
 };
 use crate::{NodeId, Zone};
@@ -77,7 +77,7 @@ impl Ledger {
     /// An item as clients see it.
     #[must_use]
     pub fn item(&self, id: ItemId) -> Option<Item> {
-        self.told(id.0, HolderState::shown)
+        self.told(id.0, StorageNodeState::shown)
     }
 
     /// An item as it is stored, even if it was removed. The status of the nodes is not part of it.
@@ -114,7 +114,7 @@ impl Ledger {
     /// Whether a node has a copy of the item that still needs data.
     #[must_use]
     pub fn is_unfinished(&self, id: ItemId, node: NodeId) -> bool {
-        let (row, number) = (self.slab.get(id.0), self.holders.number(node).ok());
+        let (row, number) = (self.slab.get(id.0), self.storage_nodes.number(node).ok());
         let cell = row.zip(number).and_then(|(row, number)| row.cell(number));
         cell.is_some_and(|cell| !cell.is_fresh() && !cell.is_dropping())
     }
@@ -124,17 +124,21 @@ impl Ledger {
     #[must_use]
     pub fn copy_state(&self, id: ItemId, name: &ItemName, node: NodeId) -> Option<CopyState> {
         let row = self.slab.get(id.0)?;
-        let number = self.holders.number(node).ok()?;
+        let number = self.storage_nodes.number(node).ok()?;
         let cell = row.cell(number)?;
-        let holder = self.holders.get(number)?;
-        (row.name() == name.as_str().as_bytes()).then(|| holder.shown(cell))
+        let storage_node = self.storage_nodes.get(number)?;
+        (row.name() == name.as_str().as_bytes()).then(|| storage_node.shown(cell))
     }
 
-    fn told(&self, slot: u32, state: impl Fn(&HolderState, Cell) -> CopyState) -> Option<Item> {
+    fn told(
+        &self,
+        slot: u32,
+        state: impl Fn(&StorageNodeState, Cell) -> CopyState,
+    ) -> Option<Item> {
         let row = self.slab.get(slot)?;
         let shown = |cell: &Cell| {
-            let holder = self.holders.get(cell.holder())?;
-            Some((holder.node, state(holder, *cell)))
+            let storage_node = self.storage_nodes.get(cell.storage_node())?;
+            Some((storage_node.node, state(storage_node, *cell)))
         };
         let mut copies: Vec<_> = row.cells().iter().filter_map(shown).collect();
         copies.sort_unstable();
@@ -189,7 +193,7 @@ impl Ledger {
         (row.stage, row.follows) = (item.stage, item.follows);
         row.set_checksum(item.checksum);
         for (node, state) in &item.copies {
-            let number = self.holders.number(*node)?;
+            let number = self.storage_nodes.number(*node)?;
             if row.cell(number).is_some() {
                 let (item, node) = (item.name.clone(), *node);
                 return Err(CopiesRefusal::AlreadyACopy { item, node });
@@ -237,22 +241,32 @@ impl Ledger {
         let mut fresh = Vec::with_capacity(row.cells().len());
         let mut writable = Vec::with_capacity(row.cells().len());
         for cell in row.cells() {
-            let Some(holder) = self
-                .holders
-                .get(cell.holder())
-                .filter(|holder| !holder.lost)
+            let Some(storage_node) = self
+                .storage_nodes
+                .get(cell.storage_node())
+                .filter(|storage_node| !storage_node.lost)
             else {
                 continue;
             };
             if cell.is_dropping() {
                 continue;
             }
-            writable.push(holder.node);
+            writable.push(storage_node.node);
             if cell.is_fresh() {
-                let elsewhere = reader.zone.is_some() && reader.zone != holder.zone.as_ref();
-                let load = reader.loads.get(&holder.node).copied().unwrap_or_default();
-                let draw = placement::draw(key, holder.node, 1);
-                fresh.push((elsewhere, holder.draining, load, draw, holder.node));
+                let elsewhere = reader.zone.is_some() && reader.zone != storage_node.zone.as_ref();
+                let load = reader
+                    .loads
+                    .get(&storage_node.node)
+                    .copied()
+                    .unwrap_or_default();
+                let draw = placement::draw(key, storage_node.node, 1);
+                fresh.push((
+                    elsewhere,
+                    storage_node.draining,
+                    load,
+                    draw,
+                    storage_node.node,
+                ));
             }
         }
         fresh.sort_unstable();
@@ -270,16 +284,25 @@ impl Ledger {
 /// Two ledgers are equal if their contents are. Where the items are in memory does not matter.
 impl PartialEq for Ledger {
     fn eq(&self, other: &Self) -> bool {
-        let holders = |ledger: &Self| -> Vec<_> {
-            let stand = |holder: &HolderState| {
-                let ways = (holder.is_lost(), holder.is_draining(), holder.directory());
-                (holder.node(), holder.zone().cloned(), holder.weight(), ways)
+        let storage_nodes = |ledger: &Self| -> Vec<_> {
+            let stand = |storage_node: &StorageNodeState| {
+                let ways = (
+                    storage_node.is_lost(),
+                    storage_node.is_draining(),
+                    storage_node.directory(),
+                );
+                (
+                    storage_node.node(),
+                    storage_node.zone().cloned(),
+                    storage_node.weight(),
+                    ways,
+                )
             };
-            ledger.holders().map(stand).collect()
+            ledger.storage_nodes().map(stand).collect()
         };
         (self.policy, self.floor) == (other.policy, other.floor)
             && self.names.len() == other.names.len()
-            && holders(self) == holders(other)
+            && storage_nodes(self) == storage_nodes(other)
             && self.all_stored().eq(other.all_stored())
     }
 }

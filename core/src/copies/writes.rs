@@ -17,16 +17,16 @@ pub struct Reported {
     #[n(0)] pub item: ItemName,
     /// The version that the write replaced. Ignored if `version` is the current one.
     #[n(1)] pub replaces: u64,
-    /// The version that the holders have. If it is higher than the current one, the report is of a new
-    /// write. If it is the current one, the holders caught up.
+    /// The version that the storage nodes have. If it is higher than the current one, the report is of a new
+    /// write. If it is the current one, the storage nodes caught up.
     #[n(2)] pub version: u64,
     /// The checksum of that version's data. A write must have one: it tells a repeated report from that of a second writer.
     #[n(3)] pub checksum: Option<Checksum>,
     /// Bytes of that version's data. 0 if unknown.
     #[n(4)] pub size: u64,
     /// The nodes that have stored this version completely and durably.
-    #[n(5)] pub holders: Vec<NodeId>,
-    /// For each of `holders`, the id of its data directory when the write began. A node that has another directory by now
+    #[n(5)] pub storage_nodes: Vec<NodeId>,
+    /// For each of `storage_nodes`, the id of its data directory when the write began. A node that has another directory by now
     /// does not count. With 0 or without an entry, the node counts whatever its directory.
     #[cbor(default, skip_if = "Vec::is_empty")]
     #[n(6)] pub directories: Vec<u64>,
@@ -120,9 +120,9 @@ impl Ledger {
             let counts = |it: &&Cell| {
                 !it.is_dropping()
                     && self
-                        .holders
-                        .get(it.holder())
-                        .is_some_and(super::HolderState::counts)
+                        .storage_nodes
+                        .get(it.storage_node())
+                        .is_some_and(super::StorageNodeState::counts)
             };
             let have = row.cells().iter().filter(counts).count();
             if have < row.wanted.into() && row.cells().len() < super::COPIES_MAX {
@@ -149,7 +149,7 @@ impl Ledger {
         self.floor = self.floor.max(version.saturating_add(1));
         self.change(slot, |row| {
             row.stage = Stage::Removed;
-            let stored: Vec<u16> = row.cells().iter().map(|cell| cell.holder()).collect();
+            let stored: Vec<u16> = row.cells().iter().map(|cell| cell.storage_node()).collect();
             for number in stored {
                 row.set(number, CopyState::Dropping);
             }
@@ -172,7 +172,7 @@ impl Ledger {
     /// # Errors
     /// [`CopiesRefusal::TooMany`] if the batch has more than 4,096 reports. Then none was handled. For each
     /// report: [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::OldVersion`], [`CopiesRefusal::Changed`],
-    /// [`CopiesRefusal::ChecksumLength`], [`CopiesRefusal::ChecksumDiffers`], [`CopiesRefusal::TooMany`] holders,
+    /// [`CopiesRefusal::ChecksumLength`], [`CopiesRefusal::ChecksumDiffers`], [`CopiesRefusal::TooMany`] storage nodes,
     /// [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`], [`CopiesRefusal::TooFewCopies`].
     pub fn report(
         &mut self,
@@ -185,18 +185,24 @@ impl Ledger {
     fn report_one(&mut self, report: &Reported) -> Result<Accepted, CopiesRefusal> {
         let (slot, row) = self.row(&report.item)?;
         let is_write = self.check_report(report, row)?;
-        let mut holders = Vec::with_capacity(report.holders.len());
+        let mut storage_nodes = Vec::with_capacity(report.storage_nodes.len());
         let mut usable = 0_usize;
-        for (at, node) in report.holders.iter().enumerate() {
-            let number = self.holder_number(&report.item, row, *node)?;
-            let now = self.holders.get(number).map(super::HolderState::directory);
+        for (at, node) in report.storage_nodes.iter().enumerate() {
+            let number = self.storage_node_number(&report.item, row, *node)?;
+            let now = self
+                .storage_nodes
+                .get(number)
+                .map(super::StorageNodeState::directory);
             let is_replaced = report
                 .directories
                 .get(at)
                 .is_some_and(|it| *it != 0 && Some(*it) != now);
-            if !is_replaced && !holders.contains(&number) {
-                holders.push(number);
-                let lost = self.holders.get(number).is_none_or(|holder| holder.lost);
+            if !is_replaced && !storage_nodes.contains(&number) {
+                storage_nodes.push(number);
+                let lost = self
+                    .storage_nodes
+                    .get(number)
+                    .is_none_or(|storage_node| storage_node.lost);
                 usable = usable.saturating_add((!lost).into());
             }
         }
@@ -207,7 +213,7 @@ impl Ledger {
             if is_write {
                 overwrite(row, report);
             }
-            for number in holders {
+            for number in storage_nodes {
                 row.set(number, CopyState::InSync);
             }
         });
@@ -219,13 +225,13 @@ impl Ledger {
         })
     }
 
-    /// Takes what an operator has found on the disks. Afterwards the item has this version, and exactly these holders
-    /// are fresh. The item need not be known, and the holders need not be assigned. `replaces` is ignored.
+    /// Takes what an operator has found on the disks. Afterwards the item has this version, and exactly these storage nodes
+    /// are fresh. The item need not be known, and the storage nodes need not be assigned. `replaces` is ignored.
     ///
     /// # Errors
     /// [`CopiesRefusal::OldVersion`] if the ledger has, or has removed, a later version. [`CopiesRefusal::ChecksumDiffers`] if it has
     /// other data under this version. [`CopiesRefusal::ChecksumLength`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::TooMany`] copies,
-    /// [`CopiesRefusal::TooFewCopies`] without a holder.
+    /// [`CopiesRefusal::TooFewCopies`] without a storage node.
     pub fn accept(&mut self, found: &Reported) -> Result<(), CopiesRefusal> {
         let (item, given) = (found.item.clone(), found.version);
         let slot = self.names.find(&self.slab, item.as_str().as_bytes());
@@ -253,7 +259,10 @@ impl Ledger {
                 version: given,
             });
         }
-        let numbers = found.holders.iter().map(|node| self.holders.number(*node));
+        let numbers = found
+            .storage_nodes
+            .iter()
+            .map(|node| self.storage_nodes.number(*node));
         let mut numbers = numbers.collect::<Result<BTreeSet<u16>, _>>()?;
         let cell = |number: &u16| row.and_then(|row| row.cell(*number));
         // An order to delete this very version may be under way.
@@ -288,7 +297,7 @@ impl Ledger {
 
     /// Checks a report. Returns true for a new write, and false for nodes that caught up.
     fn check_report(&self, report: &Reported, row: &Row) -> Result<bool, CopiesRefusal> {
-        check_copies(report.holders.len().max(report.directories.len()))?;
+        check_copies(report.storage_nodes.len().max(report.directories.len()))?;
         let (item, actual) = (report.item.clone(), row.version);
         if report.version < actual || report.version == 0 {
             let given = report.version;
@@ -362,7 +371,7 @@ impl Ledger {
 
     fn verify_one(&mut self, checked: &Checked) -> Result<bool, CopiesRefusal> {
         let (slot, row) = self.row(&checked.item)?;
-        let number = self.holder_number(&checked.item, row, checked.node)?;
+        let number = self.storage_node_number(&checked.item, row, checked.node)?;
         let item = checked.item.clone();
         let (given, actual) = (checked.version, row.version);
         if given != actual || !row.is_written() {
@@ -414,7 +423,7 @@ impl Ledger {
     /// for any other copy, if the item has no fresh copy to read from.
     pub fn drop_copy(&mut self, item: &ItemName, node: NodeId) -> Result<(), CopiesRefusal> {
         let (slot, row) = self.row(item)?;
-        let number = self.holder_number(item, row, node)?;
+        let number = self.storage_node_number(item, row, node)?;
         if self.is_needed(row, number) {
             let item = item.clone();
             return Err(CopiesRefusal::CopyNeeded { item, node });
@@ -430,7 +439,7 @@ impl Ledger {
     /// if the copy was not dropped, or was assigned to the node again since.
     pub fn dropped(&mut self, item: &ItemName, node: NodeId) -> Result<(), CopiesRefusal> {
         let slot = self.names.find(&self.slab, item.as_str().as_bytes());
-        let number = self.holders.number(node)?;
+        let number = self.storage_nodes.number(node)?;
         let Some(slot) = slot else {
             return Err(CopiesRefusal::NoSuchItem(item.clone()));
         };
@@ -449,7 +458,8 @@ impl Ledger {
 
     /// Whether an item needs this copy.
     pub(super) fn is_needed(&self, row: &Row, number: u16) -> bool {
-        let (Some(cell), Some(holder)) = (row.cell(number), self.holders.get(number)) else {
+        let (Some(cell), Some(storage_node)) = (row.cell(number), self.storage_nodes.get(number))
+        else {
             return false;
         };
         let tally = self.tally(row);
@@ -457,7 +467,7 @@ impl Ledger {
             return false;
         }
         if cell.is_fresh() {
-            let counted = tally.counted.saturating_sub(holder.counts().into());
+            let counted = tally.counted.saturating_sub(storage_node.counts().into());
             counted < row.wanted
         } else {
             tally.usable == 0
@@ -465,21 +475,21 @@ impl Ledger {
     }
 
     fn taker(&self, node: NodeId) -> Result<u16, CopiesRefusal> {
-        let number = self.holders.number(node)?;
-        let holder = self.holders.get(number);
-        if holder.is_some_and(super::HolderState::counts) {
+        let number = self.storage_nodes.number(node)?;
+        let storage_node = self.storage_nodes.get(number);
+        if storage_node.is_some_and(super::StorageNodeState::counts) {
             return Ok(number);
         }
         Err(CopiesRefusal::NodeTakesNone(node))
     }
 
-    fn holder_number(
+    fn storage_node_number(
         &self,
         item: &ItemName,
         row: &Row,
         node: NodeId,
     ) -> Result<u16, CopiesRefusal> {
-        let number = self.holders.number(node)?;
+        let number = self.storage_nodes.number(node)?;
         if row.cell(number).is_some_and(|cell| !cell.is_dropping()) {
             return Ok(number);
         }
@@ -491,9 +501,17 @@ impl Ledger {
     /// new ones.
     #[must_use]
     pub fn chooser(&self) -> Chooser {
-        let holders = self.holders().filter(|holder| holder.counts());
+        let storage_nodes = self
+            .storage_nodes()
+            .filter(|storage_node| storage_node.counts());
         Chooser::new(
-            holders.map(|holder| (holder.node(), holder.zone(), holder.weight())),
+            storage_nodes.map(|storage_node| {
+                (
+                    storage_node.node(),
+                    storage_node.zone(),
+                    storage_node.weight(),
+                )
+            }),
             self.policy.spread_zones,
         )
     }
@@ -536,7 +554,7 @@ fn overwrite(row: &mut Row, report: &Reported) {
     row.stage = Stage::Written;
     row.set_checksum(report.checksum);
     let fresh = row.cells().iter().filter(|cell| cell.is_fresh());
-    let fresh: Vec<u16> = fresh.map(|cell| cell.holder()).collect();
+    let fresh: Vec<u16> = fresh.map(|cell| cell.storage_node()).collect();
     for number in fresh {
         row.set(number, CopyState::Stale);
     }

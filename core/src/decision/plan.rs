@@ -97,5 +97,5 @@ pub enum Obstacle {
     /// The node has the primary of a service.
     PrimaryOf { service: ServiceName },
     /// The node holds copies of a service.
-    HolderOf { service: ServiceName },
+    StorageNodeOf { service: ServiceName },
 }

@@ -70,7 +70,7 @@ pub enum Detail {
     #[n(26)] RequestIdOnItems,
     /// The request's number is below its own `first_incomplete`.
     #[n(27)] RequestTooOld,
-    /// The id of a holder's data is 0.
+    /// The id of a storage node's data is 0.
     #[n(28)] DirectoryIdZero,
     /// The leader heard another agent of the node this long ago.
     #[n(29)] AgentHeard(#[n(0)] Millis),

@@ -102,7 +102,7 @@ impl fmt::Display for Counted {
             Self::Checksums => "checksums",
             Self::Copies => "copies of one item",
             Self::Nodes => "nodes for one item",
-            Self::Holders => "nodes that store copies of one service",
+            Self::StorageNodes => "nodes that store copies of one service",
         })
     }
 }

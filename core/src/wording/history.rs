@@ -94,10 +94,10 @@ impl fmt::Display for HistoryEvent {
                 "{items} item(s) of {service} were entered as the disks have them, the first being {first}"
             ),
             Self::Emptied {
-                holder,
+                storage_node,
                 accept_loss,
             } => {
-                write!(f, "copies of {holder} were discarded")?;
+                write!(f, "copies of {storage_node} were discarded")?;
                 if *accept_loss {
                     write!(f, ", and the loss of items with no other copy was accepted")?;
                 }

@@ -74,7 +74,7 @@ impl fmt::Display for Obstacle {
             Self::NodeActive => write!(f, "it is active; drain it first"),
             Self::NamedByService => write!(f, "a service of the topology names it"),
             Self::PrimaryOf { service } => write!(f, "it is the primary of {service}"),
-            Self::HolderOf { service } => write!(f, "it holds copies of {service}"),
+            Self::StorageNodeOf { service } => write!(f, "it holds copies of {service}"),
         }
     }
 }

@@ -60,7 +60,7 @@ fn predicate(code: RejectCode) -> &'static str {
         RejectCode::NotProven => "is not proven to hold every acknowledged write",
         RejectCode::KeptByAgents => "is managed by agents",
         RejectCode::CopiesNeeded => "holds copies that are needed",
-        RejectCode::HolderHasCopies => "still holds copies",
+        RejectCode::StorageNodeHasCopies => "still holds copies",
         RejectCode::ServiceHasItems => "still has items",
         RejectCode::NotACopiesService => "is not a service that stores copies of items",
         RejectCode::NodeIsHeard => "has a running agent already",
@@ -85,7 +85,7 @@ fn advice(reject: &Reject) -> &'static str {
         (RejectCode::DirectoryMismatch, _) => {
             "remove it, and add it again with an id that was never used"
         }
-        (RejectCode::HolderHasCopies, _) => {
+        (RejectCode::StorageNodeHasCopies, _) => {
             "drain the node and wait, or empty it first (that shows the items at risk)"
         }
         (RejectCode::ServiceHasItems, _) => "remove its items first",

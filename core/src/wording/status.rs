@@ -67,7 +67,7 @@ impl fmt::Display for Problem {
             Self::LedgerInDoubt(service) => write!(
                 f,
                 "its ledger was restored, so no item is read, written or deleted; `tenure copies rebuild --service \
-                 {service}` adds the later writes from the holders' disks (docs/trouble.md)"
+                 {service}` adds the later writes from the storage nodes' disks (docs/trouble.md)"
             ),
             Self::BackupOld { age, why } => write!(f, "has written no backup for {}; {why}", crate::Period(*age)),
             Self::AwayLong(most) => write!(
@@ -159,17 +159,17 @@ impl fmt::Display for Problem {
                     "{have} healthy peer(s) take load, of {need} needed; start or activate one"
                 )
             }
-            Self::TooFewHoldersToWrite { have, need } => {
-                write!(f, "{have} healthy holder(s), a write needs {need}")
+            Self::TooFewStorageNodesToWrite { have, need } => {
+                write!(f, "{have} healthy storage node(s), a write needs {need}")
             }
-            Self::TooFewHolders { have, need } => {
-                write!(f, "{have} healthy holder(s) for {need} copies")
+            Self::TooFewStorageNodes { have, need } => {
+                write!(f, "{have} healthy storage node(s) for {need} copies")
             }
             Self::ItemsUnreadable(count) => write!(f, "{count} item(s) without a readable copy"),
             Self::ItemsLackCopies(count) => write!(f, "{count} item(s) with too few copies"),
             Self::ItemsInDoubt(count) => write!(
                 f,
-                "up to {count} item(s) may have their only fresh copies on holders that do not serve; start those holders"
+                "up to {count} item(s) may have their only fresh copies on storage nodes that do not serve; start those storage nodes"
             ),
             Self::InstanceUnhealthy { node, health, why } => {
                 write!(f, "{node} is {health}{}", aside(why))

@@ -24,7 +24,7 @@ impl fmt::Display for Subject {
             Self::Assignment(name) => write!(f, "assignment of {name}"),
             Self::Primary(name) => write!(f, "the primary of {name}"),
             Self::Members(name) => write!(f, "members of {name}"),
-            Self::Holders(name) => write!(f, "nodes that store copies of {name}"),
+            Self::StorageNodes(name) => write!(f, "nodes that store copies of {name}"),
             Self::Rebalance(name) => write!(f, "a rebalance of {name}"),
             Self::Receipt { service, epoch } => write!(f, "receipt of {service} at epoch {epoch}"),
             Self::Instances => write!(f, "instances"),

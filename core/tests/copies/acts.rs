@@ -23,7 +23,7 @@ impl World {
         let kept = known.copies.iter();
         let kept = kept.filter(|(_, state)| *state != CopyState::Dropping);
         let reached = kept.map(|(node, _)| *node);
-        let holders: Vec<NodeId> = reached
+        let storage_nodes: Vec<NodeId> = reached
             .filter(|node| !self.lost.contains_key(node) && !self.dice.percent(miss))
             .collect();
         let (version, of) = (
@@ -36,7 +36,7 @@ impl World {
             version,
             checksum: Some(sum(of)),
             size: self.dice.below(5_000),
-            holders: holders.clone(),
+            storage_nodes: storage_nodes.clone(),
             directories: Vec::new(),
         };
         let answers = self
@@ -45,7 +45,7 @@ impl World {
         match &answers[0] {
             Ok(_) => {
                 counts.see("written");
-                for node in holders {
+                for node in storage_nodes {
                     self.disks.insert((node, item.clone()), (version, of));
                 }
             }
@@ -107,7 +107,7 @@ impl World {
 
     pub(super) fn drain_or_not(&mut self, counts: &mut Counts) {
         let node = self.any_node();
-        if self.ledger.holder(node).unwrap().is_draining() {
+        if self.ledger.storage_node(node).unwrap().is_draining() {
             self.step(false, "stop drain", |ledger| ledger.stop_drain(node))
                 .unwrap();
             return counts.see("drains stopped");
@@ -121,7 +121,7 @@ impl World {
     }
 
     pub(super) fn remove_or_add(&mut self, counts: &mut Counts) {
-        if self.ledger.holders().count() <= NODES_MIN || self.dice.percent(20) {
+        if self.ledger.storage_nodes().count() <= NODES_MIN || self.dice.percent(20) {
             let (node, zone) = (NodeId(self.next_node), zone(self.dice.below(4)));
             self.next_node += 1;
             self.step(false, "add", |ledger| ledger.add_node(node, zone, 100))
@@ -224,7 +224,7 @@ impl World {
             version,
             checksum: Some(sum(of)),
             size: 0,
-            holders: vec![transfer.to],
+            storage_nodes: vec![transfer.to],
             directories: Vec::new(),
         };
         let answers = self

@@ -28,7 +28,7 @@ fn item(of: u64) -> ItemName {
     name(&format!("repo/{:019x}", key_of(&of.to_be_bytes())))
 }
 
-fn write(of: u64, version: u64, holders: Vec<NodeId>) -> Reported {
+fn write(of: u64, version: u64, storage_nodes: Vec<NodeId>) -> Reported {
     let checksum = tenure_core::copies::Checksum::new(&[version as u8; 32]).ok();
     let (item, replaces) = (item(of), version - 1);
     Reported {
@@ -37,7 +37,7 @@ fn write(of: u64, version: u64, holders: Vec<NodeId>) -> Reported {
         version,
         checksum,
         size: 1 << 20,
-        holders,
+        storage_nodes,
         directories: Vec::new(),
     }
 }
@@ -48,8 +48,14 @@ fn per_second(items: u64, since: Instant) -> u64 {
 
 fn fill(ledger: &mut Ledger, items: u64) {
     let nodes: Vec<_> = ledger
-        .holders()
-        .map(|holder| (holder.node(), holder.zone().cloned(), holder.weight()))
+        .storage_nodes()
+        .map(|storage_node| {
+            (
+                storage_node.node(),
+                storage_node.zone().cloned(),
+                storage_node.weight(),
+            )
+        })
         .collect();
     let nodes = nodes
         .iter()
@@ -90,7 +96,7 @@ fn memory_and_speed() {
 }
 
 fn updates(ledger: &mut Ledger, items: u64) {
-    let holders = |ledger: &Ledger, of| {
+    let storage_nodes = |ledger: &Ledger, of| {
         let id = ledger.find(&item(of)).unwrap();
         ledger
             .item(id)
@@ -108,7 +114,7 @@ fn updates(ledger: &mut Ledger, items: u64) {
         .collect();
     let reports: Vec<Reported> = of
         .iter()
-        .map(|of| write(*of, 2, holders(ledger, *of)))
+        .map(|of| write(*of, 2, storage_nodes(ledger, *of)))
         .collect();
     let start = Instant::now();
     for batch in reports.chunks(BATCH) {
@@ -152,7 +158,7 @@ fn losses(ledger: &mut Ledger, items: u64, nodes: u64) {
     ledger.lose(lost).unwrap();
     println!(
         "one node lost: {} items recounted in {:?}",
-        ledger.holder(lost).unwrap().items(),
+        ledger.storage_node(lost).unwrap().items(),
         start.elapsed()
     );
     let lost_at = Some(Moment(0));
@@ -219,9 +225,13 @@ fn restart(ledger: &Ledger) {
         per_second(items.clone().count() as u64, start)
     );
     let mut restored = Ledger::new(*ledger.policy());
-    for holder in ledger.holders() {
+    for storage_node in ledger.storage_nodes() {
         restored
-            .add_node(holder.node(), holder.zone().cloned(), holder.weight())
+            .add_node(
+                storage_node.node(),
+                storage_node.zone().cloned(),
+                storage_node.weight(),
+            )
             .unwrap();
     }
     let start = Instant::now();

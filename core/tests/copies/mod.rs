@@ -68,14 +68,14 @@ fn nodes<const N: usize>(of: [u64; N]) -> Vec<NodeId> {
 }
 
 /// A report of the write after version `replaces`.
-fn wrote(item: &str, replaces: u64, holders: &[NodeId]) -> Reported {
+fn wrote(item: &str, replaces: u64, storage_nodes: &[NodeId]) -> Reported {
     Reported {
         item: name(item),
         replaces,
         version: replaces + 1,
         checksum: Some(sum(replaces + 1)),
         size: 1_000,
-        holders: holders.to_vec(),
+        storage_nodes: storage_nodes.to_vec(),
         directories: Vec::new(),
     }
 }

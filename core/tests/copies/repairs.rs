@@ -56,14 +56,14 @@ pub(super) fn carry_out(ledger: &mut Ledger, plan: &RepairPlan) {
     for transfer in &plan.transfer {
         let item = ledger.item(transfer.item).unwrap();
         let (replaces, version, checksum) = (0, transfer.version, item.checksum);
-        let holders = vec![transfer.to];
+        let storage_nodes = vec![transfer.to];
         let report = Reported {
             item: item.name,
             replaces,
             version,
             checksum,
             size: 0,
-            holders,
+            storage_nodes,
             directories: Vec::new(),
         };
         let answers = ledger.report(&[report]).unwrap();
@@ -129,7 +129,7 @@ fn repair_waits_for_a_lost_node_which_keeps_its_copies() {
     let whole = ledger.list(None, 100);
     ledger.lose(NodeId(1)).unwrap();
     let (limits, views) = (unlimited(), lost_since(1, 0));
-    let stored = ledger.holder(NodeId(1)).unwrap().items();
+    let stored = ledger.storage_node(NodeId(1)).unwrap().items();
     let none = Attempts::default();
     let waits = plan(
         &ledger,
@@ -283,7 +283,7 @@ fn a_drain_empties_the_node_and_never_reduces_redundancy() {
     let mut ledger = ledger(5, 5);
     fill(&mut ledger, 200);
     ledger.drain(NodeId(2), REFUSE).unwrap();
-    let stored = ledger.holder(NodeId(2)).unwrap().items();
+    let stored = ledger.storage_node(NodeId(2)).unwrap().items();
     assert_eq!(ledger.summary().under_replicated, stored);
     assert_eq!(ledger.summary().by_usable, BTreeMap::from([(3, 200)]));
     let made = run(&mut ledger, &Views::new(), &unlimited(), Moment(0));
@@ -304,8 +304,8 @@ fn a_lost_node_is_replaced_and_its_stale_copies_are_dropped_when_it_returns() {
     let items: Vec<_> = ledger.list(None, 100);
     let writes = items.iter().map(|item| {
         let fresh = item.copies.iter().filter(|(node, _)| *node != NodeId(1));
-        let holders: Vec<NodeId> = fresh.map(|(node, _)| *node).collect();
-        super::wrote(item.name.as_str(), 1, &holders)
+        let storage_nodes: Vec<NodeId> = fresh.map(|(node, _)| *node).collect();
+        super::wrote(item.name.as_str(), 1, &storage_nodes)
     });
     let writes: Vec<_> = writes.collect();
     assert!(ledger.report(&writes).unwrap().iter().all(Result::is_ok));
@@ -356,7 +356,7 @@ fn rebalance_gives_a_new_node_its_share_as_the_dry_run_predicts() {
     run(&mut ledger, &Views::new(), &unlimited(), Moment(0));
     let after = rebalance::rebalance(&ledger, &Views::new(), None, u32::MAX, usize::MAX);
     assert_eq!((after.assign.len(), ledger.summary().spare), (0, 0));
-    assert!(ledger.holder(NodeId(6)).unwrap().items() > 200);
+    assert!(ledger.storage_node(NodeId(6)).unwrap().items() > 200);
     assert_eq!(ledger.summary().by_usable, BTreeMap::from([(3, 600)]));
 }
 

@@ -100,7 +100,11 @@ impl World {
     }
 
     pub(super) fn any_node(&mut self) -> NodeId {
-        let nodes: Vec<NodeId> = self.ledger.holders().map(|holder| holder.node()).collect();
+        let nodes: Vec<NodeId> = self
+            .ledger
+            .storage_nodes()
+            .map(|storage_node| storage_node.node())
+            .collect();
         self.dice.pick(nodes).unwrap()
     }
 
@@ -157,7 +161,11 @@ impl World {
     /// Brings all nodes back and ends all drains. Every item must then settle with exactly its
     /// wanted fresh copies.
     fn heal(&mut self, counts: &mut Counts) {
-        let nodes: Vec<NodeId> = self.ledger.holders().map(|holder| holder.node()).collect();
+        let nodes: Vec<NodeId> = self
+            .ledger
+            .storage_nodes()
+            .map(|storage_node| storage_node.node())
+            .collect();
         for node in nodes {
             self.lost.remove(&node);
             self.step(false, "regain", |ledger| ledger.regain(node))
@@ -201,23 +209,27 @@ impl World {
     fn restore(&self) {
         let mut restored = Ledger::new(*self.ledger.policy());
         restored.floor = self.ledger.floor;
-        for holder in self.ledger.holders() {
+        for storage_node in self.ledger.storage_nodes() {
             restored
-                .add_node(holder.node(), holder.zone().cloned(), holder.weight())
+                .add_node(
+                    storage_node.node(),
+                    storage_node.zone().cloned(),
+                    storage_node.weight(),
+                )
                 .unwrap();
         }
         let items: Vec<_> = self.ledger.all_stored().collect();
         for item in &items {
             restored.restore(item).unwrap();
         }
-        for holder in self.ledger.holders() {
-            if holder.is_draining() {
+        for storage_node in self.ledger.storage_nodes() {
+            if storage_node.is_draining() {
                 restored
-                    .drain(holder.node(), super::TooFew::AcceptLoss)
+                    .drain(storage_node.node(), super::TooFew::AcceptLoss)
                     .unwrap();
             }
-            if holder.is_lost() {
-                restored.lose(holder.node()).unwrap();
+            if storage_node.is_lost() {
+                restored.lose(storage_node.node()).unwrap();
             }
         }
         assert_eq!(restored, self.ledger);

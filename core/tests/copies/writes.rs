@@ -131,7 +131,7 @@ fn misfits() -> Vec<(Reported, CopiesRefusal)> {
         ),
         (
             Reported {
-                holders: vec![NodeId(1); 33],
+                storage_nodes: vec![NodeId(1); 33],
                 ..wrote("a", 2, &[])
             },
             CopiesRefusal::TooMany {
@@ -157,7 +157,7 @@ fn a_report_that_contradicts_the_ledger_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn a_holder_that_is_lost_does_not_count_for_the_minimum() {
+fn a_storage_node_that_is_lost_does_not_count_for_the_minimum() {
     let mut ledger = ledger(3, 3);
     put(&mut ledger, "a", &nodes([1, 2, 3]));
     ledger.lose(NodeId(3)).unwrap();

@@ -38,7 +38,7 @@ impl Generator<'_> {
             22..24 => CopiesCommand::Dropped(self.each(|it| it.one_copy(service))),
             24..25 => CopiesCommand::Remove(self.each(|it| it.removing(service))),
             25..27 => CopiesCommand::Empty {
-                node: self.holder(service),
+                node: self.storage_node(service),
                 accept_loss: self.dice.percent(60),
             },
             27..29 => self.turn(service),
@@ -60,7 +60,7 @@ impl Generator<'_> {
     }
 
     fn turn(&mut self, service: &ServiceName) -> CopiesCommand {
-        let node = self.holder(service);
+        let node = self.storage_node(service);
         let now = self.state.nodes().get(&node);
         let incarnation = now.map_or(0, |n| n.incarnation.0) + u64::from(self.dice.percent(10));
         let member = member(node.0, incarnation);
@@ -79,11 +79,16 @@ impl Generator<'_> {
         ItemName::new(&text).expect("a name")
     }
 
-    fn holder(&mut self, service: &ServiceName) -> NodeId {
+    fn storage_node(&mut self, service: &ServiceName) -> NodeId {
         let ledger = self.state.ledger(service);
-        let holders = ledger.into_iter().flat_map(|ledger| ledger.holders());
-        let holders: Vec<NodeId> = holders.map(|holder| holder.node()).collect();
-        let known = self.dice.pick(holders).filter(|_| self.dice.percent(90));
+        let storage_nodes = ledger.into_iter().flat_map(|ledger| ledger.storage_nodes());
+        let storage_nodes: Vec<NodeId> = storage_nodes
+            .map(|storage_node| storage_node.node())
+            .collect();
+        let known = self
+            .dice
+            .pick(storage_nodes)
+            .filter(|_| self.dice.percent(90));
         known.unwrap_or_else(|| NodeId(1 + self.dice.below(6)))
     }
 
@@ -102,7 +107,7 @@ impl Generator<'_> {
         });
         let mut nodes = nodes.unwrap_or_default();
         if self.dice.percent(10) {
-            nodes.push(self.holder(service));
+            nodes.push(self.storage_node(service));
         }
         Placing {
             item,
@@ -115,12 +120,12 @@ impl Generator<'_> {
         let item = self.item_name();
         let known = self.known(service, &item);
         let on = known.iter().flat_map(|item| &item.copies);
-        let mut holders: Vec<NodeId> = on.map(|(node, _)| *node).collect();
-        if self.dice.percent(30) && holders.len() > 1 {
-            holders.remove(0);
+        let mut storage_nodes: Vec<NodeId> = on.map(|(node, _)| *node).collect();
+        if self.dice.percent(30) && storage_nodes.len() > 1 {
+            storage_nodes.remove(0);
         }
         if self.dice.percent(5) {
-            holders.push(self.holder(service));
+            storage_nodes.push(self.storage_node(service));
         }
         let now = known.as_ref().map_or(0, |item| item.version);
         let caught_up = known.is_some_and(|item| item.stage == Stage::Written);
@@ -135,7 +140,7 @@ impl Generator<'_> {
             version,
             checksum: sum(self.dice),
             size: self.dice.below(100),
-            holders,
+            storage_nodes,
             directories: Vec::new(),
         }
     }
@@ -145,14 +150,14 @@ impl Generator<'_> {
         let known = self.known(service, &item);
         Checked {
             item,
-            node: self.holder(service),
+            node: self.storage_node(service),
             version: known.map_or(0, |item| item.version),
             found: sum(self.dice).filter(|_| self.dice.percent(80)),
         }
     }
 
     fn one_copy(&mut self, service: &ServiceName) -> OneCopy {
-        let (item, node) = (self.item_name(), self.holder(service));
+        let (item, node) = (self.item_name(), self.storage_node(service));
         OneCopy { item, node }
     }
 

@@ -384,7 +384,7 @@ fn modified(record: &Record) -> Option<Revision> {
         | Record::Client(_)
         | Record::Receipt(_)
         | Record::Delivery(_)
-        | Record::Holder(_)
+        | Record::StorageNode(_)
         | Record::Access(_)
         | Record::Rebalance(_)
         | Record::Floor(_)

@@ -115,7 +115,7 @@ impl TryFrom<v1::InstanceStatus> for InstanceStatus {
             sees_primary: wire.sees_primary,
             surveyed: field::optional("surveyed", wire.surveyed)?,
             returned: field::optional("returned", wire.returned)?,
-            holder: field::optional("holder", wire.holder)?,
+            storage_node: field::optional("storage_node", wire.storage_node)?,
             roster: field::optional("roster", wire.roster)?,
         })
     }
@@ -140,7 +140,7 @@ impl From<&InstanceStatus> for v1::InstanceStatus {
             sees_primary: status.sees_primary,
             surveyed: status.surveyed.as_ref().map(Into::into),
             returned: status.returned.as_ref().map(Into::into),
-            holder: status.holder.as_ref().map(Into::into),
+            storage_node: status.storage_node.as_ref().map(Into::into),
             roster: status.roster.as_ref().map(Into::into),
         }
     }

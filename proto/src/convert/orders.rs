@@ -1,9 +1,9 @@
-//! Converts orders to holders of copies, and their results.
+//! Converts orders to storage nodes of copies, and their results.
 
 use super::{field, node::node_id};
 use crate::{ParseError, copies::checksum_to_wire, v1};
 use tenure_core::{
-    CopyOrder, HolderStatus, OrderKind, OrderProgress, OrderReport, Source, StoredCopy,
+    CopyOrder, OrderKind, OrderProgress, OrderReport, Source, StorageNodeStatus, StoredCopy,
     copies::{Checksum, ItemName},
     limits::{ORDER_REPORTS_MAX, ORDER_WHY_BYTES_MAX, ORDERS_PER_GRANT_MAX},
 };
@@ -86,10 +86,10 @@ impl From<&CopyOrder> for v1::CopyOrder {
     }
 }
 
-impl TryFrom<v1::HolderStatus> for HolderStatus {
+impl TryFrom<v1::StorageNodeStatus> for StorageNodeStatus {
     type Error = ParseError;
 
-    fn try_from(wire: v1::HolderStatus) -> Result<Self, ParseError> {
+    fn try_from(wire: v1::StorageNodeStatus) -> Result<Self, ParseError> {
         Ok(Self {
             directory: wire.directory,
             free: wire.free_bytes,
@@ -100,14 +100,14 @@ impl TryFrom<v1::HolderStatus> for HolderStatus {
     }
 }
 
-impl From<&HolderStatus> for v1::HolderStatus {
-    fn from(holder: &HolderStatus) -> Self {
+impl From<&StorageNodeStatus> for v1::StorageNodeStatus {
+    fn from(storage_node: &StorageNodeStatus) -> Self {
         Self {
-            directory: holder.directory,
-            free_bytes: holder.free,
-            total_bytes: holder.total,
-            load_permille: holder.load,
-            orders: holder.orders.iter().map(Into::into).collect(),
+            directory: storage_node.directory,
+            free_bytes: storage_node.free,
+            total_bytes: storage_node.total,
+            load_permille: storage_node.load,
+            orders: storage_node.orders.iter().map(Into::into).collect(),
         }
     }
 }

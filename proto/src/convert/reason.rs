@@ -74,11 +74,11 @@ mod tests {
                 message("items_lack_copies", "2", "2 item(s) with too few copies"),
             ),
             (
-                Problem::TooFewHolders { have: 1, need: 2 },
+                Problem::TooFewStorageNodes { have: 1, need: 2 },
                 message(
-                    "too_few_holders",
+                    "too_few_storage_nodes",
                     r#"{"have":1,"need":2}"#,
-                    "1 healthy holder(s) for 2 copies",
+                    "1 healthy storage node(s) for 2 copies",
                 ),
             ),
         ];

@@ -65,7 +65,7 @@ impl TryFrom<&Record> for v1::Record {
             Record::Delivery(_) => return Err(DELIVERY),
             Record::Receipt(_) => return Err(RECEIPT),
             Record::Access(_) => return Err(ACCESS),
-            Record::Holder(_) | Record::Rebalance(_) | Record::Floor(_) | Record::Item(_) => {
+            Record::StorageNode(_) | Record::Rebalance(_) | Record::Floor(_) | Record::Item(_) => {
                 return Err(COPIES);
             }
         };
@@ -122,7 +122,7 @@ impl TryFrom<&Key> for v1::Key {
             Key::Delivery(_) => return Err(DELIVERY),
             Key::Receipt(..) => return Err(RECEIPT),
             Key::Access(_) => return Err(ACCESS),
-            Key::Holder(..) | Key::Rebalance(_) | Key::Floor(_) | Key::Item(..) => {
+            Key::StorageNode(..) | Key::Rebalance(_) | Key::Floor(_) | Key::Item(..) => {
                 return Err(COPIES);
             }
         };

@@ -88,7 +88,7 @@ pub struct CopiesPolicy {
     /// 16.
     #[prost(uint32, optional, tag = "5")]
     pub transfers_per_node: ::core::option::Option<u32>,
-    /// How often the holders read each copy and compare its checksum. 0 means never. Absent means a week.
+    /// How often the storage nodes read each copy and compare its checksum. 0 means never. Absent means a week.
     #[prost(uint64, optional, tag = "6")]
     pub verify_every_ms: ::core::option::Option<u64>,
 }
@@ -4651,9 +4651,9 @@ pub struct InstanceStatus {
     /// Whether the instance still has every write that it has acknowledged as replica.
     #[prost(bool, tag = "11")]
     pub data_intact: bool,
-    /// Only for a holder of copies of items.
+    /// Only for a storage node of copies of items.
     #[prost(message, optional, tag = "12")]
-    pub holder: ::core::option::Option<HolderStatus>,
+    pub storage_node: ::core::option::Option<StorageNodeStatus>,
     /// Only for a primary.
     #[prost(enumeration = "Writes", tag = "13")]
     pub writes: i32,
@@ -4661,9 +4661,9 @@ pub struct InstanceStatus {
     #[prost(message, optional, tag = "14")]
     pub roster: ::core::option::Option<Roster>,
 }
-/// The report of a holder of copies about itself and its orders.
+/// The report of a storage node of copies about itself and its orders.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct HolderStatus {
+pub struct StorageNodeStatus {
     /// Identifies its data. If the number changes, the leader treats all its copies as lost. 0 means unknown.
     #[prost(uint64, tag = "1")]
     pub directory: u64,
@@ -4676,7 +4676,7 @@ pub struct HolderStatus {
     #[prost(uint32, tag = "4")]
     pub load_permille: u32,
     /// The progress of the orders in the latest grant, at most 512: those that run, are done, or have failed.
-    /// The holder repeats each report until the grants no longer contain the order.
+    /// The storage node repeats each report until the grants no longer contain the order.
     #[prost(message, repeated, tag = "5")]
     pub orders: ::prost::alloc::vec::Vec<OrderReport>,
 }
@@ -4783,7 +4783,7 @@ pub struct Directive {
     pub survey: ::core::option::Option<u64>,
     #[prost(bool, tag = "9")]
     pub probe: bool,
-    /// Only for a holder of copies: its orders. This is always the complete list. The holder cancels orders that are
+    /// Only for a storage node of copies: its orders. This is always the complete list. The storage node cancels orders that are
     /// no longer in it.
     #[prost(message, repeated, tag = "10")]
     pub orders: ::prost::alloc::vec::Vec<CopyOrder>,
@@ -4844,7 +4844,7 @@ pub mod directive {
         Peer(Peer),
     }
 }
-/// An order for a holder of copies. Its kind, item and version identify it, also after a change of leader.
+/// An order for a storage node of copies. Its kind, item and version identify it, also after a change of leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyOrder {
     #[prost(enumeration = "OrderKind", tag = "1")]
@@ -5584,7 +5584,7 @@ pub mod pledge_server {
 }
 /// The address of a node that holds copies, for readers and writers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Holder {
+pub struct StorageNode {
     #[prost(uint64, tag = "1")]
     pub node: u64,
     #[prost(string, tag = "2")]
@@ -5651,7 +5651,7 @@ pub struct PlaceItemsResponse {
     pub items: ::prost::alloc::vec::Vec<Located>,
     /// The nodes that `items` names.
     #[prost(message, repeated, tag = "3")]
-    pub holders: ::prost::alloc::vec::Vec<Holder>,
+    pub storage_nodes: ::prost::alloc::vec::Vec<StorageNode>,
 }
 /// The nodes that have stored one write, or have caught up with it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5661,8 +5661,8 @@ pub struct ReportedItem {
     /// The version that the write replaced, as `Located` had it. Ignored when `version` is the current one.
     #[prost(uint64, tag = "2")]
     pub replaces: u64,
-    /// The version that the holders have. A higher version than the current one reports a write. The current
-    /// version reports that the holders have caught up.
+    /// The version that the storage nodes have. A higher version than the current one reports a write. The current
+    /// version reports that the storage nodes have caught up.
     #[prost(uint64, tag = "3")]
     pub version: u64,
     /// 1 to 32 bytes, with the same length for all versions of an item. It tells a repeated report from that of
@@ -5674,8 +5674,8 @@ pub struct ReportedItem {
     /// The nodes that have stored the complete item durably. A write marks the nodes of `writable` that are
     /// missing here as stale.
     #[prost(uint64, repeated, tag = "6")]
-    pub holders: ::prost::alloc::vec::Vec<u64>,
-    /// For each of `holders`, its `Holder.directory` when the write began. A node whose disk was replaced since then does not
+    pub storage_nodes: ::prost::alloc::vec::Vec<u64>,
+    /// For each of `storage_nodes`, its `StorageNode.directory` when the write began. A node whose disk was replaced since then does not
     /// count. With 0 or without an entry, the node counts whatever its directory.
     #[prost(uint64, repeated, tag = "7")]
     pub directories: ::prost::alloc::vec::Vec<u64>,
@@ -5769,7 +5769,7 @@ pub struct LocateResponse {
     pub items: ::prost::alloc::vec::Vec<Located>,
     /// The nodes that `items` names.
     #[prost(message, repeated, tag = "3")]
-    pub holders: ::prost::alloc::vec::Vec<Holder>,
+    pub storage_nodes: ::prost::alloc::vec::Vec<StorageNode>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Item {
@@ -5832,7 +5832,7 @@ pub struct ListItemsResponse {
     #[prost(bool, tag = "3")]
     pub more: bool,
     #[prost(message, repeated, tag = "4")]
-    pub holders: ::prost::alloc::vec::Vec<Holder>,
+    pub storage_nodes: ::prost::alloc::vec::Vec<StorageNode>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopiesStatusRequest {
@@ -5866,7 +5866,7 @@ pub struct CopiesStatusResponse {
     #[prost(message, repeated, tag = "8")]
     pub by_usable: ::prost::alloc::vec::Vec<copies_status_response::Usable>,
     #[prost(message, repeated, tag = "9")]
-    pub holders: ::prost::alloc::vec::Vec<HolderSummary>,
+    pub storage_nodes: ::prost::alloc::vec::Vec<StorageNodeSummary>,
     /// The progress of repairs. Only the leader knows it, so other servers leave these fields out.
     #[prost(message, optional, tag = "10")]
     pub repair: ::core::option::Option<RepairStatus>,
@@ -5886,7 +5886,7 @@ pub mod copies_status_response {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HolderSummary {
+pub struct StorageNodeSummary {
     #[prost(uint64, tag = "1")]
     pub node: u64,
     #[prost(string, tag = "2")]
@@ -6192,7 +6192,7 @@ pub mod rebalance_response {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct EmptyHolderRequest {
+pub struct EmptyStorageNodeRequest {
     #[prost(string, tag = "1")]
     pub service: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
@@ -6204,7 +6204,7 @@ pub struct EmptyHolderRequest {
     pub actor: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct EmptyHolderResponse {
+pub struct EmptyStorageNodeResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<Header>,
 }
@@ -6573,11 +6573,11 @@ pub mod copies_client {
         }
         /// Removes all copies on a node from the ledger, so that its instance can be removed. Refused while an item
         /// needs its copy there, unless `accept_loss` is set.
-        pub async fn empty_holder(
+        pub async fn empty_storage_node(
             &mut self,
-            request: impl tonic::IntoRequest<super::EmptyHolderRequest>,
+            request: impl tonic::IntoRequest<super::EmptyStorageNodeRequest>,
         ) -> std::result::Result<
-            tonic::Response<super::EmptyHolderResponse>,
+            tonic::Response<super::EmptyStorageNodeResponse>,
             tonic::Status,
         > {
             self.inner
@@ -6590,14 +6590,14 @@ pub mod copies_client {
                 })?;
             let codec = crate::codec::Small::default();
             let path = http::uri::PathAndQuery::from_static(
-                "/tenure.v1.Copies/EmptyHolder",
+                "/tenure.v1.Copies/EmptyStorageNode",
             );
             let mut req = request.into_request();
             req.extensions_mut()
-                .insert(GrpcMethod::new("tenure.v1.Copies", "EmptyHolder"));
+                .insert(GrpcMethod::new("tenure.v1.Copies", "EmptyStorageNode"));
             self.inner.unary(req, path, codec).await
         }
-        /// Records what an operator has found on the disks: each item gets this version, and exactly these holders are fresh.
+        /// Records what an operator has found on the disks: each item gets this version, and exactly these storage nodes are fresh.
         /// It works while the ledger is in doubt. A version below one that the ledger has, or has removed, is refused.
         pub async fn accept(
             &mut self,
@@ -6620,7 +6620,7 @@ pub mod copies_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Copies", "Accept"));
             self.inner.unary(req, path, codec).await
         }
-        /// Tells a holder whether one of its callers may read and write the service's items. Any server answers from its
+        /// Tells a storage node whether one of its callers may read and write the service's items. Any server answers from its
         /// own state.
         pub async fn admit(
             &mut self,
@@ -6726,14 +6726,14 @@ pub mod copies_server {
         >;
         /// Removes all copies on a node from the ledger, so that its instance can be removed. Refused while an item
         /// needs its copy there, unless `accept_loss` is set.
-        async fn empty_holder(
+        async fn empty_storage_node(
             &self,
-            request: tonic::Request<super::EmptyHolderRequest>,
+            request: tonic::Request<super::EmptyStorageNodeRequest>,
         ) -> std::result::Result<
-            tonic::Response<super::EmptyHolderResponse>,
+            tonic::Response<super::EmptyStorageNodeResponse>,
             tonic::Status,
         >;
-        /// Records what an operator has found on the disks: each item gets this version, and exactly these holders are fresh.
+        /// Records what an operator has found on the disks: each item gets this version, and exactly these storage nodes are fresh.
         /// It works while the ledger is in doubt. A version below one that the ledger has, or has removed, is refused.
         async fn accept(
             &self,
@@ -6742,7 +6742,7 @@ pub mod copies_server {
             tonic::Response<super::ReportCopiesResponse>,
             tonic::Status,
         >;
-        /// Tells a holder whether one of its callers may read and write the service's items. Any server answers from its
+        /// Tells a storage node whether one of its callers may read and write the service's items. Any server answers from its
         /// own state.
         async fn admit(
             &self,
@@ -7218,25 +7218,25 @@ pub mod copies_server {
                     };
                     Box::pin(fut)
                 }
-                "/tenure.v1.Copies/EmptyHolder" => {
+                "/tenure.v1.Copies/EmptyStorageNode" => {
                     #[allow(non_camel_case_types)]
-                    struct EmptyHolderSvc<T: Copies>(pub Arc<T>);
+                    struct EmptyStorageNodeSvc<T: Copies>(pub Arc<T>);
                     impl<
                         T: Copies,
-                    > tonic::server::UnaryService<super::EmptyHolderRequest>
-                    for EmptyHolderSvc<T> {
-                        type Response = super::EmptyHolderResponse;
+                    > tonic::server::UnaryService<super::EmptyStorageNodeRequest>
+                    for EmptyStorageNodeSvc<T> {
+                        type Response = super::EmptyStorageNodeResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::EmptyHolderRequest>,
+                            request: tonic::Request<super::EmptyStorageNodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as Copies>::empty_holder(&inner, request).await
+                                <T as Copies>::empty_storage_node(&inner, request).await
                             };
                             Box::pin(fut)
                         }
@@ -7247,7 +7247,7 @@ pub mod copies_server {
                     let max_encoding_message_size = self.max_encoding_message_size;
                     let inner = self.inner.clone();
                     let fut = async move {
-                        let method = EmptyHolderSvc(inner);
+                        let method = EmptyStorageNodeSvc(inner);
                         let codec = crate::codec::Small::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

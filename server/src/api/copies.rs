@@ -154,11 +154,11 @@ impl v1::copies_server::Copies for Service {
             .zip(answers)
             .map(|(item, answer)| answer.and(item).map(|(name, _)| name))
             .collect();
-        let (header, items, holders) = self.located_now(&service, &names)?;
+        let (header, items, storage_nodes) = self.located_now(&service, &names)?;
         Ok(Response::new(v1::PlaceItemsResponse {
             header: Some(header),
             items,
-            holders,
+            storage_nodes,
         }))
     }
 
@@ -287,12 +287,12 @@ impl v1::copies_server::Copies for Service {
             .map(Response::new)
     }
 
-    async fn empty_holder(
+    async fn empty_storage_node(
         &self,
-        request: Request<v1::EmptyHolderRequest>,
-    ) -> Reply<v1::EmptyHolderResponse> {
+        request: Request<v1::EmptyStorageNodeRequest>,
+    ) -> Reply<v1::EmptyStorageNodeResponse> {
         let author = parse::author(&request, &request.get_ref().actor)?;
-        self.empty_the_holder(author, request.into_inner())
+        self.empty_the_storage_node(author, request.into_inner())
             .await
             .map(Response::new)
     }

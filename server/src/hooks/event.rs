@@ -58,7 +58,9 @@ impl<'a> Event<'a> {
         | Paused(of)
         | Resumed(of)
         | Destroyed { instance: of, .. }
-        | Emptied { holder: of, .. } = what
+        | Emptied {
+            storage_node: of, ..
+        } = what
             && let Subject::Service(service)
             | Subject::Policy(service)
             | Subject::Instance { service, .. } = of

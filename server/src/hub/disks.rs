@@ -1,4 +1,4 @@
-//! The latest reports of copy holders about their disks and load. Placement of items and readers use them.
+//! The latest reports of copy storage nodes about their disks and load. Placement of items and readers use them.
 //! The log does not contain them: every server hears every member.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(60);
 /// A node gets no new items when less than `1 / FULL_PART` of its disk is free.
 const FULL_PART: u64 = 50;
 
-/// The last report of one holder.
+/// The last report of one storage node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DiskReport {
     at: Instant,
@@ -24,7 +24,7 @@ pub(crate) struct DiskReport {
 }
 
 impl DiskReport {
-    /// Whether new items should go to other holders.
+    /// Whether new items should go to other storage nodes.
     pub(crate) fn is_full(&self) -> bool {
         match (self.free, self.total) {
             (Some(free), Some(total)) => free <= total / FULL_PART,
@@ -34,21 +34,26 @@ impl DiskReport {
     }
 }
 
-/// The last reports of all holders, by service and node.
+/// The last reports of all storage nodes, by service and node.
 #[derive(Default)]
 pub(crate) struct DiskReports(Mutex<BTreeMap<ServiceName, BTreeMap<NodeId, DiskReport>>>);
 
 impl DiskReports {
     /// Takes the reports from a member's heartbeat.
     pub(crate) fn hear(&self, node: NodeId, beat: &Heartbeat) {
-        if beat.statuses.iter().all(|status| status.holder.is_none()) {
+        if beat
+            .statuses
+            .iter()
+            .all(|status| status.storage_node.is_none())
+        {
             return;
         }
         let at = Instant::now();
         let mut all = lock(&self.0);
         for status in &beat.statuses {
-            if let Some(holder) = &status.holder {
-                let (free, total, load) = (holder.free, holder.total, holder.load);
+            if let Some(storage_node) = &status.storage_node {
+                let (free, total, load) =
+                    (storage_node.free, storage_node.total, storage_node.load);
                 let report = DiskReport {
                     at,
                     free,
@@ -61,7 +66,7 @@ impl DiskReports {
         }
     }
 
-    /// The recent reports of one service's holders. Drops old ones.
+    /// The recent reports of one service's storage nodes. Drops old ones.
     pub(crate) fn of(&self, service: &ServiceName) -> BTreeMap<NodeId, DiskReport> {
         let mut all = lock(&self.0);
         let Some(of) = all.get_mut(service) else {

@@ -85,14 +85,14 @@ pub fn place(names: &[&str]) -> v1::PlaceItemsRequest {
     }
 }
 
-pub fn wrote(name: &str, replaces: u64, holders: &[u64]) -> v1::ReportedItem {
+pub fn wrote(name: &str, replaces: u64, storage_nodes: &[u64]) -> v1::ReportedItem {
     v1::ReportedItem {
         name: name.into(),
         replaces,
         version: replaces + 1,
         checksum: sum(name, replaces + 1).into(),
         size: 10,
-        holders: holders.to_vec(),
+        storage_nodes: storage_nodes.to_vec(),
         directories: Vec::new(),
     }
 }

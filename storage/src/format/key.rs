@@ -21,7 +21,7 @@ const CLIENT: u8 = 9;
 const AUTOMATION: u8 = 10;
 const PAUSE: u8 = 11;
 const RECEIPT: u8 = 12;
-const HOLDER: u8 = 13;
+const STORAGE_NODE: u8 = 13;
 const REBALANCE: u8 = 14;
 const ITEM: u8 = 15;
 const ACCESS: u8 = 16;
@@ -60,7 +60,7 @@ pub fn encode_key(key: &Key) -> Vec<u8> {
         Key::Automation => vec![AUTOMATION],
         Key::Pause(scope) => [vec![PAUSE], encode_scope(scope)].concat(),
         Key::Receipt(service, epoch) => numbered(RECEIPT, service, epoch.0),
-        Key::Holder(service, node) => numbered(HOLDER, service, node.0),
+        Key::StorageNode(service, node) => numbered(STORAGE_NODE, service, node.0),
         Key::Floor(service) => named(FLOOR, service),
         Key::Rebalance(service) => named(REBALANCE, service),
         Key::Access(key) => [vec![ACCESS], encode_access(key)].concat(),
@@ -114,7 +114,7 @@ pub fn decode_key(bytes: &[u8]) -> Result<(Key, &[u8]), FormatError> {
         AUTOMATION => Key::Automation,
         PAUSE => Key::Pause(rest.scope()?),
         RECEIPT => Key::Receipt(rest.name(ServiceName::new)?, Epoch(rest.number()?)),
-        HOLDER => Key::Holder(rest.name(ServiceName::new)?, NodeId(rest.number()?)),
+        STORAGE_NODE => Key::StorageNode(rest.name(ServiceName::new)?, NodeId(rest.number()?)),
         FLOOR => Key::Floor(rest.name(ServiceName::new)?),
         REBALANCE => Key::Rebalance(rest.name(ServiceName::new)?),
         ACCESS => Key::Access(rest.access()?),

@@ -96,7 +96,7 @@ impl Drop for ReadGuard {
     }
 }
 
-/// The writer's guard. While it exists, only its holder may change the rows.
+/// The writer's guard. While it exists, only its storage node may change the rows.
 #[derive(Debug)]
 pub struct Writing(Gate);
 

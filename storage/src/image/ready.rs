@@ -78,11 +78,11 @@ mod tests {
     fn opening_waits_for_a_locked_file() {
         let temp = tempfile::tempdir().expect("temp");
         let path = temp.path().join(FILE);
-        let holder = File::create(&path).expect("create");
-        holder.lock().expect("lock");
+        let storage_node = File::create(&path).expect("create");
+        storage_node.lock().expect("lock");
         let directory = temp.path().to_owned();
         let waiting = std::thread::spawn(move || prepare(&directory));
-        holder.unlock().expect("unlock");
+        storage_node.unlock().expect("unlock");
         waiting.join().expect("no panic").expect("ready");
     }
 }

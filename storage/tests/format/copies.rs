@@ -6,8 +6,8 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use tenure_core::copies::{
-    Checked, Checksum, CopiesCommand, CopyState, HolderRecord, Item, ItemName, ItemRecord, OneCopy,
-    Placing, Rebalance, RebalanceStep, Removing, Reported, Stage,
+    Checked, Checksum, CopiesCommand, CopyState, Item, ItemName, ItemRecord, OneCopy, Placing,
+    Rebalance, RebalanceStep, Removing, Reported, Stage, StorageNodeRecord,
 };
 use tenure_core::{
     Command, CopiesPolicy, Incarnation, Key, Lifecycle, Member, Millis, NodeId, NodeRef, Note,
@@ -49,7 +49,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
         version: 7,
         checksum: sum,
         size: 1 << 40,
-        holders: vec![NodeId(300), NodeId(1)],
+        storage_nodes: vec![NodeId(300), NodeId(1)],
         directories: vec![1 << 63, 0],
     };
     let checked = |found| Checked {
@@ -158,7 +158,7 @@ pub fn records() -> Vec<Record> {
         }))
     };
     vec![
-        Record::Holder(Arc::new(HolderRecord {
+        Record::StorageNode(Arc::new(StorageNodeRecord {
             service: service(),
             node: NodeId(300),
             lost: true,
@@ -194,14 +194,14 @@ fn any_sum() -> impl Strategy<Value = Option<Checksum>> {
 fn any_reported() -> impl Strategy<Value = Reported> {
     let nodes = vec(any::<u64>().prop_map(NodeId), 0..6);
     (any_name(), any::<(u64, u64, u64)>(), any_sum(), nodes).prop_map(
-        |(item, (replaces, version, size), checksum, holders)| Reported {
+        |(item, (replaces, version, size), checksum, storage_nodes)| Reported {
             item,
             replaces,
             version,
             checksum,
             size,
-            directories: holders.iter().skip(1).map(|it| !it.0).collect(),
-            holders,
+            directories: storage_nodes.iter().skip(1).map(|it| !it.0).collect(),
+            storage_nodes,
         },
     )
 }
@@ -248,7 +248,7 @@ pub fn command() -> impl Strategy<Value = Command> {
 /// Any key of a record about copies.
 pub fn key() -> impl Strategy<Value = Key> {
     prop_oneof![
-        any::<u64>().prop_map(|node| Key::Holder(service(), NodeId(node))),
+        any::<u64>().prop_map(|node| Key::StorageNode(service(), NodeId(node))),
         Just(Key::Rebalance(service())),
         Just(Key::Floor(service())),
         any_name().prop_map(|item| Key::Item(service(), item)),

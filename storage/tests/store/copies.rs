@@ -28,18 +28,18 @@ fn on(what: CopiesCommand) -> Command {
     Command::Copies { service, what }
 }
 
-fn holders(of: u64) -> Vec<NodeId> {
+fn storage_nodes(of: u64) -> Vec<NodeId> {
     (0..3).map(|step| NodeId(1 + (of + step) % 5)).collect()
 }
 
-fn wrote(of: u64, replaces: u64, holders: Vec<NodeId>) -> Reported {
+fn wrote(of: u64, replaces: u64, storage_nodes: Vec<NodeId>) -> Reported {
     Reported {
         item: item(of),
         replaces,
         version: replaces + 1,
         checksum: Checksum::new(&replaces.to_be_bytes()).ok(),
         size: of,
-        holders,
+        storage_nodes,
         directories: Vec::new(),
     }
 }
@@ -67,10 +67,10 @@ fn deployment() -> Vec<Command> {
     let placing = |of| Placing {
         item: item(of),
         wanted: if of % 3 == 0 { 3 } else { 0 },
-        nodes: holders(of),
+        nodes: storage_nodes(of),
     };
     all.push(on(CopiesCommand::Place((0..ITEMS).map(placing).collect())));
-    let reports = (0..ITEMS - 100).map(|of| wrote(of, 0, holders(of)));
+    let reports = (0..ITEMS - 100).map(|of| wrote(of, 0, storage_nodes(of)));
     all.push(on(CopiesCommand::Report(reports.collect())));
     all
 }
@@ -100,11 +100,11 @@ fn changes(state: &State) -> Vec<Command> {
         }),
         on(CopiesCommand::Lose { member: member(1) }),
         on(CopiesCommand::Report(
-            (0..20).map(|of| wrote(of, 1, holders(of))).collect(),
+            (0..20).map(|of| wrote(of, 1, storage_nodes(of))).collect(),
         )),
         on(CopiesCommand::Report(
             (40..60)
-                .map(|of| wrote(of, 1, holders(of)[..2].to_vec()))
+                .map(|of| wrote(of, 1, storage_nodes(of)[..2].to_vec()))
                 .collect(),
         )),
         on(CopiesCommand::Assign(vec![one(200, 4), one(201, 5)])),
@@ -139,7 +139,11 @@ async fn items_and_their_counts_survive_a_restart() {
     let ledger = state.ledger(&service()).expect("a ledger");
     assert_eq!(ledger.count(), ITEMS - 10);
     assert!(ledger.summary().under_replicated > 0);
-    assert!(ledger.holders().any(|holder| holder.is_lost()));
+    assert!(
+        ledger
+            .storage_nodes()
+            .any(|storage_node| storage_node.is_lost())
+    );
     fixture.checkpoint().await;
     fixture.reopen();
     assert_eq!(fixture.state(), state);
@@ -184,7 +188,13 @@ async fn a_follower_is_sent_the_items_too() {
         .expect("installed");
     assert_eq!(follower.state(), leader.state());
     follower.next = leader.next;
-    let more = || [on(CopiesCommand::Report(vec![wrote(7, 2, holders(7))]))];
+    let more = || {
+        [on(CopiesCommand::Report(vec![wrote(
+            7,
+            2,
+            storage_nodes(7),
+        )]))]
+    };
     leader.apply(more()).await;
     follower.apply(more()).await;
     follower.checkpoint().await;

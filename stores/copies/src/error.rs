@@ -12,7 +12,7 @@ pub struct Error {
     text: String,
 }
 
-/// The kinds of failure. If holders give several, the caller hears of the first in this order.
+/// The kinds of failure. If storage nodes give several, the caller hears of the first in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ErrorKind {
     /// Another write came first. Nothing changed; a retry may help.
@@ -23,9 +23,9 @@ pub enum ErrorKind {
     Denied,
     /// The item is not as the caller's condition says. Nothing changed.
     Unexpected,
-    /// Too few holders have room. Nothing changed.
+    /// Too few storage nodes have room. Nothing changed.
     Full,
-    /// Servers or holders do not answer. A write may have taken effect; a retry is safe.
+    /// Servers or storage nodes do not answer. A write may have taken effect; a retry is safe.
     Unavailable,
     /// A copy differs from its checksum.
     Damaged,
@@ -65,7 +65,7 @@ impl From<io::Error> for Error {
     fn from(why: io::Error) -> Self {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
         match matches!(why.kind(), StorageFull | QuotaExceeded) {
-            true => ErrorKind::Full.of(format!("{why}: free some space, or add a holder")),
+            true => ErrorKind::Full.of(format!("{why}: free some space, or add a storage node")),
             false => ErrorKind::Unavailable.of(why),
         }
     }

@@ -1,4 +1,4 @@
-//! Reads and writes items across their holders. Each holder has a front for its callers, and so has the command line.
+//! Reads and writes items across their storage nodes. Each storage node has a front for its callers, and so has the command line.
 
 mod local;
 
@@ -38,11 +38,11 @@ use tokio::{
 const LEADER_WITHIN: Duration = Duration::from_secs(2);
 /// The same wait, if the read before found no leader.
 const LEADER_AGAIN_WITHIN: Duration = Duration::from_millis(100);
-/// How long a holder may be silent while another one can take its place.
+/// How long a storage node may be silent while another one can take its place.
 const SPARE_WITHIN: Duration = Duration::from_secs(2);
-/// How long a holder may be silent if none can.
+/// How long a storage node may be silent if none can.
 pub(crate) const NEEDED_WITHIN: Duration = Duration::from_secs(20);
-/// The least time that the other holders get once enough have answered.
+/// The least time that the other storage nodes get once enough have answered.
 const STRAGGLE: Duration = Duration::from_millis(500);
 /// How long a write goes on when other writes come first.
 const RACE_FOR: Duration = Duration::from_secs(60);
@@ -65,7 +65,7 @@ pub(crate) struct NodeList {
     kind: Option<ItemKind>,
     write_min: usize,
     pub(crate) peers: Vec<Peer>,
-    /// The holder in this process.
+    /// The storage node in this process.
     pub(crate) own: Option<NodeId>,
 }
 
@@ -91,7 +91,7 @@ pub struct Written {
     pub checksum: String,
     /// The size of one copy.
     pub bytes: u64,
-    /// How many holders are known to have it.
+    /// How many storage nodes are known to have it.
     pub copies: usize,
 }
 
@@ -117,7 +117,7 @@ impl Front {
         }
     }
 
-    /// Opens a service whose holders have the driver `files` or `git`. This needs no quorum.
+    /// Opens a service whose storage nodes have the driver `files` or `git`. This needs no quorum.
     ///
     /// # Errors
     /// No server answers, or the service keeps no copies. A retry is safe.
@@ -165,7 +165,7 @@ impl Front {
         Ok(())
     }
 
-    /// What most of the service's holders store. None if they have other drivers, or are evenly split.
+    /// What most of the service's storage nodes store. None if they have other drivers, or are evenly split.
     #[must_use]
     pub fn kind(&self) -> Option<ItemKind> {
         lock(&self.roster).kind
@@ -175,7 +175,7 @@ impl Front {
     pub(crate) fn name(&self, kind: ItemKind, text: &str) -> Result<ItemName, Error> {
         if self.kind() != Some(kind) {
             let (service, word) = (self.copies.service(), kind.word());
-            return Err(ErrorKind::Invalid.of(format!("no holder of {service} stores {word}: check the service, and the driver in its agents' files")));
+            return Err(ErrorKind::Invalid.of(format!("no storage node of {service} stores {word}: check the service, and the driver in its agents' files")));
         }
         kind.name(text)
     }
@@ -187,7 +187,7 @@ impl Front {
             Some(Err(why)) => return Err(ErrorKind::Unavailable.of(why)),
         };
         let peer = |node: &NodeId| {
-            let at = found.holders.get(node)?;
+            let at = found.storage_nodes.get(node)?;
             let name = at
                 .name
                 .as_ref()
@@ -256,7 +256,7 @@ impl Front {
         step: impl Fn(Id) -> Step,
         mut body: impl FnMut() -> Body,
     ) -> Result<Response<Body>, Error> {
-        let mut last = "all its holders are lost".to_owned();
+        let mut last = "all its storage nodes are lost".to_owned();
         // The copies may have moved since the first look.
         for within in [SPARE_WITHIN, NEEDED_WITHIN] {
             let (id, mut peers, is_confirmed) = self.find(name).await?;
@@ -275,14 +275,14 @@ impl Front {
                     }
                     Ok(Err(why)) if why.cause == ErrorKind::Denied => return Err(why),
                     Ok(Err(why)) => why.to_string(),
-                    Err(_) => format!("holder {} does not answer", peer.name),
+                    Err(_) => format!("storage node {} does not answer", peer.name),
                 };
             }
         }
         Err(ErrorKind::Unavailable.of(format!("no fresh copy of {name} can be read: {last}")))
     }
 
-    /// The version to read, its holders, and whether a quorum of servers has confirmed it.
+    /// The version to read, its storage nodes, and whether a quorum of servers has confirmed it.
     async fn find(&self, name: &ItemName) -> Result<(Id, Vec<Peer>, bool), Error> {
         let within = if self.lacks_leader.load(Relaxed) {
             LEADER_AGAIN_WITHIN
@@ -305,13 +305,13 @@ impl Front {
                 .and_then(|it| Some((it.id?, it.fresh, true)));
             return place.ok_or_else(|| ErrorKind::Absent.of(format!("there is no item {name}")));
         }
-        // Promise 7. Holders commit before a write is answered, so the highest version among them is the best guess.
+        // Promise 7. Storage nodes commit before a write is answered, so the highest version among them is the best guess.
         let peers = lock(&self.roster).peers.clone();
         let looks = self.ask_all(&peers, &Ask::Item(name.clone(), Step::Look), &Bytes::new());
         let (seen, _) = gather::<Id>(looks, 1, SPARE_WITHIN).await;
         let id = seen.iter().map(|it| it.1).max().ok_or_else(|| {
             ErrorKind::Unavailable.of(format!(
-                "no quorum of servers answers, and no holder that answers has {name}"
+                "no quorum of servers answers, and no storage node that answers has {name}"
             ))
         })?;
         Ok((
@@ -384,7 +384,7 @@ impl Front {
         if have >= need {
             return Ok(need);
         }
-        let lack = format!("a write of {name} needs {need} holders, and {have} can take it");
+        let lack = format!("a write of {name} needs {need} storage nodes, and {have} can take it");
         Err(match why {
             Some(why) if why.cause <= ErrorKind::Denied => why,
             Some(why) => why
@@ -395,7 +395,7 @@ impl Front {
         })
     }
 
-    /// Streams the data to all holders. Returns those that have them, and the time that each later step may take.
+    /// Streams the data to all storage nodes. Returns those that have them, and the time that each later step may take.
     async fn upload(
         &self,
         name: &ItemName,
@@ -494,7 +494,7 @@ impl Front {
             version: stored.id.version,
             checksum: stored.id.checksum(),
             size: stored.size,
-            holders: staged.iter().map(|it| it.0.node).collect(),
+            storage_nodes: staged.iter().map(|it| it.0.node).collect(),
             directories: staged.iter().map(|it| it.1.directory).collect(),
         };
         match self.copies.report(&[reported]).await?.pop() {
@@ -508,7 +508,7 @@ impl Front {
         }
     }
 
-    /// Removes an item. Its holders delete their copies soon afterwards.
+    /// Removes an item. Its storage nodes delete their copies soon afterwards.
     ///
     /// # Errors
     /// [`ErrorKind::Absent`], [`ErrorKind::Unexpected`], or [`ErrorKind::Raced`] if a write came in between. A retry is safe.
@@ -571,7 +571,7 @@ impl Written {
     }
 }
 
-/// Collects the answers of holders, and the most telling error. Once `need` have answered, the others get as long again.
+/// Collects the answers of storage nodes, and the most telling error. Once `need` have answered, the others get as long again.
 pub(crate) async fn gather<T: 'static>(
     mut answers: Answers<T>,
     need: usize,
@@ -596,7 +596,7 @@ pub(crate) async fn gather<T: 'static>(
         }
     }
     errors.extend(
-        (!answers.is_empty()).then(|| ErrorKind::Unavailable.of("a holder does not answer")),
+        (!answers.is_empty()).then(|| ErrorKind::Unavailable.of("a storage node does not answer")),
     );
     (done, errors.into_iter().min_by_key(|it| it.cause))
 }

@@ -7,10 +7,10 @@ use tenure_core::copies::{Checksum, ItemName};
 
 /// File systems allow 255 bytes in a name, and a repository's directory adds `.git`.
 const NAME_BYTES_MAX: usize = 250;
-/// The directory with the holder's own files.
+/// The directory with the storage node's own files.
 pub(crate) const OWN: &str = ".tenure";
 
-/// What the holders of a service store.
+/// What the storage nodes of a service store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ItemKind {
     /// Files, each written as a whole.
@@ -20,7 +20,7 @@ pub enum ItemKind {
 }
 
 impl ItemKind {
-    /// The attribute by which a holder tells its kind.
+    /// The attribute by which a storage node tells its kind.
     pub(crate) const ATTRIBUTE: &str = "holds";
 
     pub(crate) fn word(self) -> &'static str {
@@ -84,7 +84,7 @@ pub(crate) struct Id {
 }
 
 impl Id {
-    /// None for an item without data, and for the checksum of another kind of holder.
+    /// None for an item without data, and for the checksum of another kind of storage node.
     pub(crate) fn of(version: u64, checksum: Option<Checksum>) -> Option<Self> {
         let checksum = checksum?;
         let (sum, write) = checksum.as_bytes().split_first_chunk()?;

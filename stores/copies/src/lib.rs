@@ -1,9 +1,9 @@
-//! The agent's drivers `files` and `git`: a holder that stores items in a directory, and the [`Front`] that reads and
+//! The agent's drivers `files` and `git`: a storage node that stores items in a directory, and the [`Front`] that reads and
 //! writes them.
 //!
-//! A write has four steps. The front *uploads* the data to all holders. Each holder *stages* them durably under the next
-//! version. The front reports them to the ledger, and that log entry decides. Then the holders *commit*. Every later
-//! request names the ledger's version, so a holder that missed the last step makes up for it.
+//! A write has four steps. The front *uploads* the data to all storage nodes. Each storage node *stages* them durably under the next
+//! version. The front reports them to the ledger, and that log entry decides. Then the storage nodes *commit*. Every later
+//! request names the ledger's version, so a storage node that missed the last step makes up for it.
 //!
 //! A repository is stored like a file whose content is its list of refs. Its objects only ever grow.
 //!
@@ -12,12 +12,12 @@
 mod error;
 mod front;
 mod git;
-mod holder;
 mod item;
 mod link;
 mod port;
 mod repair;
 mod shelf;
+mod storage_node;
 mod stream;
 
 pub use error::{Error, ErrorKind};
@@ -33,7 +33,7 @@ pub const FILES: driver::DriverKind = driver::DriverKind {
     name: "files",
     barriers: None,
     needs_agent: false,
-    make: |at, table| holder::make(ItemKind::Files, at, table),
+    make: |at, table| storage_node::make(ItemKind::Files, at, table),
 };
 
 /// The driver `git`.
@@ -41,7 +41,7 @@ pub const GIT: driver::DriverKind = driver::DriverKind {
     name: "git",
     barriers: None,
     needs_agent: false,
-    make: |at, table| holder::make(ItemKind::Git, at, table),
+    make: |at, table| storage_node::make(ItemKind::Git, at, table),
 };
 
 /// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.

@@ -1,4 +1,4 @@
-//! The requests that holders answer, and the connections that carry them.
+//! The requests that storage nodes answer, and the connections that carry them.
 //!
 //! A request is a `POST /` whose header holds an [`Ask`] as JSON. No web page can make a browser send that header.
 
@@ -23,9 +23,9 @@ pub(crate) const ID: &str = "tenure-id";
 /// The largest list of refs, or of changes to them.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 128 << 20;
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
-/// A holder closes an idle connection. A request must not meet that moment.
+/// A storage node closes an idle connection. A request must not meet that moment.
 const REUSE_WITHIN: Duration = Duration::from_secs(10);
-const KEPT_PER_HOLDER: usize = 16;
+const KEPT_PER_STORAGE_NODE: usize = 16;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Ask {
@@ -44,7 +44,7 @@ pub(crate) enum Step {
     Stage(Write),
     /// Ends a write. It has taken effect if it has an id.
     Commit { write: u64, id: Option<Id> },
-    /// Answers with the holder's current [`Id`].
+    /// Answers with the storage node's current [`Id`].
     Look,
     /// Reads the whole copy of this version, or of a later one. Answers only if it is sound.
     Check(Id),
@@ -69,7 +69,7 @@ pub(crate) struct Write {
     pub(crate) write: u64,
     /// The ledger's version and checksum. None if the item has no data.
     pub(crate) base: Option<Id>,
-    /// A holder that has `base`.
+    /// A storage node that has `base`.
     pub(crate) source: Option<NodeId>,
     pub(crate) version: u64,
 }
@@ -82,16 +82,16 @@ pub(crate) struct StoredVersion {
     pub(crate) directory: u64,
 }
 
-/// All that a holder has, except damaged copies.
+/// All that a storage node has, except damaged copies.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Inventory {
     /// Whether the directory belongs to the present ledger.
     pub(crate) is_bound: bool,
-    /// Each version with its size, and whether the holder has seen it take effect.
+    /// Each version with its size, and whether the storage node has seen it take effect.
     pub(crate) items: Vec<(ItemName, Id, u64, bool)>,
 }
 
-/// A holder, as others reach it.
+/// A storage node, as others reach it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Peer {
     pub(crate) node: NodeId,
@@ -100,7 +100,7 @@ pub(crate) struct Peer {
 }
 
 type Sender = http1::SendRequest<Body>;
-/// The open connections to one holder, each with the time of its last request.
+/// The open connections to one storage node, each with the time of its last request.
 type Kept = Vec<(Instant, Sender)>;
 
 pub(crate) struct Link {
@@ -122,7 +122,7 @@ impl Link {
         body: Body,
     ) -> Result<Response<Body>, Error> {
         let answer = self.send(to, ask, body).await;
-        answer.map_err(|why| why.cause.of(format!("holder {}: {why}", to.name)))
+        answer.map_err(|why| why.cause.of(format!("storage node {}: {why}", to.name)))
     }
 
     /// Like [`Link::ask`], for an answer in JSON.
@@ -162,7 +162,7 @@ impl Link {
         if answer.status().is_success() {
             let mut kept = lock(&self.kept);
             let kept = kept.entry(key).or_default();
-            kept.extend((kept.len() < KEPT_PER_HOLDER).then(|| (Instant::now(), sender)));
+            kept.extend((kept.len() < KEPT_PER_STORAGE_NODE).then(|| (Instant::now(), sender)));
             return Ok(answer);
         }
         let cause = ErrorKind::from_status(answer.status());

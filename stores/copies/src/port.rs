@@ -1,13 +1,13 @@
-//! A holder's port. It serves the requests of fronts, and is itself a front for `curl` and `git`.
+//! A storage node's port. It serves the requests of fronts, and is itself a front for `curl` and `git`.
 
 use crate::{
     Condition, Error, ErrorKind, ItemKind, blocking,
     git::{self, Push},
-    holder::{Standing, StorageServer},
     item::Id,
     link::{ASK, Ask, ID, Inventory, MESSAGE_BYTES_MAX, Step, StoredVersion, Write, id_of},
     lock, random,
     shelf::Stage,
+    storage_node::{Standing, StorageServer},
     stream::{self, Reader},
 };
 use axum::body::Body;
@@ -47,7 +47,7 @@ const VERDICTS_MAX: usize = 4_096;
 const BIND_WITHIN: Duration = Duration::from_secs(30);
 
 struct Port {
-    holder: Arc<StorageServer>,
+    storage_node: Arc<StorageServer>,
     callers: Semaphore,
     verdicts: Mutex<BTreeMap<(Principal, Fingerprint), KeyCheck>>,
 }
@@ -62,7 +62,7 @@ pub(crate) async fn listen(
     let bind = async {
         let found = tokio::net::lookup_host(address).await?.next();
         let found = found.ok_or(std::io::ErrorKind::NotFound)?;
-        // After a reload, the threads of the earlier holder may have the port for a moment longer.
+        // After a reload, the threads of the earlier storage node may have the port for a moment longer.
         let until = Instant::now() + Duration::from_secs(1);
         loop {
             match Listener::bind(found).await {
@@ -92,10 +92,10 @@ pub(crate) async fn listen(
         })))
 }
 
-pub(crate) async fn serve(holder: Arc<StorageServer>, mut incoming: Incoming) {
+pub(crate) async fn serve(storage_node: Arc<StorageServer>, mut incoming: Incoming) {
     let (callers, verdicts) = (Semaphore::new(CALLERS_MAX), Mutex::default());
     let port = Arc::new(Port {
-        holder,
+        storage_node,
         callers,
         verdicts,
     });
@@ -181,7 +181,7 @@ impl Port {
         match ask {
             Some(Ask::Item(name, step)) => {
                 let body = Reader::new(request.into_body());
-                self.holder.check(reads)?;
+                self.storage_node.check(reads)?;
                 self.step(name, step, body).await
             }
             Some(Ask::Inventory) => json(&self.inventory().await?),
@@ -193,7 +193,7 @@ impl Port {
         }
     }
 
-    /// Asks the servers about a caller. While none answers, reads go on for the other holders, and for those who were
+    /// Asks the servers about a caller. While none answers, reads go on for the other storage nodes, and for those who were
     /// admitted before.
     async fn admit(&self, remote: &Remote, reads: bool) -> Result<(), Error> {
         let anonymous_client = || {
@@ -201,7 +201,7 @@ impl Port {
         };
         let (caller, front) = (
             remote.presented().ok_or_else(anonymous_client)?,
-            &self.holder.front,
+            &self.storage_node.front,
         );
         let key = (caller.principal.clone(), caller.key);
         let known = lock(&self.verdicts).get(&key).cloned();
@@ -248,8 +248,11 @@ impl Port {
         let path = path
             .map_err(|_| ErrorKind::Invalid.of("the path is not UTF-8"))?
             .into_owned();
-        let (path, front) = (path.strip_prefix('/').unwrap_or(&path), &self.holder.front);
-        if self.holder.shelf.kind == ItemKind::Git {
+        let (path, front) = (
+            path.strip_prefix('/').unwrap_or(&path),
+            &self.storage_node.front,
+        );
+        if self.storage_node.shelf.kind == ItemKind::Git {
             return git::serve_http(front, path, request).await;
         }
         let (head, body) = request.into_parts();
@@ -294,11 +297,11 @@ impl Port {
         step: Step,
         mut body: Reader,
     ) -> Result<Response<Body>, Error> {
-        let (holder, item) = (&self.holder, name.clone());
+        let (storage_node, item) = (&self.storage_node, name.clone());
         let answer = match step {
             Step::Upload(write) => {
-                holder.catch_up(&name, write).await?;
-                let uploaded = holder.on_shelf(move |shelf| {
+                storage_node.catch_up(&name, write).await?;
+                let uploaded = storage_node.on_shelf(move |shelf| {
                     let received = match shelf.kind {
                         ItemKind::Git => shelf.receive_pack(&item, write.write, write.base, body),
                         ItemKind::Files => shelf.receive(write.write, &mut body).map(drop),
@@ -316,14 +319,14 @@ impl Port {
             }
             Step::Look => {
                 return json(
-                    &holder
+                    &storage_node
                         .on_shelf(move |shelf| shelf.lock(&item)?.current(None))
                         .await?
                         .id,
                 );
             }
             Step::Check(id) => {
-                let sound = holder
+                let sound = storage_node
                     .on_shelf(move |shelf| shelf.verify(&item, id.version, Some(id)))
                     .await?;
                 sound.map_or_else(
@@ -332,7 +335,7 @@ impl Port {
                 )
             }
             Step::Relabel(version) => {
-                let relabelled = holder.on_shelf(move |shelf| {
+                let relabelled = storage_node.on_shelf(move |shelf| {
                     let (item, write) = (shelf.lock(&item)?, random()?);
                     let stored = item.relabel(version, write);
                     item.end(write).and(stored)
@@ -355,9 +358,9 @@ impl Port {
                 .await
             }
         };
-        // The caller has the ledger's word that this holder has the copy.
+        // The caller has the ledger's word that this storage node has the copy.
         answer.inspect_err(|why| {
-            lock(&holder.doubts).extend((why.cause >= ErrorKind::Damaged).then_some(name))
+            lock(&storage_node.doubts).extend((why.cause >= ErrorKind::Damaged).then_some(name))
         })
     }
 
@@ -367,37 +370,42 @@ impl Port {
         write: Write,
         body: Body,
     ) -> Result<StoredVersion, Error> {
-        let (holder, item) = (&self.holder, name.clone());
+        let (storage_node, item) = (&self.storage_node, name.clone());
         let push: Option<Push> =
             serde_json::from_slice(&stream::whole(body, MESSAGE_BYTES_MAX).await?)?;
-        if push.is_some() != (holder.shelf.kind == ItemKind::Git) {
-            return Err(ErrorKind::Invalid.of("it has another driver than the other holders"));
+        if push.is_some() != (storage_node.shelf.kind == ItemKind::Git) {
+            return Err(ErrorKind::Invalid.of("it has another driver than the other storage nodes"));
         }
-        holder.catch_up(&name, write).await?;
-        let staged = holder.on_shelf(move |shelf| shelf.lock(&item)?.stage(write, push.as_ref()));
+        storage_node.catch_up(&name, write).await?;
+        let staged =
+            storage_node.on_shelf(move |shelf| shelf.lock(&item)?.stage(write, push.as_ref()));
         let staged = staged.await;
-        // The missing objects may be the holder's own.
+        // The missing objects may be the storage node's own.
         if write.base.is_some()
             && staged
                 .as_ref()
                 .is_err_and(|it| it.cause == ErrorKind::Invalid)
         {
-            holder.spot_check(name);
+            storage_node.spot_check(name);
         }
         staged
     }
 
     async fn commit(&self, name: ItemName, write: u64, id: Option<Id>) -> Result<(), Error> {
-        let root = self.holder.on_shelf(move |shelf| {
+        let root = self.storage_node.on_shelf(move |shelf| {
             let item = shelf.lock(&name)?;
             item.end(write)?;
             id.map(|id| item.current(Some(id)).map(|_| item.root.clone()))
                 .transpose()
         });
-        let (root, holder) = (root.await?, self.holder.clone());
-        if let Some(root) = root.filter(|_| holder.shelf.kind == ItemKind::Git) {
+        let (root, storage_node) = (root.await?, self.storage_node.clone());
+        if let Some(root) = root.filter(|_| storage_node.shelf.kind == ItemKind::Git) {
             tokio::task::spawn_blocking(move || {
-                if let Ok(Err(why)) = holder.repacking.try_lock().map(|_alone| git::repack(&root)) {
+                if let Ok(Err(why)) = storage_node
+                    .repacking
+                    .try_lock()
+                    .map(|_alone| git::repack(&root))
+                {
                     tracing::warn!(repository = %root.display(), %why, "the packs were not merged");
                 }
             });
@@ -406,16 +414,20 @@ impl Port {
     }
 
     async fn read(&self, name: ItemName, wanted: Id) -> Result<Response<Body>, Error> {
-        let holder = self.holder.clone();
+        let storage_node = self.storage_node.clone();
         let opened = blocking(move || {
-            let (id, size, mut read) = holder.shelf.open(&name, wanted)?;
+            let (id, size, mut read) = storage_node.shelf.open(&name, wanted)?;
             let mut next = move || {
                 read().or_else(|why| {
-                    lock(&holder.doubts).insert(name.clone());
-                    holder.shelf.lock(&name)?.condemn(id, &why).and(Err(why))
+                    lock(&storage_node.doubts).insert(name.clone());
+                    storage_node
+                        .shelf
+                        .lock(&name)?
+                        .condemn(id, &why)
+                        .and(Err(why))
                 })
             };
-            // A small file is checked before the answer begins, so that the front can still ask another holder.
+            // A small file is checked before the answer begins, so that the front can still ask another storage node.
             Ok((id, size, Bytes::from(next()?), next))
         });
         let (id, size, first, next) = opened.await?;
@@ -439,8 +451,8 @@ impl Port {
         checks: bool,
         run: impl FnOnce(&std::path::Path, &mut stream::Pipe) -> Result<(), Error> + Send + 'static,
     ) -> Result<Response<Body>, Error> {
-        let (holder, item) = (self.holder.clone(), name.clone());
-        let root = self.holder.on_shelf(move |shelf| {
+        let (storage_node, item) = (self.storage_node.clone(), name.clone());
+        let root = self.storage_node.on_shelf(move |shelf| {
             let item = shelf.lock(&item)?;
             item.current(Some(wanted)).map(|_| item.root.clone())
         });
@@ -448,27 +460,27 @@ impl Port {
         Ok(Response::new(stream::produce(move |to| {
             let ran = run(&root, to);
             if matches!(&ran, Err(why) if why.cause == ErrorKind::Damaged) {
-                lock(&holder.doubts).insert(name);
+                lock(&storage_node.doubts).insert(name);
             } else if checks || ran.is_err() {
-                holder.spot_check(name);
+                storage_node.spot_check(name);
             }
             ran
         })))
     }
 
     async fn inventory(&self) -> Result<Inventory, Error> {
-        self.holder.look(false).await;
-        let is_bound = match self.holder.standing() {
+        self.storage_node.look(false).await;
+        let is_bound = match self.storage_node.standing() {
             Standing::Bound(_) | Standing::Claimed(_) => true,
             Standing::Foreign => false,
             Standing::Unknown | Standing::Broken(_) => {
                 return self
-                    .holder
+                    .storage_node
                     .check(false)
                     .and(Err(ErrorKind::Unavailable.of("it has just started")));
             }
         };
-        let listed = self.holder.on_shelf(move |shelf| {
+        let listed = self.storage_node.on_shelf(move |shelf| {
             let mut items = Vec::new();
             for name in shelf.items()? {
                 let item = shelf.lock(&name)?;
@@ -492,11 +504,11 @@ impl Port {
 
     async fn bind(&self) -> Result<(), Error> {
         let began = Instant::now();
-        while self.holder.check(false).is_err() && began.elapsed() < BIND_WITHIN {
-            self.holder.look(true).await;
+        while self.storage_node.check(false).is_err() && began.elapsed() < BIND_WITHIN {
+            self.storage_node.look(true).await;
             sleep(Duration::from_millis(100)).await;
         }
-        self.holder.check(false)
+        self.storage_node.check(false)
     }
 }
 

@@ -22,22 +22,22 @@ use tenure_client::{
 };
 use tenure_core::{NodeId, Scope, State, copies::ItemName};
 
-/// How long a holder may take to list its directory.
+/// How long a storage node may take to list its directory.
 const LIST_WITHIN: Duration = Duration::from_secs(600);
 const PAGE: usize = 1_024;
 
 /// The result of a rebuild.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Rebuilt {
-    /// The holders that have listed their directories.
-    pub holders: Vec<String>,
-    /// The holders that have not answered.
+    /// The storage nodes that have listed their directories.
+    pub storage_nodes: Vec<String>,
+    /// The storage nodes that have not answered.
     pub absent: Vec<String>,
     /// How many items the ledger has in the version that the disks have.
     pub items: usize,
     /// Items on a disk that the ledger has removed.
     pub outdated: Vec<ItemName>,
-    /// Items of which a late holder has a higher version, from another ledger. They stay as they are.
+    /// Items of which a late storage node has a higher version, from another ledger. They stay as they are.
     pub conflicts: Vec<ItemName>,
     /// Items whose version in the ledger no disk has. They may have been removed after the backup.
     pub missing: Vec<ItemName>,
@@ -48,7 +48,7 @@ pub struct Rebuilt {
 struct Found {
     is_current: bool,
     size: u64,
-    holders: Vec<NodeId>,
+    storage_nodes: Vec<NodeId>,
 }
 
 /// For each item, the writes that have its highest version. The likeliest winner comes first. The ledger takes the
@@ -64,7 +64,7 @@ fn latest(inventories: &[(Peer, Inventory)]) -> Vec<Reported> {
         {
             let found = all.entry(name).or_default().entry(*id).or_default();
             (found.is_current, found.size) = (found.is_current || *is_current, *size);
-            found.holders.push(peer.node);
+            found.storage_nodes.push(peer.node);
         }
     }
     let best = |(name, versions): (&ItemName, BTreeMap<Id, Found>)| {
@@ -74,33 +74,33 @@ fn latest(inventories: &[(Peer, Inventory)]) -> Vec<Reported> {
                 .into_iter()
                 .filter(|it| Some(it.0.version) == highest),
         );
-        best.sort_by_key(|(_, it)| Reverse((it.is_current, it.holders.len())));
+        best.sort_by_key(|(_, it)| Reverse((it.is_current, it.storage_nodes.len())));
         Vec::from_iter(
             best.into_iter()
-                .map(|(id, it)| reported(name, id, it.size, it.holders)),
+                .map(|(id, it)| reported(name, id, it.size, it.storage_nodes)),
         )
     };
     all.into_iter().flat_map(best).collect()
 }
 
-fn reported(name: &ItemName, id: Id, size: u64, holders: Vec<NodeId>) -> Reported {
+fn reported(name: &ItemName, id: Id, size: u64, storage_nodes: Vec<NodeId>) -> Reported {
     Reported {
         item: name.clone(),
         replaces: 0,
         version: id.version,
         checksum: id.checksum(),
         size,
-        holders,
+        storage_nodes,
         directories: Vec::new(),
     }
 }
 
 impl Front {
-    /// Enters the latest version of each item on the holders' disks into the ledger, and binds their directories to it. It
-    /// never sets an item back, and deletes nothing. Returns when the holders serve.
+    /// Enters the latest version of each item on the storage nodes' disks into the ledger, and binds their directories to it. It
+    /// never sets an item back, and deletes nothing. Returns when the storage nodes serve.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] if a holder does not answer, unless `without_absent` is set. A retry is safe.
+    /// [`ErrorKind::Unavailable`] if a storage node does not answer, unless `without_absent` is set. A retry is safe.
     pub async fn rebuild(&self, without_absent: bool) -> Result<Rebuilt, Error> {
         self.refresh(Consistency::Linearizable).await?;
         let (before, era) = self.listed().await?;
@@ -130,7 +130,7 @@ impl Front {
         taken
             .iter_mut()
             .for_each(|(name, it)| *it |= after.contains_key(name));
-        // The ledger refuses a version below one that it has removed, under any name. A late holder's item may be new to it.
+        // The ledger refuses a version below one that it has removed, under any name. A late storage node's item may be new to it.
         let mut late = Vec::from_iter(stored(false));
         late.sort_by_key(|it| Reverse(it.1));
         for (name, id, peer) in &late {
@@ -154,7 +154,7 @@ impl Front {
                 .is_some_and(|id| id.version < it.version)
         };
         Ok(Rebuilt {
-            holders: present.into_iter().map(|it| it.name).collect(),
+            storage_nodes: present.into_iter().map(|it| it.name).collect(),
             absent,
             items: taken.values().filter(|it| **it).count(),
             outdated: taken
@@ -171,11 +171,11 @@ impl Front {
         })
     }
 
-    /// Lets the service and these holders serve again.
-    async fn bind(&self, holders: &[Peer]) -> Result<(), Error> {
+    /// Lets the service and these storage nodes serve again.
+    async fn bind(&self, storage_nodes: &[Peer]) -> Result<(), Error> {
         self.end_doubt().await?;
-        let binds = self.ask_all::<()>(holders, &Ask::Bind, &Bytes::new());
-        gather(binds, holders.len(), 2 * NEEDED_WITHIN)
+        let binds = self.ask_all::<()>(storage_nodes, &Ask::Bind, &Bytes::new());
+        gather(binds, storage_nodes.len(), 2 * NEEDED_WITHIN)
             .await
             .1
             .map_or(Ok(()), Err)
@@ -213,7 +213,7 @@ impl Front {
         Ok((all, era.first_revision().0))
     }
 
-    /// What the holders have, and the names of those that do not answer.
+    /// What the storage nodes have, and the names of those that do not answer.
     async fn inventories(
         &self,
         without_absent: bool,
@@ -227,7 +227,7 @@ impl Front {
         let absent = Vec::from_iter(absent.map(|it| it.name));
         if inventories.is_empty() || !(absent.is_empty() || without_absent) {
             let why = why.map_or(
-                "the service has no holder: start its agents".to_owned(),
+                "the service has no storage node: start its agents".to_owned(),
                 |why| {
                     format!(
                         "{why}; it may have the latest writes, so start it, or give --accept-loss"
@@ -278,30 +278,30 @@ impl Front {
         Ok(())
     }
 
-    /// Makes what one holder has of an item its next version, whatever the checksum was. The other copies are then
+    /// Makes what one storage node has of an item its next version, whatever the checksum was. The other copies are then
     /// replaced.
     ///
     /// # Errors
-    /// [`ErrorKind::Unexpected`] if the item has a fresh copy, unless `over_fresh` is set. [`ErrorKind::Absent`] if the holder
+    /// [`ErrorKind::Unexpected`] if the item has a fresh copy, unless `over_fresh` is set. [`ErrorKind::Absent`] if the storage node
     /// has nothing. [`ErrorKind::Damaged`] for a repository that fails `git fsck`. A retry is safe.
     pub async fn accept(
         &self,
         name: &ItemName,
-        holder: &str,
+        storage_node: &str,
         over_fresh: bool,
     ) -> Result<Written, Error> {
         let peers = lock(&self.roster).peers.clone();
-        let peer = peers.iter().find(|it| it.name == holder);
+        let peer = peers.iter().find(|it| it.name == storage_node);
         let peer = peer.ok_or_else(|| {
             ErrorKind::Invalid.of(format!(
-                "{holder} is no holder of {}",
+                "{storage_node} is no storage node of {}",
                 self.copies.service()
             ))
         })?;
         self.relabel(name, peer, over_fresh, None).await
     }
 
-    /// Enters a holder's data under a version above all others. With `sum`, only if they have that hash.
+    /// Enters a storage node's data under a version above all others. With `sum`, only if they have that hash.
     async fn relabel(
         &self,
         name: &ItemName,
@@ -333,7 +333,7 @@ impl Front {
                 .await?;
             if sum.is_some_and(|it| it != stored.id.sum) {
                 return Err(ErrorKind::Damaged.of(format!(
-                    "holder {}: its copy of {name} differs from its checksum",
+                    "storage node {}: its copy of {name} differs from its checksum",
                     peer.name
                 )));
             }

@@ -1,4 +1,4 @@
-//! A holder's directory. Every function here blocks, and reads the disk anew.
+//! A storage node's directory. Every function here blocks, and reads the disk anew.
 //!
 //! | path | holds |
 //! |---|---|
@@ -94,7 +94,7 @@ impl Shelf {
         self.directory.join(OWN).join(name)
     }
 
-    /// None if no holder has used this directory yet.
+    /// None if no storage node has used this directory yet.
     pub(crate) fn marker(&self) -> Result<Option<Marker>, Error> {
         let text =
             absent_ok(fs::read_to_string(self.own("directory"))).map_err(at(&self.directory))?;

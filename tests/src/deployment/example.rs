@@ -174,7 +174,7 @@ async fn write_items(client: &Client) -> Result<(), tenure_client::Error> {
             version: 1,
             checksum: tenure_client::copies::Checksum::new(&[1; 8]).ok(),
             size: 1 << 20,
-            holders: at.expect("three healthy nodes have room").writable,
+            storage_nodes: at.expect("three healthy nodes have room").writable,
             directories: Vec::new(),
         });
         copies.report(&written.collect::<Vec<_>>()).await?;

@@ -2,9 +2,9 @@
 
 pub mod config;
 pub mod example;
-pub mod holders;
 pub mod operator;
 pub mod processes;
+pub mod storage_nodes;
 
 /// The number of servers.
 pub const SERVERS: usize = 3;

@@ -87,7 +87,7 @@ pub fn value_of(record: Option<&Record>) -> Option<u64> {
         | Record::Pause(_)
         | Record::Receipt(_)
         | Record::Delivery(_)
-        | Record::Holder(_)
+        | Record::StorageNode(_)
         | Record::Access(_)
         | Record::Rebalance(_)
         | Record::Floor(_)

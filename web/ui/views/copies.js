@@ -55,7 +55,7 @@ function OfService({ it }) {
       ${it.rebalance && html`<p class="notice">A rebalance ${it.rebalance.paused ? 'is paused' : 'runs'}: ${say.count(it.rebalance.moves, 'copy', 'copies')} to move.</p>`}
       ${it.verify && html`<p class="notice">Verified ${say.number(it.verify.compared)} of ${say.number(it.verify.copies)} copies: ${say.number(it.verify.differ)} differ.</p>`}
       <${Table} columns=${['Node', 'Zone', 'Fresh copies', 'Size', 'Room']} step=${10} id=${(store) => store.node} cells=${storeCells}
-        rows=${[...it.holders].sort((a, b) => b.lost - a.lost || b.draining - a.draining || a.free - b.free)} empty="This service has no instances yet." />
+        rows=${[...it.storage_nodes].sort((a, b) => b.lost - a.lost || b.draining - a.draining || a.free - b.free)} empty="This service has no instances yet." />
     <//>`;
 }
 

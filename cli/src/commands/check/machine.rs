@@ -115,8 +115,8 @@ fn port(key: &str, address: SocketAddr, listeners: &[pid::Listening]) -> Checked
                 || it.ip().is_unspecified()
                 || address.ip().is_unspecified())
     };
-    let holder = listeners.iter().find(|it| it.addresses.iter().any(covers));
-    let (severity, what) = match (TcpListener::bind(address), holder) {
+    let storage_node = listeners.iter().find(|it| it.addresses.iter().any(covers));
+    let (severity, what) = match (TcpListener::bind(address), storage_node) {
         (_, Some(it)) if it.program.starts_with("tenure") => {
             (Severity::Ok, "Tenure listens there".to_owned())
         }

@@ -1,4 +1,4 @@
-//! The commands of `copies` that talk to the holders of the drivers `files` and `git`.
+//! The commands of `copies` that talk to the storage nodes of the drivers `files` and `git`.
 
 use super::{Context, OfService};
 use crate::{
@@ -29,7 +29,7 @@ const DRAW_EVERY: Duration = Duration::from_millis(200);
 pub enum DataCommand {
     /// Store a file
     #[command(after_help = "\
-Exit code 0 means that enough holders have the file on their disks, and that the ledger has it.
+Exit code 0 means that enough storage nodes have the file on their disks, and that the ledger has it.
 
 Example:
   tenure copies put photos/cat.jpg cat.jpg
@@ -58,7 +58,7 @@ Example:
         #[command(flatten)]
         of: OfService,
     },
-    /// Delete a file or a repository from all its holders
+    /// Delete a file or a repository from all its storage nodes
     #[command(after_help = "Example:\n  tenure copies remove photos/cat.jpg")]
     Remove {
         /// Name of the item
@@ -82,10 +82,10 @@ Example:
         #[command(flatten)]
         of: OfService,
     },
-    /// Enter what the holders' disks have into the ledger, such as after a restore
+    /// Enter what the storage nodes' disks have into the ledger, such as after a restore
     #[command(after_help = "\
 Each item gets the latest version that any disk has. Nothing is set back or deleted, so you can repeat the command.
-Exit code 1 when a holder was left out, when the ledger has items that no disk has, or when a late holder's
+Exit code 1 when a storage node was left out, when the ledger has items that no disk has, or when a late storage node's
 version conflicts with a newer write.
 
 Example:
@@ -93,11 +93,11 @@ Example:
     Rebuild {
         #[command(flatten)]
         of: OfService,
-        /// Go on without the holders that do not answer, although they may have the latest writes
+        /// Go on without the storage nodes that do not answer, although they may have the latest writes
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Make what one holder has of an item its next version, when no copy is fresh
+    /// Make what one storage node has of an item its next version, when no copy is fresh
     #[command(after_help = "\
 The data may be old or damaged, so look at them first. Tenure then replaces the other copies with them.
 
@@ -155,7 +155,7 @@ async fn open(service: Option<ServiceName>, context: &Context) -> Result<Front, 
     Ok(Front::open(ops.client(), service).await?)
 }
 
-/// The item that an operator means. Other holders than Tenure's own take any name.
+/// The item that an operator means. Other storage nodes than Tenure's own take any name.
 fn named(front: &Front, item: ItemName) -> Result<ItemName, Error> {
     match front.kind() {
         Some(ItemKind::Git) => ItemKind::Git.name(item.as_str()),
@@ -296,7 +296,7 @@ async fn get(
     };
     if !is_confirmed {
         remark(
-            "no quorum of servers answers: this is the latest version among the holders that answer",
+            "no quorum of servers answers: this is the latest version among the storage nodes that answer",
         );
     }
     let text = || {
@@ -372,7 +372,7 @@ async fn rebuild(
         Some(format!(
             "the ledger has {} items as they are on the disks of {}",
             it.items,
-            it.holders.join(", ")
+            it.storage_nodes.join(", ")
         )),
         (!it.absent.is_empty()).then(|| {
             format!(
@@ -386,7 +386,7 @@ async fn rebuild(
         ),
         some(
             &it.conflicts,
-            "stay as they are, although a late holder has a higher version; it keeps that for a week, in its place or in .tenure/trash",
+            "stay as they are, although a late storage node has a higher version; it keeps that for a week, in its place or in .tenure/trash",
         ),
         some(
             &it.missing,

@@ -6,7 +6,7 @@ use crate::{
     output::{Bar, Out, amount, dash},
 };
 use tenure_client::{
-    copies::{HolderSummary, RebalanceStatus, RepairStatus},
+    copies::{RebalanceStatus, RepairStatus, StorageNodeSummary},
     ops::CopiesView,
 };
 use tenure_core::ServiceName;
@@ -63,7 +63,11 @@ fn text(out: Out, status: &CopiesView) -> String {
     );
     lines.extend(status.rebalance.map(rebalance));
     lines.extend(status.verify.as_ref().map(verification));
-    format!("{}\n\n{}", lines.join("\n"), holders(out, &status.holders))
+    format!(
+        "{}\n\n{}",
+        lines.join("\n"),
+        storage_nodes(out, &status.storage_nodes)
+    )
 }
 
 fn heading(status: &CopiesView) -> String {
@@ -133,27 +137,27 @@ fn rebalance(it: RebalanceStatus) -> String {
     )
 }
 
-fn holders(out: Out, holders: &[HolderSummary]) -> String {
+fn storage_nodes(out: Out, storage_nodes: &[StorageNodeSummary]) -> String {
     let header = [
         "node", "zone", "state", "weight", "items", "fresh", "bytes", "free", "load",
     ];
-    out.table(header, holders, |holder| {
+    out.table(header, storage_nodes, |storage_node| {
         [
-            holder.name.clone(),
-            dash(Some(&holder.zone)),
-            standing(holder).to_owned(),
-            holder.weight.to_string(),
-            holder.items.to_string(),
-            holder.fresh.to_string(),
-            amount::bytes(holder.fresh_bytes),
-            dash(holder.free.map(amount::bytes)),
-            format!("{} %", holder.load / 10),
+            storage_node.name.clone(),
+            dash(Some(&storage_node.zone)),
+            standing(storage_node).to_owned(),
+            storage_node.weight.to_string(),
+            storage_node.items.to_string(),
+            storage_node.fresh.to_string(),
+            amount::bytes(storage_node.fresh_bytes),
+            dash(storage_node.free.map(amount::bytes)),
+            format!("{} %", storage_node.load / 10),
         ]
     })
 }
 
-fn standing(holder: &HolderSummary) -> &'static str {
-    match (holder.lost, holder.draining) {
+fn standing(storage_node: &StorageNodeSummary) -> &'static str {
+    match (storage_node.lost, storage_node.draining) {
         (true, _) => "lost",
         (false, true) => "draining",
         (false, false) => "ok",

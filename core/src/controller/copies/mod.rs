@@ -1,5 +1,5 @@
 //! The leader's work on the copies of items. It plans repairs and moves, and orders nodes to carry them
-//! out. It also records the results, and finds out which holders are lost.
+//! out. It also records the results, and finds out which storage nodes are lost.
 //!
 //! Each step is bounded, so that a million items do not delay a failover. A plan looks at a limited number
 //! of items and decides on few. The next plan continues where the last one stopped. While a primary is being
@@ -23,8 +23,8 @@ use super::effects::{CopiesProposal, Effects, Proposal};
 use crate::copies::rebalance::rebalance;
 use crate::copies::repair::{Cursor, Limits, NodeCondition, RepairPlan};
 use crate::copies::{
-    Attempts, CopiesCommand, HolderState, ITEMS_PER_REQUEST_MAX, ItemId, Ledger, OneCopy,
-    Rebalance, RebalanceStep, repair,
+    Attempts, CopiesCommand, ITEMS_PER_REQUEST_MAX, ItemId, Ledger, OneCopy, Rebalance,
+    RebalanceStep, StorageNodeState, repair,
 };
 use crate::{
     Command, CopiesPolicy, CopyOrder, Health, Lifecycle, Millis, Moment, NodeId, OrderKind,
@@ -71,7 +71,7 @@ pub(super) struct CopiesState {
     cursor: Cursor,
     /// Since when this leader has known that a node is lost.
     lost_at: BTreeMap<NodeId, Moment>,
-    /// Holders for which the leader has proposed a change that has no outcome yet.
+    /// Storage nodes for which the leader has proposed a change that has no outcome yet.
     turning: BTreeSet<NodeId>,
     /// How many proposals of plans have no outcome yet.
     outstanding: u32,
@@ -112,11 +112,11 @@ impl Copies {
     /// Handles a member's reports on its orders.
     pub fn on_heartbeat(&mut self, ctx: Context<'_>, known: &MemberState, effects: &mut Effects) {
         for status in &known.beat.statuses {
-            if let Some(holder) = &status.holder
+            if let Some(storage_node) = &status.storage_node
                 && let Some(ledger) = ctx.state.ledger(&status.service)
                 && let Some(state) = self.get_mut(&status.service)
             {
-                state.hear(ctx, ledger, known.member.node, holder, effects);
+                state.hear(ctx, ledger, known.member.node, storage_node, effects);
             }
         }
     }
@@ -144,7 +144,7 @@ impl CopiesState {
         ledger: &Ledger,
         effects: &mut Effects,
     ) -> BTreeSet<NodeId> {
-        self.update_holder_health(ctx, cluster, service, ledger, effects);
+        self.update_storage_node_health(ctx, cluster, service, ledger, effects);
         for (purpose, what) in self.results.flush() {
             propose(service, purpose, what, effects);
         }
@@ -188,7 +188,7 @@ impl CopiesState {
         );
         let mut decided = self.take_plan(ctx, service, ledger, &plan);
         if ledger
-            .holders()
+            .storage_nodes()
             .any(|it| may_have_other_data(cluster, service, it))
         {
             decided.retain(|it| !matches!(it, CopiesCommand::Drop(_)));
@@ -229,7 +229,7 @@ impl CopiesState {
                 self.outstanding = self.outstanding.saturating_sub(1);
                 self.due = Moment(0);
             }
-            CopiesProposal::Holders(nodes) => {
+            CopiesProposal::StorageNodes(nodes) => {
                 for node in nodes {
                     self.turning.remove(&node);
                 }
@@ -337,8 +337,8 @@ impl CopiesState {
         parts.map(CopiesCommand::Assign).collect()
     }
 
-    /// Proposes the changes of all holders. All losses and returns go into one log entry.
-    fn update_holder_health(
+    /// Proposes the changes of all storage nodes. All losses and returns go into one log entry.
+    fn update_storage_node_health(
         &mut self,
         ctx: Context<'_>,
         cluster: &Cluster,
@@ -347,17 +347,22 @@ impl CopiesState {
         effects: &mut Effects,
     ) {
         let (mut nodes, mut batch) = (Vec::new(), Vec::new());
-        for holder in ledger.holders() {
-            let node = holder.node();
-            if !holder.is_lost() && self.lost_at.remove(&node).is_some() {
+        for storage_node in ledger.storage_nodes() {
+            let node = storage_node.node();
+            if !storage_node.is_lost() && self.lost_at.remove(&node).is_some() {
                 self.scrub.restart(node);
             }
-            let change = change_of(ctx, cluster, service, holder);
+            let change = change_of(ctx, cluster, service, storage_node);
             if let Some(what) = change
                 && self.turning.insert(node)
             {
                 if matches!(what, CopiesCommand::Renew { .. }) {
-                    propose(service, CopiesProposal::Holders(vec![node]), what, effects);
+                    propose(
+                        service,
+                        CopiesProposal::StorageNodes(vec![node]),
+                        what,
+                        effects,
+                    );
                 } else {
                     let service = service.clone();
                     batch.push(Command::Copies { service, what });
@@ -366,7 +371,7 @@ impl CopiesState {
             }
         }
         if !batch.is_empty() {
-            let purpose = Proposal::Copies(service.clone(), CopiesProposal::Holders(nodes));
+            let purpose = Proposal::Copies(service.clone(), CopiesProposal::StorageNodes(nodes));
             effects.propose(purpose, Command::Batch(batch));
         }
     }
@@ -380,11 +385,11 @@ impl CopiesState {
         ledger: &Ledger,
     ) -> BTreeMap<NodeId, NodeCondition> {
         let mut views = BTreeMap::new();
-        for holder in ledger.holders() {
-            let node = holder.node();
+        for storage_node in ledger.storage_nodes() {
+            let node = storage_node.node();
             let known = cluster.members.get(node);
-            let told = known.and_then(|known| known.status(service)?.holder.as_ref());
-            let lost_at = holder.is_lost().then(|| {
+            let told = known.and_then(|known| known.status(service)?.storage_node.as_ref());
+            let lost_at = storage_node.is_lost().then(|| {
                 let since = *self.lost_at.entry(node).or_insert(ctx.now);
                 let record = ctx.state.nodes().get(&node);
                 // A node in maintenance will come back, so its copies need no replacement. Its repair grace never
@@ -472,8 +477,8 @@ fn propose(
 
 fn limits(ledger: &Ledger, state: &CopiesState) -> Limits {
     let policy: &CopiesPolicy = ledger.policy();
-    let holders = u32::try_from(ledger.holders().count()).unwrap_or(u32::MAX);
-    let cluster = policy.transfers_per_node.saturating_mul(holders);
+    let storage_nodes = u32::try_from(ledger.storage_nodes().count()).unwrap_or(u32::MAX);
+    let cluster = policy.transfers_per_node.saturating_mul(storage_nodes);
     let most = state.attempts.under_way().saturating_add(PER_PLAN);
     let urgent = u8::try_from(policy.write_min).unwrap_or(u8::MAX);
     Limits {
@@ -489,50 +494,54 @@ fn limits(ledger: &Ledger, state: &CopiesState) -> Limits {
 
 const _: () = assert!(PER_ENTRY <= ITEMS_PER_REQUEST_MAX);
 
-/// Whether a holder's agent is heard, but does not name the data that the ledger knows. The holder's disk may have been
+/// Whether a storage node's agent is heard, but does not name the data that the ledger knows. The storage node's disk may have been
 /// replaced, so no other copy may be dropped in favour of its copies.
-fn may_have_other_data(cluster: &Cluster, service: &ServiceName, holder: &HolderState) -> bool {
-    let known = cluster.members.get(holder.node());
+fn may_have_other_data(
+    cluster: &Cluster,
+    service: &ServiceName,
+    storage_node: &StorageNodeState,
+) -> bool {
+    let known = cluster.members.get(storage_node.node());
     let status = known.and_then(|it| it.status(service));
-    let directory = status.map(|it| it.holder.as_ref().map(|told| told.directory));
-    !holder.is_lost()
-        && holder.directory() != 0
-        && directory.is_some_and(|it| it != Some(holder.directory()))
+    let directory = status.map(|it| it.storage_node.as_ref().map(|told| told.directory));
+    !storage_node.is_lost()
+        && storage_node.directory() != 0
+        && directory.is_some_and(|it| it != Some(storage_node.directory()))
 }
 
-/// The command for a holder that is lost, is back, or has other data. None if nothing changed.
+/// The command for a storage node that is lost, is back, or has other data. None if nothing changed.
 fn change_of(
     ctx: Context<'_>,
     cluster: &Cluster,
     service: &ServiceName,
-    holder: &HolderState,
+    storage_node: &StorageNodeState,
 ) -> Option<CopiesCommand> {
-    let node = ctx.state.nodes().get(&holder.node())?;
+    let node = ctx.state.nodes().get(&storage_node.node())?;
     let known = cluster.members.get(node.id);
     let status = known.and_then(|known| known.status(service));
-    let told = status.and_then(|status| status.holder.as_ref());
+    let told = status.and_then(|status| status.storage_node.as_ref());
     let directory = told.map_or(0, |told| told.directory);
     let member = node.member();
     let silent = is_silent(ctx, cluster, service, node.id);
-    if directory != 0 && directory != holder.directory() && !silent {
+    if directory != 0 && directory != storage_node.directory() && !silent {
         return Some(CopiesCommand::Renew { member, directory });
     }
     let gone = status
         .is_some_and(|it| it.presence == Presence::Exited || it.report.health == Health::Failing);
     let runs = status.is_some_and(|status| status.presence == Presence::Running);
-    match (holder.is_lost(), silent || gone) {
+    match (storage_node.is_lost(), silent || gone) {
         (false, true) => Some(CopiesCommand::Lose { member }),
         (true, false) if runs => Some(CopiesCommand::Regain { member }),
         (true | false, _) => None,
     }
 }
 
-/// Whether a holder has been silent for its lease. Silence counts only while this leader has a quorum
+/// Whether a storage node has been silent for its lease. Silence counts only while this leader has a quorum
 /// and hears a majority of the servers. A node without an agent is left alone.
 fn is_silent(ctx: Context<'_>, cluster: &Cluster, service: &ServiceName, node: NodeId) -> bool {
     let known = cluster.members.get(node);
     let instance = ctx.state.instance(service, node);
-    // An agent reports a role for a healthy holder. An operator reports none.
+    // An agent reports a role for a healthy storage node. An operator reports none.
     let by_agent =
         instance.filter(|it| it.report.role.is_some() || it.report.health != Health::Healthy);
     let has_agent = known.is_some() || by_agent.is_some_and(|it| it.reported_in.0 > 0);

@@ -11,7 +11,7 @@ use crate::copies::{
     Accepted, Checked, CopiesCommand, CopiesRefusal, CopyState, Ledger, OneCopy, Reported,
 };
 use crate::decision::Notice;
-use crate::{HolderStatus, Millis, NodeId, OrderKind, OrderProgress, OrderReport, StoredCopy};
+use crate::{Millis, NodeId, OrderKind, OrderProgress, OrderReport, StorageNodeStatus, StoredCopy};
 
 /// Shortest interval between two log lines about reports without an order, or about failed orders.
 const NOTE_EVERY: Millis = Millis(10_000);
@@ -62,7 +62,7 @@ impl CopiesState {
         ctx: Context<'_>,
         ledger: &Ledger,
         node: NodeId,
-        status: &HolderStatus,
+        status: &StorageNodeStatus,
         effects: &mut Effects,
     ) {
         let mut has_moved = false;
@@ -146,7 +146,7 @@ impl CopiesState {
                     version: order.version,
                     checksum: order.checksum,
                     size: 0,
-                    holders: vec![node],
+                    storage_nodes: vec![node],
                     directories: Vec::new(),
                 });
                 self.results.reports_of.push((node, key.clone()));
@@ -307,7 +307,7 @@ impl CopiesState {
         }
         self.news.insert(node);
         if matches!(answer, Err(CopiesRefusal::ChecksumDiffers { .. })) {
-            self.scrub.doubt_holder(node);
+            self.scrub.doubt_storage_node(node);
         }
         match self.verification.as_mut().filter(|it| it.running) {
             Some(verification) => {
@@ -344,7 +344,11 @@ impl CopiesState {
             let state = ledger.copy_state(ordered.id, &key.item, node);
             let present = ledger.version(ordered.id) == ordered.order.version;
             let source = ordered.order.from.as_ref().map(|from| from.node);
-            let lost = |node| ledger.holder(node).is_none_or(|holder| holder.is_lost());
+            let lost = |node| {
+                ledger
+                    .storage_node(node)
+                    .is_none_or(|storage_node| storage_node.is_lost())
+            };
             let wanted = match key.kind {
                 OrderKind::Fetch => {
                     let open = matches!(state, Some(CopyState::Syncing | CopyState::Stale));
@@ -380,8 +384,11 @@ impl CopiesState {
             .iter_mut()
             .filter_map(|it| it.wake(ctx.now).then_some(()));
         if woken.count() > 0 {
-            self.news
-                .extend(ledger.holders().map(crate::copies::HolderState::node));
+            self.news.extend(
+                ledger
+                    .storage_nodes()
+                    .map(crate::copies::StorageNodeState::node),
+            );
         }
     }
 

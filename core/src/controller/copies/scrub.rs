@@ -1,4 +1,4 @@
-//! Has holders read their copies in the background: all of them by schedule, and sooner those that are in doubt.
+//! Has storage nodes read their copies in the background: all of them by schedule, and sooner those that are in doubt.
 //!
 //! A new leader forgets the doubts. It takes its place in the schedule from the wall clock, so elections do not keep
 //! the last items from being read.
@@ -11,20 +11,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Most copies that one node reads at a time. Its disk also serves clients and repair.
 const READS_PER_NODE: usize = 2;
-/// Most items that one step looks at, for the schedule and for each holder in doubt.
+/// Most items that one step looks at, for the schedule and for each storage node in doubt.
 const LOOK: usize = 64;
-/// Most single copies in doubt. Beyond that, reports of holders must be repeated.
+/// Most single copies in doubt. Beyond that, reports of storage nodes must be repeated.
 const DOUBTS_MAX: usize = 1_024;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Scrub {
     /// The slot that the schedule reads next, and when the one before was due.
     schedule: Option<(u32, Moment)>,
-    /// Holders whose copies are all in doubt, each with the slot to read next.
-    holders: BTreeMap<NodeId, u32>,
+    /// Storage nodes whose copies are all in doubt, each with the slot to read next.
+    storage_nodes: BTreeMap<NodeId, u32>,
     /// Single copies in doubt.
     pub(super) copies: BTreeSet<(NodeId, ItemId)>,
-    /// A holder in another incarnation may have started from a snapshot of its disk.
+    /// A storage node in another incarnation may have started from a snapshot of its disk.
     incarnations: BTreeMap<NodeId, Incarnation>,
 }
 
@@ -36,13 +36,13 @@ impl Scrub {
     }
 
     /// One bad copy casts doubt on the others of its disk.
-    pub(super) fn doubt_holder(&mut self, node: NodeId) {
-        self.holders.entry(node).or_default();
+    pub(super) fn doubt_storage_node(&mut self, node: NodeId) {
+        self.storage_nodes.entry(node).or_default();
     }
 
-    /// Anything may have happened to the disk of a holder that was away, also to the copies that were just read.
+    /// Anything may have happened to the disk of a storage node that was away, also to the copies that were just read.
     pub(super) fn restart(&mut self, node: NodeId) {
-        self.holders.insert(node, 0);
+        self.storage_nodes.insert(node, 0);
     }
 
     /// Gives the next orders, and adds their nodes to `news`.
@@ -61,7 +61,7 @@ impl Scrub {
             news,
         };
         self.copies.retain(|(node, id)| !reads.order(*node, *id));
-        self.holders.retain(|node, next| {
+        self.storage_nodes.retain(|node, next| {
             for _ in 0..LOOK {
                 match ledger.next_on(*node, *next) {
                     None => return false,
@@ -76,7 +76,7 @@ impl Scrub {
 
     fn note_restarts(&mut self, ctx: Context<'_>, ledger: &Ledger) {
         let nodes = ledger
-            .holders()
+            .storage_nodes()
             .filter_map(|it| ctx.state.nodes().get(&it.node()));
         let now = nodes.map(|it| (it.id, it.incarnation)).collect();
         for (node, before) in std::mem::replace(&mut self.incarnations, now) {
@@ -127,7 +127,7 @@ impl Scrub {
                 .saturating_add(1)
                 .checked_rem(slots)
                 .unwrap_or_default();
-            // Without the bound, the holders would make up for a long pause at full speed.
+            // Without the bound, the storage nodes would make up for a long pause at full speed.
             *last = last.after(Millis(pace)).max(ago(IDLE_EVERY.0));
         }
     }
@@ -153,7 +153,7 @@ impl Reads<'_> {
         let ledger = self.ledger;
         if let Some(name) = ledger.name(id)
             && let Some(CopyState::InSync | CopyState::Leaving) = ledger.copy_state(id, &name, node)
-            && ledger.holder(node).is_some_and(|it| !it.is_lost())
+            && ledger.storage_node(node).is_some_and(|it| !it.is_lost())
             && self
                 .orders
                 .verify(self.now, node, id, name, ledger.version(id))

@@ -72,7 +72,10 @@ impl CopiesState {
             u64::try_from(fresh.count()).unwrap_or(u64::MAX)
         };
         let copies = if items.is_empty() {
-            ledger.holders().map(|holder| holder.fresh().0).sum()
+            ledger
+                .storage_nodes()
+                .map(|storage_node| storage_node.fresh().0)
+                .sum()
         } else {
             let known = items
                 .iter()
@@ -149,7 +152,11 @@ impl Verification {
         orders: &mut Orders,
         news: &mut BTreeSet<NodeId>,
     ) -> bool {
-        let lost = |node| ledger.holder(node).is_none_or(|holder| holder.is_lost());
+        let lost = |node| {
+            ledger
+                .storage_node(node)
+                .is_none_or(|storage_node| storage_node.is_lost())
+        };
         let fresh = item.copies.iter().filter(|(_, state)| is_fresh(*state));
         let nodes: Vec<NodeId> = fresh.map(|(node, _)| *node).collect();
         let busy = |node: &NodeId| orders.count(*node, OrderKind::Verify) >= READS_PER_NODE;

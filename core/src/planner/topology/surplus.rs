@@ -46,11 +46,11 @@ pub(super) fn plan(plan: &mut TopologyPlan, state: &State, topology: &Topology, 
                 service: name.clone(),
             });
             let blockers = |name: &&ServiceName| copies_on(state, name, node.id) > 0;
-            let holder = || state.services_on(node.id).find(blockers);
+            let storage_node = || state.services_on(node.id).find(blockers);
             primary.or_else(|| {
-                holder()
+                storage_node()
                     .cloned()
-                    .map(|service| Obstacle::HolderOf { service })
+                    .map(|service| Obstacle::StorageNodeOf { service })
             })
         };
         surplus_node(plan, node, stays, remove);
@@ -69,8 +69,10 @@ fn is_run_by_agents(state: &State, service: &ServiceName) -> bool {
 
 /// Copies of a service that a node has, in any state.
 fn copies_on(state: &State, service: &ServiceName, node: NodeId) -> u64 {
-    let holder = state.ledger(service).and_then(|ledger| ledger.holder(node));
-    holder.map_or(0, crate::copies::HolderState::items)
+    let storage_node = state
+        .ledger(service)
+        .and_then(|ledger| ledger.storage_node(node));
+    storage_node.map_or(0, crate::copies::StorageNodeState::items)
 }
 
 /// Why an instance is not removed although the topology does not name it.

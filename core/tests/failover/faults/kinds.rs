@@ -142,10 +142,12 @@ pub const FAULTS: &[FaultKind] = &[
             world.failover(None, true, false);
         }
     }),
-    (3, "holder killed", |world, node, _| {
-        world.kill_holder(node);
+    (3, "storage node killed", |world, node, _| {
+        world.kill_storage_node(node);
     }),
-    (5, "holders back", |world, _, _| holders_back(world)),
+    (5, "storage nodes back", |world, _, _| {
+        storage_nodes_back(world)
+    }),
     (3, "rebalance", |world, _, _| {
         let steps = [
             RebalanceStep::Start,
@@ -158,7 +160,7 @@ pub const FAULTS: &[FaultKind] = &[
         world.rebalance(step);
     }),
     (2, "store emptied", |world, node, _| {
-        world.empty_holder(node)
+        world.empty_storage_node(node)
     }),
     (5, "second agent", |world, node, server| {
         world.join_again(node);
@@ -312,9 +314,9 @@ fn repair_stores(world: &mut World) {
     }
 }
 
-fn holders_back(world: &mut World) {
+fn storage_nodes_back(world: &mut World) {
     for node in world.node_ids() {
-        world.start_holder(node);
+        world.start_storage_node(node);
     }
 }
 
@@ -339,7 +341,7 @@ pub fn heal(world: &mut World) {
     repair_stores(world);
     world.wall_ahead = WALL_AHEAD_MAX;
     big::resume(world);
-    holders_back(world);
+    storage_nodes_back(world);
     world.rebalance(RebalanceStep::Resume);
     for node in world.node_ids() {
         lifecycle(world, node, Lifecycle::Active);

@@ -212,7 +212,7 @@ pub fn idle() -> InstanceStatus {
         sees_primary: None,
         surveyed: None,
         returned: None,
-        holder: None,
+        storage_node: None,
     }
 }
 

@@ -1,13 +1,13 @@
-//! The controller and copies, message by message: lost holders, orders and reports.
+//! The controller and copies, message by message: lost storage nodes, orders and reports.
 
-use super::holders::{Bench, item, redis, report, service, stored, sum};
+use super::storage_nodes::{Bench, item, redis, report, service, stored, sum};
 use std::collections::BTreeSet;
 use tenure_core::copies::{CopiesCommand, CopyState, ItemName};
 use tenure_core::decision::Notice;
 use tenure_core::{CopyOrder, OrderKind, OrderProgress, OrderReport, Presence};
 
 #[test]
-fn holders_are_declared_lost_together_and_only_while_other_servers_listen() {
+fn storage_nodes_are_declared_lost_together_and_only_while_other_servers_listen() {
     let mut bench = Bench::new(20, 600_000);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     bench.hears = false;
@@ -136,7 +136,7 @@ fn a_new_leader_gives_the_same_orders_and_a_pause_ends_them() {
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     bench.beat(1, Presence::Exited, Vec::new());
     bench.pass(200, &[]);
-    assert_eq!(bench.lost(), [1], "an exited holder is lost at once");
+    assert_eq!(bench.lost(), [1], "an exited storage node is lost at once");
     let given = ordered(&mut bench);
     assert!(!given.is_empty());
     bench.lead(6);
@@ -242,7 +242,7 @@ fn the_copies_on_a_replaced_disk_no_longer_count() {
 }
 
 #[test]
-fn an_item_without_a_fresh_copy_is_salvaged_from_a_holder_that_has_its_data() {
+fn an_item_without_a_fresh_copy_is_salvaged_from_a_storage_node_that_has_its_data() {
     let all = [1, 2, 3, 4, 5];
     let mut bench = Bench::new(1, 0);
     bench.pass(2_000, &all);
@@ -287,6 +287,6 @@ fn a_search_that_finds_nothing_is_repeated_with_a_backoff() {
             }
         }
     }
-    // Three holders, with pauses of 1, 2, 4, 8, 16 and 32 s.
+    // Three storage nodes, with pauses of 1, 2, 4, 8, 16 and 32 s.
     assert!((3 * 5..=3 * 7).contains(&searches), "{searches}");
 }

@@ -1,6 +1,6 @@
-//! The leader and holders whose disks differ from the ledger, or whose transfers are slow or fail.
+//! The leader and storage nodes whose disks differ from the ledger, or whose transfers are slow or fail.
 
-use super::holders::{Bench, item, report, service, stored, sum};
+use super::storage_nodes::{Bench, item, report, service, stored, sum};
 use std::collections::BTreeSet;
 use tenure_core::copies::{Checked, CopiesCommand, CopyState, Reported};
 use tenure_core::{
@@ -60,14 +60,14 @@ fn well(_: u64, order: &CopyOrder) -> OrderProgress {
     }
 }
 
-fn write(bench: &mut Bench, version: u64, holders: &[u64]) {
+fn write(bench: &mut Bench, version: u64, storage_nodes: &[u64]) {
     bench.on_copies(CopiesCommand::Report(vec![Reported {
         item: item(0),
         replaces: version - 1,
         version,
         checksum: sum(version),
         size: 10,
-        holders: holders.iter().copied().map(NodeId).collect(),
+        storage_nodes: storage_nodes.iter().copied().map(NodeId).collect(),
         directories: Vec::new(),
     }]));
 }
@@ -78,7 +78,7 @@ fn of_kind(orders: &[(u64, CopyOrder)], kind: OrderKind) -> BTreeSet<(u64, Strin
 }
 
 #[test]
-fn a_failing_holder_is_lost_and_its_copies_are_read_when_it_returns() {
+fn a_failing_storage_node_is_lost_and_its_copies_are_read_when_it_returns() {
     let mut bench = begun(20, 600_000);
     bench.failing = Some(1);
     serve(&mut bench, &ALL, 2, well);
@@ -122,7 +122,7 @@ fn the_schedule_reads_each_copy_in_its_period_although_leaders_change() {
 }
 
 #[test]
-fn a_copy_that_its_holder_doubts_is_replaced_and_so_is_the_other_rot_on_that_disk() {
+fn a_copy_that_its_storage_node_doubts_is_replaced_and_so_is_the_other_rot_on_that_disk() {
     let mut bench = begun(20, 600_000);
     let bad = copies(&bench, 0, CopyState::InSync)[0];
     let held_there = bench

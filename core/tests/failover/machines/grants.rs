@@ -253,9 +253,9 @@ fn a_primary_that_a_grant_leaves_out_does_not_hold_its_writes_back_again() {
     );
 }
 
-/// Otherwise the holder would mistake a later, equal order for done.
+/// Otherwise the storage node would mistake a later, equal order for done.
 #[test]
-fn a_holder_that_a_grant_leaves_out_has_no_orders_any_more() {
+fn a_storage_node_that_a_grant_leaves_out_has_no_orders_any_more() {
     let order = CopyOrder {
         kind: OrderKind::Fetch,
         item: ItemName::new("repo/1").expect("a valid value"),

@@ -9,7 +9,7 @@ use super::{Place, World};
 use crate::failover::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
-    CopyOrder, HolderStatus, Moment, NodeId, OrderKind, OrderProgress, OrderReport, Outcome,
+    CopyOrder, Moment, NodeId, OrderKind, OrderProgress, OrderReport, Outcome, StorageNodeStatus,
     StoredCopy,
     agent::AgentInput,
     copies::{
@@ -153,15 +153,15 @@ impl World {
         self.runs(node) && store.is_some_and(|store| store.process == Process::Running)
     }
 
-    pub fn kill_holder(&mut self, node: u64) {
+    pub fn kill_storage_node(&mut self, node: u64) {
         if let Some(service) = self.items.service {
             self.kill_store_of(node, service);
             self.forget_orders(node);
         }
     }
 
-    /// Starts the holder, unless its machine is off.
-    pub fn start_holder(&mut self, node: u64) {
+    /// Starts the storage node, unless its machine is off.
+    pub fn start_storage_node(&mut self, node: u64) {
         let Some(service) = self.items.service else {
             return;
         };
@@ -178,7 +178,7 @@ impl World {
     }
 
     /// An operator removes all copies from a node. The cluster rejects this if a copy is still needed.
-    pub fn empty_holder(&mut self, node: u64) {
+    pub fn empty_storage_node(&mut self, node: u64) {
         let node = NodeId(node);
         let accept_loss = false;
         let outcome = self.ask(CopiesCommand::Empty { node, accept_loss });
@@ -187,7 +187,7 @@ impl World {
         }
     }
 
-    /// Passes a holder's report to its agent.
+    /// Passes a storage node's report to its agent.
     pub(super) fn say_stored(&mut self, node: u64) {
         let Some(service) = self.items.service.filter(|_| self.holds(node)) else {
             return;
@@ -203,21 +203,21 @@ impl World {
                 progress: progress.unwrap_or(OrderProgress::Waiting),
             }
         };
-        let store = HolderStatus {
+        let store = StorageNodeStatus {
             directory: shelf.directory,
             orders: shelf.orders.iter().map(report).collect(),
-            ..HolderStatus::default()
+            ..StorageNodeStatus::default()
         };
         self.tell_agent(
             node,
             AgentInput::Stored {
                 service,
-                holder: store,
+                storage_node: store,
             },
         );
     }
 
-    /// Replaces a holder's orders. The holder abandons orders that are no longer listed.
+    /// Replaces a storage node's orders. The storage node abandons orders that are no longer listed.
     pub(super) fn ordered(&mut self, node: u64, orders: Vec<CopyOrder>) {
         let keys: BTreeSet<OrderKey> = orders.iter().map(key).collect();
         let shelf = self.items.shelf(node);
@@ -226,7 +226,7 @@ impl World {
         shelf.fetching.retain(|key, _| keys.contains(key));
     }
 
-    /// A restarted holder keeps its files but forgets its orders.
+    /// A restarted storage node keeps its files but forgets its orders.
     pub(super) fn forget_orders(&mut self, node: u64) {
         if self.items.service.is_none() {
             return;
@@ -248,8 +248,8 @@ impl World {
             (directory, Files::default(), Files::default());
         // A writer cannot name a disk that the ledger has not heard of.
         for Pending { report, .. } in &mut self.items.pending {
-            let named = std::iter::zip(report.holders.clone(), report.directories.clone());
-            (report.holders, report.directories) =
+            let named = std::iter::zip(report.storage_nodes.clone(), report.directories.clone());
+            (report.storage_nodes, report.directories) =
                 named.filter(|it| *it != (NodeId(node), 0)).unzip();
         }
         self.forget_orders(node);

@@ -238,7 +238,7 @@ impl World {
                     self.hop(Place::Node(id), Place::Server(server), event);
                 }
             }
-            // Pass the orders to the model holder.
+            // Pass the orders to the model storage node.
             AgentOutput::Orders { orders, .. } => self.ordered(id, orders),
             AgentOutput::Act {
                 service,

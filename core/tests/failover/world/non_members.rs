@@ -220,7 +220,7 @@ impl World {
             sees_primary: None,
             surveyed: None,
             returned: None,
-            holder: None,
+            storage_node: None,
         });
         Heartbeat {
             horizon: Default::default(),

@@ -101,7 +101,7 @@ impl World {
                 let serving = self.node_ids().filter(runs).filter(is_active);
                 Some(serving.count() >= policy.healthy_min as usize)
             }
-            // Enough holders do not prove that each item can be read.
+            // Enough storage nodes do not prove that each item can be read.
             Policy::Copies(policy) => {
                 (self.node_ids().filter(runs).count() < policy.write_min as usize).then_some(false)
             }

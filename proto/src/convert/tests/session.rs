@@ -6,10 +6,10 @@ use super::{
 };
 use crate::v1;
 use tenure_core::{
-    ControlLoss, CopyOrder, DesiredRole, Directive, Endpoint, Epoch, Grant, Heartbeat,
-    HolderStatus, Incarnation, InstanceStatus, Millis, NodeId, OrderKind, OrderProgress,
-    OrderReport, PledgeRequest, Pledger, Position, Presence, PrimaryState, Rejoin, Report,
-    Returned, ServerId, ServiceName, Source, StoredCopy, Surveyed,
+    ControlLoss, CopyOrder, DesiredRole, Directive, Endpoint, Epoch, Grant, Heartbeat, Incarnation,
+    InstanceStatus, Millis, NodeId, OrderKind, OrderProgress, OrderReport, PledgeRequest, Pledger,
+    Position, Presence, PrimaryState, Rejoin, Report, Returned, ServerId, ServiceName, Source,
+    StorageNodeStatus, StoredCopy, Surveyed,
     copies::{Checksum, ItemName},
 };
 
@@ -43,7 +43,7 @@ pub(super) fn quiet() -> InstanceStatus {
         sees_primary: None,
         surveyed: None,
         returned: None,
-        holder: None,
+        storage_node: None,
     }
 }
 
@@ -51,7 +51,7 @@ fn item(name: &str) -> ItemName {
     ItemName::new(name).unwrap()
 }
 
-pub(super) fn holder() -> HolderStatus {
+pub(super) fn storage_node() -> StorageNodeStatus {
     let stored = StoredCopy {
         version: 7,
         checksum: Checksum::new(&[1, 2, 3]).ok(),
@@ -76,7 +76,7 @@ pub(super) fn holder() -> HolderStatus {
         version: 7,
         progress,
     };
-    HolderStatus {
+    StorageNodeStatus {
         directory: 1 << 63,
         free: Some(0),
         total: Some(1 << 50),
@@ -131,7 +131,7 @@ pub(super) fn telling() -> InstanceStatus {
             rejoin: Rejoin::Diverged,
             tail: note("tail.resp"),
         }),
-        holder: Some(holder()),
+        storage_node: Some(storage_node()),
     }
 }
 

@@ -118,11 +118,11 @@ impl Service {
         Ok(told)
     }
 
-    pub(super) async fn empty_the_holder(
+    pub(super) async fn empty_the_storage_node(
         &self,
         author: Author,
-        request: v1::EmptyHolderRequest,
-    ) -> Result<v1::EmptyHolderResponse, Status> {
+        request: v1::EmptyStorageNodeRequest,
+    ) -> Result<v1::EmptyStorageNodeResponse, Status> {
         let service = parse::service(&request.service)?;
         let node = parse::node("node", request.node)?;
         let find = |state: &State| {
@@ -134,7 +134,7 @@ impl Service {
         let accept_loss = request.accept_loss;
         let what = CopiesCommand::Empty { node, accept_loss };
         let _done = command::on_copies(&self.consensus, &author, service, what).await?;
-        Ok(v1::EmptyHolderResponse {
+        Ok(v1::EmptyStorageNodeResponse {
             header: Some(self.header()),
         })
     }

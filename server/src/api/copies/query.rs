@@ -21,13 +21,13 @@ const NAMED_MAX: usize = 4_096;
 
 type Answer = Result<Located, CopiesRefusal>;
 
-fn holder_at(state: &State, service: &ServiceName, node: NodeId) -> v1::Holder {
+fn storage_node_at(state: &State, service: &ServiceName, node: NodeId) -> v1::StorageNode {
     let record = state.nodes().get(&node);
     let instance = state.instance(service, node);
-    let holder = state.ledger(service).and_then(|it| it.holder(node));
-    v1::Holder {
+    let storage_node = state.ledger(service).and_then(|it| it.storage_node(node));
+    v1::StorageNode {
         node: node.0,
-        directory: holder.map_or(0, |it| it.directory()),
+        directory: storage_node.map_or(0, |it| it.directory()),
         name: record.map(|it| it.name.to_string()).unwrap_or_default(),
         zone: record
             .and_then(|it| it.zone.as_ref())
@@ -39,9 +39,15 @@ fn holder_at(state: &State, service: &ServiceName, node: NodeId) -> v1::Holder {
     }
 }
 
-fn holders_at(state: &State, service: &ServiceName, nodes: BTreeSet<NodeId>) -> Vec<v1::Holder> {
+fn storage_nodes_at(
+    state: &State,
+    service: &ServiceName,
+    nodes: BTreeSet<NodeId>,
+) -> Vec<v1::StorageNode> {
     let nodes = nodes.into_iter();
-    nodes.map(|node| holder_at(state, service, node)).collect()
+    nodes
+        .map(|node| storage_node_at(state, service, node))
+        .collect()
 }
 
 fn locate(
@@ -78,11 +84,11 @@ impl Service {
         let check = |state: &State| check_ledger(state, &service);
         let (header, checked) = self.reads.read(request.consistency, check).await?;
         checked?;
-        let (items, holders) = self.look_up(&service, &names, zone.as_ref())?;
+        let (items, storage_nodes) = self.look_up(&service, &names, zone.as_ref())?;
         Ok(v1::LocateResponse {
             header: Some(header),
             items,
-            holders,
+            storage_nodes,
         })
     }
 
@@ -92,10 +98,10 @@ impl Service {
         &self,
         service: &ServiceName,
         names: &[Result<ItemName, CopiesRefusal>],
-    ) -> Result<(v1::Header, Vec<v1::Located>, Vec<v1::Holder>), Status> {
+    ) -> Result<(v1::Header, Vec<v1::Located>, Vec<v1::StorageNode>), Status> {
         let header = self.header();
-        let (items, holders) = self.look_up(service, names, None)?;
-        Ok((header, items, holders))
+        let (items, storage_nodes) = self.look_up(service, names, None)?;
+        Ok((header, items, storage_nodes))
     }
 
     /// Looks items up in parts, so that the server can apply entries in between.
@@ -104,7 +110,7 @@ impl Service {
         service: &ServiceName,
         names: &[Result<ItemName, CopiesRefusal>],
         zone: Option<&Zone>,
-    ) -> Result<(Vec<v1::Located>, Vec<v1::Holder>), Status> {
+    ) -> Result<(Vec<v1::Located>, Vec<v1::StorageNode>), Status> {
         let loads = self.loads(service);
         let mut items = Vec::with_capacity(names.len());
         let mut named = BTreeSet::new();
@@ -122,7 +128,7 @@ impl Service {
                 items.push(wire::located_to_wire(&one));
             }
         }
-        let told = |state: &State| holders_at(state, service, named);
+        let told = |state: &State| storage_nodes_at(state, service, named);
         Ok((items, self.consensus.reader().read(told)))
     }
 
@@ -165,17 +171,25 @@ impl Service {
             };
             let nodes = found.iter().flat_map(|item| &item.copies);
             let nodes = nodes.map(|(node, _)| *node).collect();
-            let is_lost = |node| ledger.holder(node).is_some_and(|holder| holder.is_lost());
+            let is_lost = |node| {
+                ledger
+                    .storage_node(node)
+                    .is_some_and(|storage_node| storage_node.is_lost())
+            };
             let items = found.iter().map(|item| wire::item_to_wire(item, is_lost));
-            Ok::<_, Status>((items.collect(), more, holders_at(state, &service, nodes)))
+            Ok::<_, Status>((
+                items.collect(),
+                more,
+                storage_nodes_at(state, &service, nodes),
+            ))
         };
         let (header, found) = self.reads.read(request.consistency, look).await?;
-        let (items, more, holders) = found?;
+        let (items, more, storage_nodes) = found?;
         Ok(v1::ListItemsResponse {
             header: Some(header),
             items,
             more,
-            holders,
+            storage_nodes,
         })
     }
 
@@ -189,7 +203,7 @@ impl Service {
             check_kind(state, &service)?;
             let ledger = state.ledger(&service);
             let told = ledger.map(|ledger| v1::CopiesStatusResponse {
-                holders: summaries(state, &service, ledger, &reports),
+                storage_nodes: summaries(state, &service, ledger, &reports),
                 ..wire::summary_to_wire(&ledger.summary())
             });
             Ok::<_, Status>(told.unwrap_or_default())
@@ -247,7 +261,7 @@ fn obstacles(
     let removal = ledger.removal_obstacles(node, named).ok()?;
     Some(v1::obstacles_response::OfService {
         service: service.to_string(),
-        items: ledger.holder(node)?.items(),
+        items: ledger.storage_node(node)?.items(),
         drain: drain.count,
         drain_items: names(&drain.first),
         removal: removal.count,
@@ -260,17 +274,17 @@ fn summaries(
     service: &ServiceName,
     ledger: &Ledger,
     reports: &BTreeMap<NodeId, DiskReport>,
-) -> Vec<v1::HolderSummary> {
-    let one = |holder: &tenure_core::copies::HolderState| {
-        let report = reports.get(&holder.node());
-        v1::HolderSummary {
-            name: holder_at(state, service, holder.node()).name,
+) -> Vec<v1::StorageNodeSummary> {
+    let one = |storage_node: &tenure_core::copies::StorageNodeState| {
+        let report = reports.get(&storage_node.node());
+        v1::StorageNodeSummary {
+            name: storage_node_at(state, service, storage_node.node()).name,
             free_bytes: report.and_then(|report| report.free),
             total_bytes: report.and_then(|report| report.total),
-            directory: holder.directory(),
+            directory: storage_node.directory(),
             load_permille: report.map_or(0, |report| report.load),
-            ..holder.into()
+            ..storage_node.into()
         }
     };
-    ledger.holders().map(one).collect()
+    ledger.storage_nodes().map(one).collect()
 }

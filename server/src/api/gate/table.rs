@@ -39,7 +39,7 @@ pub(super) fn rule(path: &str) -> Option<Rule> {
             "tenure.v1.Admin",
             "Switchover" | "Failover" | "TransferLeader" | "Checkpoint" | "Digest",
         )
-        | ("tenure.v1.Copies", "Verify" | "Rebalance" | "EmptyHolder" | "Accept")
+        | ("tenure.v1.Copies", "Verify" | "Rebalance" | "EmptyStorageNode" | "Accept")
         | ("tenure.v1.Access", "Who") => Rule::Needs(Ask::Operate),
         ("tenure.v1.Admin", "AddServer" | "RemoveServer" | "Backup")
         | ("tenure.v1.Access", "Invite" | "Revoke" | "SetRights" | "RotateCa") => {

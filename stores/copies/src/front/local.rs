@@ -1,4 +1,4 @@
-//! Moves files and repositories between this machine and the holders.
+//! Moves files and repositories between this machine and the storage nodes.
 
 use super::{Condition, Front, NEEDED_WITHIN, Written};
 use crate::{
@@ -99,7 +99,7 @@ impl Front {
     /// changes nothing in the directory and replaces no item, so it may be repeated.
     ///
     /// # Errors
-    /// The directory cannot be listed, or the service has no holder yet.
+    /// The directory cannot be listed, or the service has no storage node yet.
     pub async fn adopt(
         &self,
         directory: &Path,
@@ -193,7 +193,7 @@ impl Front {
         }
     }
 
-    /// Like [`Front::get`], into a file. A regular file is replaced only by the whole item. If a transfer breaks, another holder
+    /// Like [`Front::get`], into a file. A regular file is replaced only by the whole item. If a transfer breaks, another storage node
     /// is asked.
     ///
     /// # Errors

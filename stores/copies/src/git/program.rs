@@ -322,7 +322,7 @@ pub(crate) fn pack_refs(repository: &Path) -> Result<(), Error> {
     .map(drop)
 }
 
-/// Reads every object. An old commit with an odd date or address is the same on all holders, so it is no damage.
+/// Reads every object. An old commit with an odd date or address is the same on all storage nodes, so it is no damage.
 pub(crate) fn fsck(repository: &Path) -> Result<(), Error> {
     let is_remark = |line: &str| {
         ["error in ", "warning", "notice"]
@@ -395,7 +395,7 @@ pub(crate) fn upload_pack(
     input: impl BufRead + Send + 'static,
     output: &mut dyn Write,
 ) -> Result<(), Error> {
-    // Over HTTP, another holder may have advertised a tip that a push has replaced since.
+    // Over HTTP, another storage node may have advertised a tip that a push has replaced since.
     let settings = [
         "-c",
         "uploadpack.allowAnySHA1InWant=true",

@@ -1,6 +1,6 @@
 //! What `git` expects of a server, over smart HTTP and over SSH (gitprotocol-pack(5), gitprotocol-http(5)).
 //!
-//! A holder's `git upload-pack` answers clones and fetches. The front itself answers a push.
+//! A storage node's `git upload-pack` answers clones and fetches. The front itself answers a push.
 
 use super::{
     Mode,
@@ -67,7 +67,7 @@ fn commands(input: &mut dyn Read) -> Result<Vec<Change>, Error> {
         let text = String::from_utf8(text).map_err(|_| invalid())?;
         let command = text.split(['\0', '\n']).next().unwrap_or_default();
         match Vec::from_iter(command.split(' '))[..] {
-            // The holders check for themselves that the history is complete.
+            // The storage nodes check for themselves that the history is complete.
             ["shallow", _] => {}
             [old, new, name] if name.len() <= 4_096 => changes.push(Change {
                 name: name.to_owned(),
@@ -113,7 +113,7 @@ async fn receive(front: &Front, name: &ItemName, input: Body) -> Result<String, 
     Ok(lines.fold(line("unpack ok"), |text, it| text + &it) + FLUSH)
 }
 
-/// The whole request of a fetch, so that a second holder can get it too.
+/// The whole request of a fetch, so that a second storage node can get it too.
 async fn wants(body: Body, is_gzip: bool) -> Result<Bytes, Error> {
     let (sent, mut wants) = (
         stream::whole(body, MESSAGE_BYTES_MAX / 4).await?,
@@ -233,7 +233,7 @@ pub async fn serve_ssh(front: &Front, command: &str, v2: bool) -> Result<(), Err
             .await?;
         return Ok(output.flush().await?);
     }
-    // Git says nothing before the first answer. So each holder that is tried can get a new pipe.
+    // Git says nothing before the first answer. So each storage node that is tried can get a new pipe.
     let mut last = None;
     let input = || {
         let (pipe, input) = stream::pipe();

@@ -17,7 +17,7 @@ impl World {
             for (node, state) in &item.copies {
                 let shelf = &self.items.shelves[usize::try_from(node.0).expect("in range") - 1];
                 let same_disk = ledger
-                    .holder(*node)
+                    .storage_node(*node)
                     .is_some_and(|it| it.directory() == shelf.directory);
                 let fresh = *state == CopyState::InSync;
                 let has = shelf.has(&item.name, item.version) == item.checksum;
@@ -61,9 +61,9 @@ impl World {
     fn counts_on_unseen_disk(&self, item: &Item) -> bool {
         item.copies.iter().any(|(node, state)| {
             let shelf = &self.items.shelves[usize::try_from(node.0).expect("in range") - 1];
-            let holder = self.ledger().and_then(|it| it.holder(*node));
+            let storage_node = self.ledger().and_then(|it| it.storage_node(*node));
             let is_replaced =
-                holder.is_some_and(|it| !it.is_lost() && it.directory() != shelf.directory);
+                storage_node.is_some_and(|it| !it.is_lost() && it.directory() != shelf.directory);
             *state == CopyState::InSync && is_replaced && self.node(node.0).kept.is_none()
         })
     }
@@ -75,8 +75,8 @@ impl World {
             return true;
         };
         let takers = ledger
-            .holders()
-            .filter(|holder| holder.takes_copies())
+            .storage_nodes()
+            .filter(|storage_node| storage_node.takes_copies())
             .count();
         ledger.all_stored().all(|item| {
             let wanted = if item.follows {
@@ -114,8 +114,8 @@ impl World {
             return String::new();
         };
         let items: Vec<Item> = ledger.all_stored().collect();
-        let holders: Vec<_> = ledger
-            .holders()
+        let storage_nodes: Vec<_> = ledger
+            .storage_nodes()
             .map(|it| (it.node(), it.is_lost(), it.is_draining(), it.directory()))
             .collect();
         let shelves: Vec<_> = self
@@ -124,6 +124,6 @@ impl World {
             .iter()
             .map(|it| format!("{:?}", (it.directory, &it.orders, &it.reports, &it.files)))
             .collect();
-        format!("items {items:#?}\nstores {holders:?}\nshelves {shelves:#?}\n")
+        format!("items {items:#?}\nstores {storage_nodes:?}\nshelves {shelves:#?}\n")
     }
 }

@@ -42,7 +42,7 @@ impl World {
         let sum = Checksum::new(&self.items.number().to_be_bytes()).expect("it is short");
         let used = self.items.used.get(&item).copied().unwrap_or_default();
         let version = located.version.max(used) + 1;
-        let mut holders = Vec::new();
+        let mut storage_nodes = Vec::new();
         for node in located.writable {
             if !self.holds(node.0) || self.dice.percent(10) {
                 continue;
@@ -51,12 +51,12 @@ impl World {
                 self.items.used.insert(item, version);
                 return self.count("version taken");
             }
-            holders.push(node);
+            storage_nodes.push(node);
         }
         let (late, report) = (self.dice.below(300), self.dice.percent(90));
         if report {
-            let directory = |node: &NodeId| Some(self.ledger()?.holder(*node)?.directory());
-            let directories = holders
+            let directory = |node: &NodeId| Some(self.ledger()?.storage_node(*node)?.directory());
+            let directories = storage_nodes
                 .iter()
                 .map(|it| directory(it).unwrap_or_default())
                 .collect();
@@ -66,7 +66,7 @@ impl World {
                 version,
                 checksum: Some(sum),
                 size: 1,
-                holders,
+                storage_nodes,
                 directories,
             };
             let due = Moment(self.now.0 + late * late * 10);
@@ -128,8 +128,8 @@ impl World {
 
     fn report_write(&mut self, report: Reported) {
         let (item, version) = (report.item.clone(), report.version);
-        let (sum, holders) = (report.checksum, report.holders.clone());
-        let mut named = std::iter::zip(&holders, &report.directories);
+        let (sum, storage_nodes) = (report.checksum, report.storage_nodes.clone());
+        let mut named = std::iter::zip(&storage_nodes, &report.directories);
         let met_old_disk =
             named.any(|(node, it)| ![0, self.items.shelf(node.0).directory].contains(it));
         let again = self.dice.percent(10).then(|| report.clone());
@@ -167,7 +167,7 @@ impl World {
         {
             self.items.lost.insert(item.clone());
         }
-        for NodeId(node) in holders {
+        for NodeId(node) in storage_nodes {
             if self.dice.percent(80) {
                 self.items.shelf(node).let_go(&item, |it| it < version);
             }

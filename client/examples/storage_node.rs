@@ -1,11 +1,11 @@
-//! The orders of a holder of your own: `holder NODE HOST:PORT`, for the service `notes` of the kind `copies`.
+//! The orders of a storage node of your own: `storage_node NODE HOST:PORT`, for the service `notes` of the kind `copies`.
 //!
 //! Its data are in memory, so each start is a new directory. `fetch` stands for your service's own transfer.
 
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 use tenure_client::copies::{CopyOrder, OrderKind, StoredCopy};
-use tenure_client::{Client, Endpoint, Holder, HolderOptions};
+use tenure_client::{Client, Endpoint, StorageNode, StorageNodeOptions};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -13,13 +13,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (node, endpoint) = words
         .next()
         .zip(words.next())
-        .ok_or("usage: holder NODE HOST:PORT")?;
-    let options = HolderOptions::new(node.parse()?, "notes".parse()?, Endpoint::new(&endpoint)?);
+        .ok_or("usage: storage node NODE HOST:PORT")?;
+    let options =
+        StorageNodeOptions::new(node.parse()?, "notes".parse()?, Endpoint::new(&endpoint)?);
     let options = options.with_directory(UNIX_EPOCH.elapsed()?.as_micros().try_into()?);
-    let mut holder = Holder::join(&Client::from_env().await?, options).await?;
+    let mut storage_node = StorageNode::join(&Client::from_env().await?, options).await?;
     let mut copies = BTreeMap::<_, StoredCopy>::new();
     loop {
-        let order = holder.next().await?;
+        let order = storage_node.next().await?;
         let what = order.what();
         // A writer may have stored a later version meanwhile. No order deletes or replaces that.
         if copies

@@ -1,4 +1,4 @@
-//! A holder's open orders, and what it must still report to the leader.
+//! A storage node's open orders, and what it must still report to the leader.
 
 use crate::lock;
 use std::{
@@ -6,7 +6,8 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 use tenure_core::{
-    CopyOrder, Health, HolderStatus, Note, OrderKind, OrderProgress, OrderReport, copies::ItemName,
+    CopyOrder, Health, Note, OrderKind, OrderProgress, OrderReport, StorageNodeStatus,
+    copies::ItemName,
 };
 use tokio::sync::{Notify, watch};
 
@@ -27,9 +28,9 @@ pub(super) struct Taken {
     pub(super) wanted: watch::Receiver<bool>,
 }
 
-/// A holder's open orders, and what it must still report to the leader.
+/// A storage node's open orders, and what it must still report to the leader.
 ///
-/// The session task shares the book with the tasks that carry out the orders. A [`Holder`](crate::Holder) has its own
+/// The session task shares the book with the tasks that carry out the orders. A [`StorageNode`](crate::StorageNode) has its own
 /// book. An agent that keeps the sessions for another process must create one.
 #[derive(Debug)]
 pub struct OrderBook {
@@ -48,7 +49,7 @@ struct BookState {
     next_serial: u64,
     /// Copies that the process has found bad, oldest first. Each stays until an order names its item.
     doubts: VecDeque<ItemName>,
-    status: HolderStatus,
+    status: StorageNodeStatus,
     health: Health,
     note: Note,
     /// Whether a report has changed since the last call of [`OrderBook::news`].
@@ -86,12 +87,12 @@ impl Entry {
 }
 
 impl OrderBook {
-    /// A book without orders. `directory` identifies the data of the holder; 0 means unknown.
+    /// A book without orders. `directory` identifies the data of the storage node; 0 means unknown.
     #[must_use]
     pub fn new(directory: u64) -> Self {
-        let status = HolderStatus {
+        let status = StorageNodeStatus {
             directory,
-            ..HolderStatus::default()
+            ..StorageNodeStatus::default()
         };
         Self {
             state: Mutex::new(BookState {
@@ -236,7 +237,7 @@ impl OrderBook {
         state.news = true;
     }
 
-    /// Reports the load of the holder, in thousandths of its capacity.
+    /// Reports the load of the storage node, in thousandths of its capacity.
     pub fn set_load(&self, permille: u32) {
         let mut state = self.lock();
         state.status.load = permille;
@@ -261,8 +262,8 @@ impl OrderBook {
         self.told.notified().await;
     }
 
-    /// The report about the holder and its orders. None if nothing has changed since the last call.
-    pub fn news(&self) -> Option<HolderStatus> {
+    /// The report about the storage node and its orders. None if nothing has changed since the last call.
+    pub fn news(&self) -> Option<StorageNodeStatus> {
         let mut state = self.lock();
         if !std::mem::take(&mut state.news) {
             return None;
@@ -285,7 +286,7 @@ impl OrderBook {
             .iter()
             .map(report)
             .chain(state.doubts.iter().map(doubt));
-        let status = HolderStatus {
+        let status = StorageNodeStatus {
             orders: reports.collect(),
             ..state.status.clone()
         };

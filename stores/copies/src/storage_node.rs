@@ -79,7 +79,7 @@ impl Standing {
     }
 }
 
-/// What the tasks of one holder share.
+/// What the tasks of one storage node share.
 pub(crate) struct StorageServer {
     pub(crate) shelf: Shelf,
     pub(crate) front: Front,
@@ -96,7 +96,7 @@ pub(crate) struct StorageServer {
     next_check: Mutex<Instant>,
 }
 
-struct HolderDriver {
+struct StorageNodeDriver {
     kind: ItemKind,
     at: InstanceAt,
     settings: Settings,
@@ -106,7 +106,7 @@ struct HolderDriver {
     _stop: Option<DropGuard>,
 }
 
-/// The holder and its runtime, or why there is none.
+/// The storage node and its runtime, or why there is none.
 #[derive(Default)]
 struct Running(OnceLock<Result<(Arc<StorageServer>, Handle), Error>>);
 
@@ -122,7 +122,7 @@ pub(crate) fn make(
             settings.directory
         )));
     }
-    Ok(Box::new(HolderDriver {
+    Ok(Box::new(StorageNodeDriver {
         kind,
         at,
         settings,
@@ -133,7 +133,7 @@ pub(crate) fn make(
     }))
 }
 
-impl Driver for HolderDriver {
+impl Driver for StorageNodeDriver {
     fn attach(&mut self, client: &Client, node: &NodeName) {
         let (stop, running) = (CancellationToken::new(), self.running.clone());
         self._stop = Some(stop.clone().drop_guard());
@@ -152,7 +152,7 @@ impl Driver for HolderDriver {
                 .max_blocking_threads(2_048)
                 .build()?;
             let ended = runtime.block_on(async {
-                let holder = Arc::new(StorageServer {
+                let storage_node = Arc::new(StorageServer {
                     shelf,
                     front: Front::new(client.with_own_connections()?, service),
                     node,
@@ -165,15 +165,15 @@ impl Driver for HolderDriver {
                 });
                 running
                     .0
-                    .get_or_init(|| Ok((holder.clone(), Handle::current())));
-                stop.run_until_cancelled(holder.live(&listen)).await;
+                    .get_or_init(|| Ok((storage_node.clone(), Handle::current())));
+                stop.run_until_cancelled(storage_node.live(&listen)).await;
                 Ok(())
             });
             runtime.shutdown_background();
             ended
         };
         let running = self.running.clone();
-        let thread = std::thread::Builder::new().name("tenure-holder".to_owned());
+        let thread = std::thread::Builder::new().name("tenure-storage-node".to_owned());
         if let Err(why) =
             thread.spawn(move || live().map_err(|why: Error| drop(running.0.set(Err(why)))))
         {
@@ -186,7 +186,7 @@ impl Driver for HolderDriver {
         let (health, note) = match self.running.0.get() {
             None => (Health::Starting, String::new()),
             Some(Err(why)) => (Health::Failing, why.to_string()),
-            Some(Ok((holder, _))) => holder.health(),
+            Some(Ok((storage_node, _))) => storage_node.health(),
         };
         let holds = [(ItemKind::ATTRIBUTE.to_owned(), self.kind.word().to_owned())];
         Box::pin(std::future::ready(Observation {
@@ -218,7 +218,7 @@ impl Driver for HolderDriver {
 }
 
 impl Running {
-    /// Runs work on the holder's threads, until its end or until the future is dropped.
+    /// Runs work on the storage node's threads, until its end or until the future is dropped.
     async fn run<T: Send + 'static, F>(
         &self,
         what: &str,
@@ -231,13 +231,13 @@ impl Running {
             what: what.to_owned(),
             why,
         };
-        let Some(Ok((holder, runtime))) = self.0.get() else {
-            return Err(failed("the holder has not started".to_owned()));
+        let Some(Ok((storage_node, runtime))) = self.0.get() else {
+            return Err(failed("the storage node has not started".to_owned()));
         };
         let mut task = JoinSet::new();
-        task.spawn_on(work(holder.clone()), runtime);
+        task.spawn_on(work(storage_node.clone()), runtime);
         let done = task.join_next().await.and_then(Result::ok);
-        done.ok_or_else(|| failed("the holder has stopped".to_owned()))?
+        done.ok_or_else(|| failed("the storage node has stopped".to_owned()))?
             .map_err(|why| failed(why.to_string()))
     }
 }
@@ -247,8 +247,8 @@ impl CopyDriver for Running {
         &self,
         order: CopyOrder,
     ) -> DriverFuture<'_, Result<Option<StoredCopy>, DriverError>> {
-        Box::pin(self.run("an order", |holder| async move {
-            let stored = holder.carry_out(order).await?;
+        Box::pin(self.run("an order", |storage_node| async move {
+            let stored = storage_node.carry_out(order).await?;
             Ok(stored.map(|it| StoredCopy {
                 version: it.id.version,
                 checksum: it.id.checksum(),
@@ -261,16 +261,16 @@ impl CopyDriver for Running {
         if self.0.get().is_none() {
             return Box::pin(std::future::ready(Ok(Capacity::default())));
         }
-        Box::pin(self.run("measuring the directory", |holder| {
+        Box::pin(self.run("measuring the directory", |storage_node| {
             blocking(move || {
-                let disk = rustix::fs::statvfs(&holder.shelf.directory).ok();
+                let disk = rustix::fs::statvfs(&storage_node.shelf.directory).ok();
                 let bytes = disk.map(|it| {
                     (
                         it.f_bavail.saturating_mul(it.f_frsize),
                         it.f_blocks.saturating_mul(it.f_frsize),
                     )
                 });
-                let directory = match holder.standing() {
+                let directory = match storage_node.standing() {
                     Standing::Claimed(id) | Standing::Bound(id) => id,
                     Standing::Unknown | Standing::Foreign | Standing::Broken(_) => 0,
                 };
@@ -284,8 +284,8 @@ impl CopyDriver for Running {
     }
 
     fn take_doubts(&self) -> Vec<ItemName> {
-        let holder = self.0.get().and_then(|it| it.as_ref().ok());
-        holder.map_or(Vec::new(), |it| {
+        let storage_node = self.0.get().and_then(|it| it.as_ref().ok());
+        storage_node.map_or(Vec::new(), |it| {
             std::mem::take(&mut *lock(&it.0.doubts))
                 .into_iter()
                 .collect()
@@ -346,7 +346,7 @@ impl StorageServer {
         if std::mem::replace(&mut *lock(&self.standing), to.clone()) != to
             && self.health().0 == Health::Failing
         {
-            tracing::warn!(directory = %self.shelf.directory.display(), why = self.health().1, "the holder does not serve");
+            tracing::warn!(directory = %self.shelf.directory.display(), why = self.health().1, "the storage node does not serve");
         }
     }
 
@@ -399,7 +399,7 @@ impl StorageServer {
             let directory = File::open(&shelf.directory)?;
             let taken = |_| {
                 ErrorKind::Invalid.of(format!(
-                    "another holder uses {}: give each its own directory",
+                    "another storage node uses {}: give each its own directory",
                     shelf.directory.display()
                 ))
             };
@@ -420,7 +420,10 @@ impl StorageServer {
         )
         .await;
         status.ok().and_then(Result::ok).map(|it| {
-            let own = it.holders.iter().find(|it| it.name == self.node.as_str());
+            let own = it
+                .storage_nodes
+                .iter()
+                .find(|it| it.name == self.node.as_str());
             lock(&self.front.roster).own = own.map(|it| it.node);
             (own.map_or(0, |it| it.directory), it.header.revision.era())
         })
@@ -437,7 +440,7 @@ impl StorageServer {
         let judged = self.on_shelf(move |shelf| {
             if let Some(others) = others.filter(|it| *it != shelf.kind) {
                 return Err(ErrorKind::Invalid.of(format!(
-                    "the other holders store {}: change its driver",
+                    "the other storage nodes store {}: change its driver",
                     others.word()
                 )));
             }
@@ -581,7 +584,7 @@ impl StorageServer {
         }
     }
 
-    /// Promise 11: fails unless the item is removed, or another holder has just read a sound copy. The ledger may count
+    /// Promise 11: fails unless the item is removed, or another storage node has just read a sound copy. The ledger may count
     /// copies that are dead or rotten.
     async fn see_another_copy(&self, name: &ItemName) -> Result<(), Error> {
         let place = self.front.locate(name).await?;
@@ -601,7 +604,7 @@ impl StorageServer {
                 return Ok(());
             }
         }
-        Err(ErrorKind::Unavailable.of(format!("no other holder shows a sound copy, so {} keeps its own; `tenure copies accept` can take it", self.node)))
+        Err(ErrorKind::Unavailable.of(format!("no other storage node shows a sound copy, so {} keeps its own; `tenure copies accept` can take it", self.node)))
     }
 
     /// Sets a version aside that is above the ledger's. It is from another ledger, and would block every repair.
@@ -666,7 +669,7 @@ impl StorageServer {
         }
     }
 
-    /// Gets the version `id`, or a later one, from another holder.
+    /// Gets the version `id`, or a later one, from another storage node.
     async fn fetch(
         self: &Arc<Self>,
         name: &ItemName,
@@ -681,7 +684,7 @@ impl StorageServer {
             let ask = Ask::Item(name.clone(), step);
             let answer = timeout(stream::IDLE_MAX, self.front.link.ask(source, &ask, body)).await;
             answer.map_err(|_| {
-                ErrorKind::Unavailable.of(format!("holder {} does not answer", source.name))
+                ErrorKind::Unavailable.of(format!("storage node {} does not answer", source.name))
             })?
         };
         let reader = |body: Body| {

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tenure_core::{
-    Automation, Health, HolderStatus, Member, Millis, Moment, Note, Presence, ServiceName,
+    Automation, Health, Member, Millis, Moment, Note, Presence, ServiceName, StorageNodeStatus,
     agent::{Agent, AgentInput, AgentOutput, Observation, Observed, PersistentState, Start},
 };
 
@@ -79,18 +79,21 @@ impl Runner {
 
     /// Passes new reports of the process to the state machine.
     fn tell(&mut self) {
-        if let Some(holder) = self.book.news() {
+        if let Some(storage_node) = self.book.news() {
             let service = self.service.clone();
             let (health, note) = self.book.health();
             let seen = self.observation(health, note);
             self.feed(AgentInput::Observed { service, seen });
-            self.feed(self.stored(holder));
+            self.feed(self.stored(storage_node));
         }
     }
 
-    fn stored(&self, holder: HolderStatus) -> AgentInput {
+    fn stored(&self, storage_node: StorageNodeStatus) -> AgentInput {
         let service = self.service.clone();
-        AgentInput::Stored { service, holder }
+        AgentInput::Stored {
+            service,
+            storage_node,
+        }
     }
 
     fn observation(&self, health: Health, note: Note) -> Observation {

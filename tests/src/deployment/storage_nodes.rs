@@ -67,7 +67,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// The address of its holder of a service.
+    /// The address of its storage node of a service.
     #[must_use]
     pub fn port(&self, service: &str) -> SocketAddr {
         self.ports[usize::from(service == GIT)]
@@ -135,7 +135,7 @@ pub struct Deployment {
     pub stores: Vec<Store>,
     /// The administrator's client.
     pub client: Client,
-    /// What an application uses to reach the holders.
+    /// What an application uses to reach the storage nodes.
     pub application: Application,
     /// The servers. The nodes have their files in its directory, so it is dropped after them.
     pub cluster: Cluster,
@@ -145,7 +145,7 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Starts the processes on loopback, adds the services, and waits until all holders serve.
+    /// Starts the processes on loopback, adds the services, and waits until all storage nodes serve.
     pub async fn start(options: Options, wanted: Wanted) -> Self {
         // One more host, for a node that joins later.
         Self::start_in(Network::loopback(wanted.zones.len() + 1), options, wanted).await
@@ -230,12 +230,12 @@ impl Deployment {
     /// Waits until this many nodes serve each service.
     pub async fn joined(&self, nodes: usize) {
         for service in self.wanted.services {
-            self.wait("the holders serve", async || {
-                let (holders, now) = (
-                    self.status(service).await?.holders,
+            self.wait("the storage nodes serve", async || {
+                let (storage_nodes, now) = (
+                    self.status(service).await?.storage_nodes,
                     operator::resolve(&self.client, &name(service)).await?,
                 );
-                let is_there = |node| holders.iter().any(|it| it.node == node && !it.lost);
+                let is_there = |node| storage_nodes.iter().any(|it| it.node == node && !it.lost);
                 let ready = now
                     .instances
                     .iter()
@@ -248,7 +248,7 @@ impl Deployment {
         }
     }
 
-    /// The addresses of a service's holders whose agents run.
+    /// The addresses of a service's storage nodes whose agents run.
     #[must_use]
     pub fn ports(&self, service: &str) -> Vec<SocketAddr> {
         let running = self.stores.iter().filter(|it| it.process.pid().is_some());
@@ -453,14 +453,14 @@ fn name(service: &str) -> ServiceName {
 pub struct Application(Option<Credentials>);
 
 impl Application {
-    /// The address of a holder for `git` and `curl`.
+    /// The address of a storage node for `git` and `curl`.
     #[must_use]
     pub fn url(&self, at: SocketAddr) -> String {
         let scheme = if self.0.is_some() { "https" } else { "http" };
         format!("{scheme}://{at}")
     }
 
-    /// The options that let `curl` into a holder, as docs/copies.md gives them.
+    /// The options that let `curl` into a storage node, as docs/copies.md gives them.
     #[must_use]
     pub fn curl_options(&self) -> String {
         let options = |credentials: &Credentials| {
@@ -490,7 +490,7 @@ impl Application {
         command
     }
 
-    /// Opens a connection to a holder.
+    /// Opens a connection to a storage node.
     ///
     /// # Errors
     /// Nothing listens there, or it is no node of this cluster.
@@ -501,7 +501,7 @@ impl Application {
         security.open(&at.to_string()).await
     }
 
-    /// One request to a holder of files. Returns the status and the body.
+    /// One request to a storage node of files. Returns the status and the body.
     ///
     /// # Errors
     /// The connection fails, or the answer is cut short.

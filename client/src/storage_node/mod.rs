@@ -19,21 +19,21 @@ use std::{
 use tenure_core::{Endpoint, Health, Member, NodeName, Note, ServiceName, Zone};
 use tokio::{sync::watch, task::JoinSet};
 
-/// The identity and the settings of a holder of copies.
+/// The identity and the settings of a storage node of copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct HolderOptions {
-    /// The name of the cluster. The holder refuses to join another cluster. Empty accepts any cluster.
+pub struct StorageNodeOptions {
+    /// The name of the cluster. The storage node refuses to join another cluster. Empty accepts any cluster.
     pub cluster: String,
-    /// The name of the node. It must be unique. If the cluster has no such node, the holder adds it.
+    /// The name of the node. It must be unique. If the cluster has no such node, the storage node adds it.
     pub node: NodeName,
     /// The failure domain of the node. None keeps the current one.
     pub zone: Option<Zone>,
     /// The node's relative share of the copies. None keeps the current one; a new node gets 100.
     pub weight: Option<u32>,
-    /// The service, of the kind `copies`. An operator adds it. Until then the holder gets no orders.
+    /// The service, of the kind `copies`. An operator adds it. Until then the storage node gets no orders.
     pub service: ServiceName,
-    /// The address of this process for readers, writers and other holders.
+    /// The address of this process for readers, writers and other storage nodes.
     pub endpoint: Endpoint,
     /// Identifies the data of the process. Choose a number once for each data directory, and store it there. If
     /// the number changes, the cluster treats all copies on the node as lost. 0 means unknown: the cluster
@@ -41,8 +41,8 @@ pub struct HolderOptions {
     pub directory: u64,
 }
 
-impl HolderOptions {
-    /// The options of a holder in any cluster, whose data directory has no number.
+impl StorageNodeOptions {
+    /// The options of a storage node in any cluster, whose data directory has no number.
     #[must_use]
     pub fn new(node: NodeName, service: ServiceName, endpoint: Endpoint) -> Self {
         Self {
@@ -57,17 +57,17 @@ impl HolderOptions {
     }
 }
 
-setters!(HolderOptions {
+setters!(StorageNodeOptions {
     with_cluster => cluster: String,
     with_zone => zone: Option<Zone>,
     with_weight => weight: Option<u32>,
     with_directory => directory: u64,
 });
 
-/// Why a holder cannot continue.
+/// Why a storage node cannot continue.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum HolderError {
+pub enum StorageNodeError {
     /// The servers belong to another cluster: name the right ones.
     #[error("the servers belong to cluster {found:?}, not to {expected:?}: name the right servers")]
     OtherCluster {
@@ -106,21 +106,24 @@ pub enum HolderError {
 /// The process may carry out several orders at the same time. An order stays open until the process reports
 /// its outcome, or until the cluster withdraws it ([`Order::given_up`]).
 #[derive(Debug)]
-pub struct Holder {
+pub struct StorageNode {
     member: Member,
     book: Arc<OrderBook>,
     session_states: SessionStates,
-    ended: watch::Receiver<Option<HolderError>>,
+    ended: watch::Receiver<Option<StorageNodeError>>,
     _tasks: JoinSet<()>,
 }
 
-impl Holder {
+impl StorageNode {
     /// Joins the cluster and opens a session with every server. If no server answers, the call retries
     /// without a limit.
     ///
     /// # Errors
-    /// [`HolderError`]; a retry cannot help.
-    pub async fn join(client: &Client, options: HolderOptions) -> Result<Self, HolderError> {
+    /// [`StorageNodeError`]; a retry cannot help.
+    pub async fn join(
+        client: &Client,
+        options: StorageNodeOptions,
+    ) -> Result<Self, StorageNodeError> {
         let member = join(client, &options).await?;
         let book = Arc::new(OrderBook::new(options.directory));
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -142,7 +145,7 @@ impl Holder {
         let over = end.clone();
         tasks.spawn(async move {
             run.run().await;
-            over.send_replace(Some(HolderError::Ended));
+            over.send_replace(Some(StorageNodeError::Ended));
         });
         let registrar = Registrar {
             client: client.clone(),
@@ -186,13 +189,13 @@ impl Holder {
     /// Waits for the next order. You may drop the future and call again; no order is lost.
     ///
     /// # Errors
-    /// [`HolderError`] when the process is no longer a holder of the cluster.
-    pub async fn next(&mut self) -> Result<Order, HolderError> {
+    /// [`StorageNodeError`] when the process is no longer a storage node of the cluster.
+    pub async fn next(&mut self) -> Result<Order, StorageNodeError> {
         let ended = self.ended.wait_for(Option::is_some);
         tokio::select! {
             biased;
-            why = ended => Err(why.map_or(HolderError::Ended, |why| {
-                why.clone().unwrap_or(HolderError::Ended)
+            why = ended => Err(why.map_or(StorageNodeError::Ended, |why| {
+                why.clone().unwrap_or(StorageNodeError::Ended)
             })),
             order = OrderBook::next(&self.book) => Ok(order),
         }
@@ -221,7 +224,7 @@ impl Holder {
     }
 }
 
-async fn join(client: &Client, options: &HolderOptions) -> Result<Member, HolderError> {
+async fn join(client: &Client, options: &StorageNodeOptions) -> Result<Member, StorageNodeError> {
     let spec = NodeSpec {
         cluster: options.cluster.clone(),
         name: options.node.clone(),
@@ -232,27 +235,27 @@ async fn join(client: &Client, options: &HolderOptions) -> Result<Member, Holder
     };
     let joined = member::join_alone(client, &spec).await;
     let joined = joined.map_err(|error| match error {
-        JoinError::OtherCluster(found) => HolderError::OtherCluster {
+        JoinError::OtherCluster(found) => StorageNodeError::OtherCluster {
             found,
             expected: spec.cluster,
         },
-        JoinError::NotThisNode { .. } => HolderError::Displaced { node: spec.name },
-        JoinError::Refused(Error::Rejected(_)) => HolderError::Displaced { node: spec.name },
-        JoinError::Refused(error) => HolderError::Refused(error),
+        JoinError::NotThisNode { .. } => StorageNodeError::Displaced { node: spec.name },
+        JoinError::Refused(Error::Rejected(_)) => StorageNodeError::Displaced { node: spec.name },
+        JoinError::Refused(error) => StorageNodeError::Refused(error),
     })?;
     tracing::info!(member = %joined.member, node = %options.node, "joined");
     Ok(joined.member)
 }
 
 /// Returns `Break` when the process is no longer a member.
-fn end_of_membership(problems: &[RegistrationProblem]) -> ControlFlow<HolderError> {
+fn end_of_membership(problems: &[RegistrationProblem]) -> ControlFlow<StorageNodeError> {
     match problems {
-        [RegistrationProblem::Removed(node)] => ControlFlow::Break(HolderError::Removed {
+        [RegistrationProblem::Removed(node)] => ControlFlow::Break(StorageNodeError::Removed {
             node: node.name.clone(),
             reason: node.reason.clone(),
         }),
         [RegistrationProblem::Displaced { node, .. }] => {
-            ControlFlow::Break(HolderError::Displaced {
+            ControlFlow::Break(StorageNodeError::Displaced {
                 node: node.name.clone(),
             })
         }

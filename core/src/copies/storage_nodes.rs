@@ -1,14 +1,14 @@
-//! The holders of copies of one service. Each has a short number, so that a copy needs only two bytes.
+//! The storage nodes of copies of one service. Each has a short number, so that a copy needs only two bytes.
 
-use super::row::{Cell, HOLDERS_MAX};
+use super::row::{Cell, STORAGE_NODES_MAX};
 use super::slots::SlotSet;
 use super::{CopiesRefusal, CopyState, Counted};
 use crate::{NodeId, Zone};
 use std::collections::BTreeMap;
 
-/// A node as a holder of copies.
+/// A node as a storage node of copies.
 #[derive(Debug, Clone)]
-pub struct HolderState {
+pub struct StorageNodeState {
     pub(super) node: NodeId,
     pub(super) zone: Option<Zone>,
     pub(super) weight: u32,
@@ -20,8 +20,8 @@ pub struct HolderState {
     pub(super) directory: u64,
 }
 
-impl HolderState {
-    /// The id of the holder's node.
+impl StorageNodeState {
+    /// The id of the storage node's node.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.node
@@ -92,33 +92,33 @@ impl HolderState {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Holders {
-    by_number: Vec<Option<HolderState>>,
+pub(super) struct StorageNodes {
+    by_number: Vec<Option<StorageNodeState>>,
     by_node: BTreeMap<NodeId, u16>,
 }
 
-impl Holders {
+impl StorageNodes {
     pub(super) fn number(&self, node: NodeId) -> Result<u16, CopiesRefusal> {
         let number = self.by_node.get(&node).copied();
         number.ok_or(CopiesRefusal::NoSuchNode(node))
     }
 
-    pub(super) fn get(&self, number: u16) -> Option<&HolderState> {
+    pub(super) fn get(&self, number: u16) -> Option<&StorageNodeState> {
         self.by_number.get(usize::from(number))?.as_ref()
     }
 
-    pub(super) fn get_mut(&mut self, number: u16) -> Option<&mut HolderState> {
+    pub(super) fn get_mut(&mut self, number: u16) -> Option<&mut StorageNodeState> {
         self.by_number.get_mut(usize::from(number))?.as_mut()
     }
 
     pub(super) fn stand(&mut self, number: u16, (lost, draining): (bool, bool)) {
-        if let Some(holder) = self.get_mut(number) {
-            (holder.lost, holder.draining) = (lost, draining);
+        if let Some(storage_node) = self.get_mut(number) {
+            (storage_node.lost, storage_node.draining) = (lost, draining);
         }
     }
 
     /// All stores with their numbers, in the order of their nodes' ids.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u16, &HolderState)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u16, &StorageNodeState)> {
         let numbers = self.by_node.values();
         numbers.filter_map(|number| Some((*number, self.get(*number)?)))
     }
@@ -135,17 +135,17 @@ impl Holders {
         let vacant = self.by_number.iter().position(Option::is_none);
         let at = vacant.unwrap_or(self.by_number.len());
         let number = u16::try_from(at).unwrap_or(u16::MAX);
-        if at >= HOLDERS_MAX {
+        if at >= STORAGE_NODES_MAX {
             return Err(CopiesRefusal::TooMany {
-                what: Counted::Holders,
+                what: Counted::StorageNodes,
                 given: at.saturating_add(1),
-                max: HOLDERS_MAX,
+                max: STORAGE_NODES_MAX,
             });
         }
         if at == self.by_number.len() {
             self.by_number.push(None);
         }
-        self.by_number[at] = Some(HolderState {
+        self.by_number[at] = Some(StorageNodeState {
             node,
             zone,
             weight,

@@ -6,10 +6,10 @@ use tenure_core::copies::{CopiesCommand, ItemName, Placing, Reported};
 use tenure_core::decision::{Activity, Notice};
 use tenure_core::{
     Attributes, Command, CopiesPolicy, CopyOrder, Endpoint, Envelope, Epoch, Health, Heartbeat,
-    HolderStatus, Incarnation, InstanceRole, InstanceStatus, LogIndex, LossPolicy, Member, Millis,
-    Moment, NodeId, NodeName, NodeRef, OrderProgress, OrderReport, Outcome, Policy, Presence,
-    PrimaryPolicy, PrimaryState, Report, Scope, ServerId, ServiceName, State, StoredCopy,
-    Timestamp,
+    Incarnation, InstanceRole, InstanceStatus, LogIndex, LossPolicy, Member, Millis, Moment,
+    NodeId, NodeName, NodeRef, OrderProgress, OrderReport, Outcome, Policy, Presence,
+    PrimaryPolicy, PrimaryState, Report, Scope, ServerId, ServiceName, State, StorageNodeStatus,
+    StoredCopy, Timestamp,
     controller::{Controller, ControllerInput, ControllerOutput, ServerContext},
     invariants,
 };
@@ -52,7 +52,7 @@ pub struct Bench {
     pub hears: bool,
     /// The id of the data directory that the next heartbeats report.
     pub directory: u64,
-    /// The node whose holder says that it fails.
+    /// The node whose storage node says that it fails.
     pub failing: Option<u64>,
 }
 
@@ -96,13 +96,13 @@ impl Bench {
             nodes,
         };
         bench.on_copies(CopiesCommand::Place(both().map(placing).collect()));
-        let wrote = |(item, holders)| Reported {
+        let wrote = |(item, storage_nodes)| Reported {
             item,
             replaces: 0,
             version: 1,
             checksum: sum(1),
             size: 10,
-            holders,
+            storage_nodes,
             directories: Vec::new(),
         };
         bench.on_copies(CopiesCommand::Report(both().map(wrote).collect()));
@@ -287,10 +287,10 @@ impl Bench {
             sees_primary: None,
             surveyed: None,
             returned: None,
-            holder: Some(HolderStatus {
+            storage_node: Some(StorageNodeStatus {
                 directory: self.directory,
                 orders,
-                ..HolderStatus::default()
+                ..StorageNodeStatus::default()
             }),
         };
         let statuses = [status].into_iter().chain(self.of_redis(node)).collect();
@@ -338,13 +338,13 @@ impl Bench {
     }
 
     pub fn lost(&self) -> Vec<u64> {
-        let holders = self
+        let storage_nodes = self
             .state
             .ledger(&service())
             .expect("the ledger exists")
-            .holders();
-        let lost = holders.filter(|holder| holder.is_lost());
-        lost.map(|holder| holder.node().0).collect()
+            .storage_nodes();
+        let lost = storage_nodes.filter(|storage_node| storage_node.is_lost());
+        lost.map(|storage_node| storage_node.node().0).collect()
     }
 
     pub fn lacking(&self) -> u64 {
@@ -378,7 +378,7 @@ fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
         sees_primary: None,
         surveyed: None,
         returned: None,
-        holder: None,
+        storage_node: None,
     }
 }
 
