@@ -236,7 +236,7 @@ async fn repair(deployment: &mut Deployment, items: usize) -> String {
     store.process.start().expect("it starts");
     let (began, copies) = (Instant::now(), deployment.copies(FILES));
     deployment
-        .wait("the ledger sees the new disk", async || {
+        .wait("the catalog sees the new disk", async || {
             let status = copies
                 .status(tenure_client::Consistency::Linearizable)
                 .await

@@ -172,10 +172,10 @@ impl State {
             && known.is_some_and(|it| it.modified < since && !it.revoked)
     }
 
-    /// Whether a service's ledger may lack what its storage nodes have. So it is from the beginning of an era, until an
+    /// Whether a service's catalog may lack what its storage nodes have. So it is from the beginning of an era, until an
     /// operator ends the pause that began then.
     #[must_use]
-    pub fn is_ledger_in_doubt(&self, service: &ServiceName) -> bool {
+    pub fn is_catalog_in_doubt(&self, service: &ServiceName) -> bool {
         let era = self.era();
         let pause = || self.pauses.get(&Scope::Service(service.clone()));
         era > Era(0) && pause().is_some_and(|it| it.modified == era.first_revision())

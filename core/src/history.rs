@@ -70,7 +70,7 @@ pub enum HistoryEvent {
     },
     /// An operator discarded all copies of an instance.
     #[n(14)] Emptied { #[n(0)] storage_node: Subject, #[n(1)] accept_loss: bool },
-    /// An operator entered what the disks have of this many items into a ledger.
+    /// An operator entered what the disks have of this many items into a catalog.
     #[n(26)] Accepted { #[n(0)] service: ServiceName, #[n(1)] items: u64, #[n(2)] first: Note },
     /// An admin made a join token.
     #[n(15)] Invited { #[n(0)] role: AccessRole, #[n(1)] name: Option<UserName>, #[n(2)] uses: u32 },

@@ -24,8 +24,8 @@
 //! | | receipts and pauses stay within their bounds | |
 //! | I19 | every pause is for the cluster, a known service or a present node | |
 //! | I20 | the longest lease never gets shorter | 1 |
-//! | I21 | every ledger of copies keeps C1 to C5 and the policy of its service | 9 |
-//! | I22 | every step of a ledger keeps C6 and C7 | 9 |
+//! | I21 | every catalog of copies keeps C1 to C5 and the policy of its service | 9 |
+//! | I22 | every step of a catalog keeps C6 and C7 | 9 |
 //! | I23 | a service that recovers has no primary; a promotion in a later era passes that era's floor; no epoch reaches the next era's floor | 1 |
 
 mod copies;
@@ -312,7 +312,7 @@ fn derived(state: &State, found: &mut Found) {
     for record in state.records() {
         rebuilt.put(record);
     }
-    let same = rebuilt.derived == state.derived && rebuilt.ledgers == state.ledgers;
+    let same = rebuilt.derived == state.derived && rebuilt.catalogs == state.catalogs;
     found.check(16, same, || "derived data differ".to_owned());
 }
 

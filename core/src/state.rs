@@ -3,7 +3,7 @@
 use crate::access::{
     DAY, Denied, Fingerprint, Identity, JOIN_TOKEN_LASTS_MAX, JoinTokenRecord, Principal, Registry,
 };
-use crate::copies::{ItemName, ItemRecord, Ledger, Rebalance, StorageNodeRecord, TooFew};
+use crate::copies::{Catalog, ItemName, ItemRecord, Rebalance, StorageNodeRecord, TooFew};
 use crate::rules::{Ask, require};
 use crate::subject::Subject;
 use crate::{
@@ -37,7 +37,7 @@ pub struct State {
     pub(crate) automation: Arc<Automation>,
     pub(crate) pauses: BTreeMap<Scope, Arc<Pause>>,
     pub(crate) receipts: BTreeMap<ServiceName, BTreeMap<Epoch, Arc<Receipt>>>,
-    pub(crate) ledgers: BTreeMap<ServiceName, Arc<Ledger>>,
+    pub(crate) catalogs: BTreeMap<ServiceName, Arc<Catalog>>,
     pub(crate) rebalances: BTreeMap<ServiceName, Arc<Rebalance>>,
     pub(crate) access: Registry,
     pub(crate) derived: Derived,
@@ -328,7 +328,7 @@ impl State {
             .chain(self.copies_records())
             .chain(self.access.records().map(Record::Access))
             .chain(self.deliveries.values().cloned().map(Record::Delivery))
-            .chain(self.ledgers.keys().filter_map(|it| self.floor(it)))
+            .chain(self.catalogs.keys().filter_map(|it| self.floor(it)))
     }
 
     /// The automation settings, if they were ever set.
@@ -442,14 +442,14 @@ impl State {
 
     /// The items and copies of a service that stores copies.
     #[must_use]
-    pub fn ledger(&self, service: &ServiceName) -> Option<&Ledger> {
-        self.ledgers.get(service).map(Arc::as_ref)
+    pub fn catalog(&self, service: &ServiceName) -> Option<&Catalog> {
+        self.catalogs.get(service).map(Arc::as_ref)
     }
 
-    /// All ledgers by service.
-    pub fn ledgers(&self) -> impl Iterator<Item = (&ServiceName, &Ledger)> {
-        let ledgers = self.ledgers.iter();
-        ledgers.map(|(service, ledger)| (service, ledger.as_ref()))
+    /// All catalogs by service.
+    pub fn catalogs(&self) -> impl Iterator<Item = (&ServiceName, &Catalog)> {
+        let catalogs = self.catalogs.iter();
+        catalogs.map(|(service, catalog)| (service, catalog.as_ref()))
     }
 
     /// The running or paused rebalance of a service.
@@ -458,31 +458,31 @@ impl State {
         self.rebalances.get(service)
     }
 
-    /// The ledger of a service, for changes. A server holds no other reference to the ledger, so `Arc::make_mut` does
+    /// The catalog of a service, for changes. A server holds no other reference to the catalog, so `Arc::make_mut` does
     /// not clone it.
-    pub(crate) fn ledger_mut(&mut self, service: &ServiceName) -> Option<&mut Ledger> {
-        self.ledgers.get_mut(service).map(Arc::make_mut)
+    pub(crate) fn catalog_mut(&mut self, service: &ServiceName) -> Option<&mut Catalog> {
+        self.catalogs.get_mut(service).map(Arc::make_mut)
     }
 
     fn item(&self, service: &ServiceName, name: &ItemName) -> Option<Record> {
-        let item = self.ledger(service)?.stored(name)?;
+        let item = self.catalog(service)?.stored(name)?;
         let service = service.clone();
         Some(Record::Item(Arc::new(ItemRecord { service, item })))
     }
 
     fn floor(&self, service: &ServiceName) -> Option<Record> {
-        let (version, service) = (self.ledger(service)?.floor, service.clone());
+        let (version, service) = (self.catalog(service)?.floor, service.clone());
         (version > 0).then(|| Record::Floor(Arc::new(crate::copies::Floor { service, version })))
     }
 
     fn set_floor(&mut self, service: &ServiceName, version: u64) {
-        if let Some(ledger) = self.ledger_mut(service) {
-            ledger.floor = version;
+        if let Some(catalog) = self.catalog_mut(service) {
+            catalog.floor = version;
         }
     }
 
     fn storage_node(&self, service: &ServiceName, node: NodeId) -> Option<Record> {
-        let storage_node = self.ledger(service)?.storage_node(node)?;
+        let storage_node = self.catalog(service)?.storage_node(node)?;
         let (lost, directory) = (storage_node.is_lost(), storage_node.directory());
         let record = StorageNodeRecord {
             service: service.clone(),
@@ -495,31 +495,31 @@ impl State {
 
     /// Records of stores, rebalances and items, in key order.
     fn copies_records(&self) -> impl Iterator<Item = Record> {
-        let storage_nodes = self.ledgers.iter().flat_map(|(service, ledger)| {
-            let nodes = ledger
+        let storage_nodes = self.catalogs.iter().flat_map(|(service, catalog)| {
+            let nodes = catalog
                 .storage_nodes()
                 .map(crate::copies::StorageNodeState::node);
             nodes.filter_map(|node| self.storage_node(service, node))
         });
         let rebalances = self.rebalances.values().cloned().map(Record::Rebalance);
-        let items = self.ledgers.iter().flat_map(|(service, ledger)| {
+        let items = self.catalogs.iter().flat_map(|(service, catalog)| {
             let record = |item| {
                 let service = service.clone();
                 Record::Item(Arc::new(ItemRecord { service, item }))
             };
-            ledger.all_stored().map(record)
+            catalog.all_stored().map(record)
         });
         storage_nodes.chain(rebalances).chain(items)
     }
 
     fn put_service(&mut self, service: Arc<Service>) {
         if let Policy::Copies(policy) = service.policy {
-            match self.ledger_mut(&service.name) {
-                Some(ledger) if *ledger.policy() == policy => {}
-                Some(ledger) => ledger.set_policy(policy),
+            match self.catalog_mut(&service.name) {
+                Some(catalog) if *catalog.policy() == policy => {}
+                Some(catalog) => catalog.set_policy(policy),
                 None => {
-                    let ledger = Arc::new(Ledger::new(policy));
-                    self.ledgers.insert(service.name.clone(), ledger);
+                    let catalog = Arc::new(Catalog::new(policy));
+                    self.catalogs.insert(service.name.clone(), catalog);
                 }
             }
         }
@@ -528,55 +528,55 @@ impl State {
 
     fn delete_service(&mut self, service: &ServiceName) {
         self.services.remove(service);
-        self.ledgers.remove(service);
+        self.catalogs.remove(service);
     }
 
     fn put_storage_node(&mut self, record: &StorageNodeRecord) {
-        let Some(ledger) = self.ledger_mut(&record.service) else {
+        let Some(catalog) = self.catalog_mut(&record.service) else {
             return;
         };
         // These calls cannot fail: `apply` and the stored image ensure that the record's node is a store.
-        drop(ledger.set_directory(record.node, record.directory));
+        drop(catalog.set_directory(record.node, record.directory));
         drop(if record.lost {
-            ledger.lose(record.node)
+            catalog.lose(record.node)
         } else {
-            ledger.regain(record.node)
+            catalog.regain(record.node)
         });
     }
 
     fn delete_storage_node(&mut self, service: &ServiceName, node: NodeId) {
-        if let Some(ledger) = self.ledger_mut(service) {
-            drop(ledger.set_directory(node, 0));
-            drop(ledger.regain(node));
+        if let Some(catalog) = self.catalog_mut(service) {
+            drop(catalog.set_directory(node, 0));
+            drop(catalog.regain(node));
         }
     }
 
     fn put_item(&mut self, record: &ItemRecord) {
-        if let Some(ledger) = self.ledger_mut(&record.service) {
-            ledger.forget(&record.item.name);
-            drop(ledger.restore(&record.item));
+        if let Some(catalog) = self.catalog_mut(&record.service) {
+            catalog.forget(&record.item.name);
+            drop(catalog.restore(&record.item));
         }
     }
 
     fn delete_item(&mut self, service: &ServiceName, name: &ItemName) {
-        if let Some(ledger) = self.ledger_mut(service) {
-            ledger.forget(name);
+        if let Some(catalog) = self.catalog_mut(service) {
+            catalog.forget(name);
         }
     }
 
     /// Adds a node as a store, because it has an instance of the service.
     fn add_storage_node(&mut self, service: &ServiceName, node: NodeId) {
-        if let Some(ledger) = self.ledger_mut(service)
-            && ledger.storage_node(node).is_none()
+        if let Some(catalog) = self.catalog_mut(service)
+            && catalog.storage_node(node).is_none()
         {
-            drop(ledger.add_node(node, None, 0));
+            drop(catalog.add_node(node, None, 0));
             self.sync_storage_node(service, node);
         }
     }
 
     fn remove_storage_node(&mut self, service: &ServiceName, node: NodeId) {
-        if let Some(ledger) = self.ledger_mut(service) {
-            drop(ledger.remove_node(node, TooFew::AcceptLoss));
+        if let Some(catalog) = self.catalog_mut(service) {
+            drop(catalog.remove_node(node, TooFew::AcceptLoss));
         }
     }
 
@@ -593,8 +593,8 @@ impl State {
             return;
         };
         let Some(storage_node) = self
-            .ledger(service)
-            .and_then(|ledger| ledger.storage_node(node))
+            .catalog(service)
+            .and_then(|catalog| catalog.storage_node(node))
         else {
             return;
         };
@@ -605,17 +605,17 @@ impl State {
         let drains = record.lifecycle == Lifecycle::Draining;
         let stands = (storage_node.zone(), storage_node.weight()) == (record.zone.as_ref(), weight);
         let turns = storage_node.is_draining() != drains;
-        let Some(ledger) = self.ledger_mut(service).filter(|_| !stands || turns) else {
+        let Some(catalog) = self.catalog_mut(service).filter(|_| !stands || turns) else {
             return;
         };
         if !stands {
-            drop(ledger.set_node(node, record.zone.clone(), weight));
+            drop(catalog.set_node(node, record.zone.clone(), weight));
         }
         if turns {
             drop(if drains {
-                ledger.drain(node, TooFew::AcceptLoss)
+                catalog.drain(node, TooFew::AcceptLoss)
             } else {
-                ledger.stop_drain(node)
+                catalog.stop_drain(node)
             });
         }
     }

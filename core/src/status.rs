@@ -194,8 +194,8 @@ pub enum Problem {
         epoch: Epoch,
         tail: Note,
     },
-    /// The ledger is older than the storage nodes' data may be.
-    LedgerInDoubt(ServiceName),
+    /// The catalog is older than the storage nodes' data may be.
+    CatalogInDoubt(ServiceName),
     /// A server should write backups, and its latest is this old. `why` is its latest error.
     BackupOld { age: Millis, why: String },
     /// A node has been away for a good part of `away_max`, which is this long.
@@ -390,8 +390,8 @@ impl State {
             let (until, reason) = (pause.until, pause.reason.clone());
             let subject = Subject::of_scope(self, &pause.scope);
             found.push(match &pause.scope {
-                Scope::Service(name) if self.is_ledger_in_doubt(name) => {
-                    Problem::LedgerInDoubt(name.clone()).of(subject, Critical)
+                Scope::Service(name) if self.is_catalog_in_doubt(name) => {
+                    Problem::CatalogInDoubt(name.clone()).of(subject, Critical)
                 }
                 Scope::Cluster | Scope::Service(_) | Scope::Node(_) => {
                     Problem::Paused { until, reason }.of(subject, Warning)

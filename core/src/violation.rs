@@ -1,4 +1,4 @@
-//! What a check of the state or of a ledger finds.
+//! What a check of the state or of a catalog finds.
 
 use std::fmt;
 

@@ -18,7 +18,7 @@ fn restore(world: &mut World) {
 }
 
 #[test]
-fn a_restored_ledger_takes_no_change_until_an_operator_accepts_it() {
+fn a_restored_catalog_takes_no_change_until_an_operator_accepts_it() {
     let mut world = World::small();
     world.must(add_service(
         "files",
@@ -44,7 +44,7 @@ fn a_restored_ledger_takes_no_change_until_an_operator_accepts_it() {
         scope: scope(),
         expected,
     });
-    assert!(!world.state.is_ledger_in_doubt(&files()));
+    assert!(!world.state.is_catalog_in_doubt(&files()));
 }
 
 #[test]

@@ -260,7 +260,7 @@ fn a_removed_node_loses_its_pin_and_frees_its_name_but_not_its_id() {
     assert_eq!(found.map(|node| node.lifecycle), Some(Lifecycle::Removed));
 }
 
-/// Otherwise the ledger would keep copies on a node that is gone.
+/// Otherwise the catalog would keep copies on a node that is gone.
 #[test]
 fn a_joining_node_is_removed_only_after_its_copies() {
     let mut world = World::small();
@@ -292,10 +292,10 @@ fn a_joining_node_is_removed_only_after_its_copies() {
     }));
     world.must(instance(&world, "git"));
     world.must(remove_node(4, world.at_node(4)));
-    let ledger = world
+    let catalog = world
         .state
-        .ledger(&service("git"))
-        .expect("the ledger exists");
-    let stored = ledger.stored(&item).expect("it was placed");
+        .catalog(&service("git"))
+        .expect("the catalog exists");
+    let stored = catalog.stored(&item).expect("it was placed");
     assert_eq!(stored.copies, []);
 }

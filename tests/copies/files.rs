@@ -284,10 +284,10 @@ async fn after_a_restore_one_command_brings_back_every_later_write() {
     deployment.stores[4].process.kill().expect("it ran");
     deployment.restore("old").await;
 
-    // An operator who takes the old ledger as it is must not make the storage nodes lose anything.
+    // An operator who takes the old catalog as it is must not make the storage nodes lose anything.
     deployment.says(&["resume", FILES], 0).await;
     deployment
-        .wait("the storage nodes refuse the ledger", async || {
+        .wait("the storage nodes refuse the catalog", async || {
             let said = String::from_utf8_lossy(
                 &deployment
                     .begin(&["copies", "status"])
@@ -347,7 +347,7 @@ async fn after_a_restore_one_command_brings_back_every_later_write() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn another_cluster_touches_no_directory_until_its_ledger_is_rebuilt() {
+async fn another_cluster_touches_no_directory_until_its_catalog_is_rebuilt() {
     let (old, mut new) = (start(Wanted::THREE).await, start(Wanted::THREE).await);
     old.shell("echo 1 | tenure copies put one -", 0).await;
     for (from, to) in old.stores.iter().zip(&mut new.stores) {
@@ -359,7 +359,7 @@ async fn another_cluster_touches_no_directory_until_its_ledger_is_rebuilt() {
         .await;
         to.process.start().expect("it starts");
     }
-    new.wait("the storage nodes refuse the ledger", async || {
+    new.wait("the storage nodes refuse the catalog", async || {
         let said = String::from_utf8_lossy(
             &new.begin(&["copies", "status"])
                 .await
@@ -709,7 +709,7 @@ async fn late_disk(others_are_away: bool) {
     )
     .await;
     new.stores[2].process.start().expect("it starts");
-    new.wait("the storage node refuses the ledger", async || {
+    new.wait("the storage node refuses the catalog", async || {
         let output = new.begin(&["copies", "status"]).await.expect("it ends");
         String::from_utf8_lossy(&output.stdout)
             .contains("tenure copies rebuild")
@@ -748,7 +748,7 @@ async fn late_disk(others_are_away: bool) {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_rebuild_names_an_item_whose_disks_are_all_behind_the_ledger() {
+async fn a_rebuild_names_an_item_whose_disks_are_all_behind_the_catalog() {
     let mut deployment = start(Wanted::THREE).await;
     deployment.shell("echo 1 | tenure copies put one -; for n in 1 2 3; do cp -a store-$n/files/items old-$n; done; echo 2 | tenure copies put one -", 0).await;
     deployment.whole(FILES).await;

@@ -8,7 +8,7 @@ use testkit::deployment::storage_nodes::{Deployment, FILES};
 
 use super::traffic::is_write;
 
-/// The ledger's version of an item, and each fresh copy: its node's place in the deployment, and its directory.
+/// The catalog's version of an item, and each fresh copy: its node's place in the deployment, and its directory.
 pub async fn fresh(
     deployment: &Deployment,
     service: &str,
@@ -19,7 +19,7 @@ pub async fn fresh(
         [ItemName::new(item).expect("a name")],
     );
     let found = deployment
-        .wait("the ledger answers", async || {
+        .wait("the catalog answers", async || {
             copies
                 .items(&names, Consistency::Linearizable)
                 .await
@@ -29,7 +29,7 @@ pub async fn fresh(
     let known = found
         .items
         .first()
-        .unwrap_or_else(|| panic!("the ledger lacks {item}"));
+        .unwrap_or_else(|| panic!("the catalog lacks {item}"));
     let counts = known
         .copies
         .iter()
@@ -49,7 +49,7 @@ pub async fn fresh(
     (known.version, counts.map(|it| place(it.node)).collect())
 }
 
-/// What the fresh copies of a file have under the ledger's version.
+/// What the fresh copies of a file have under the catalog's version.
 pub async fn contents(deployment: &Deployment, item: &str) -> Vec<(usize, Option<Vec<u8>>)> {
     let (version, copies) = fresh(deployment, FILES, item).await;
     let read = |directory: PathBuf| {

@@ -21,7 +21,7 @@ use tenure_server::{Backup, KeySource, NewBackup, RestorePlan, ServerConfig};
 #[command(after_help = "\
 The file is read back before it gets its name. A server without a quorum can write one too.
 
-A backup has the services, policies, nodes and rights, and the ledger of items. It has none of the stores' data.
+A backup has the services, policies, nodes and rights, and the catalog of items. It has none of the stores' data.
 
 Example:
   tenure backup deployment.backup --passphrase-file passphrase
@@ -267,10 +267,10 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
     for service in state
         .services()
         .keys()
-        .filter(|it| state.is_ledger_in_doubt(it))
+        .filter(|it| state.is_catalog_in_doubt(it))
     {
         all.push(format!(
-            "{service} serves no item until its ledger has the later writes: `tenure copies rebuild --service {service}`"
+            "{service} serves no item until its catalog has the later writes: `tenure copies rebuild --service {service}`"
         ));
     }
     if state.access().cas.is_empty() {

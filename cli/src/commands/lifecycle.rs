@@ -277,7 +277,7 @@ impl<'a> Changing<'a> {
         }
     }
 
-    /// Removes the node's instance from a service of the kind `copies`, and the node's copies from the ledger.
+    /// Removes the node's instance from a service of the kind `copies`, and the node's copies from the catalog.
     async fn take_away(
         &self,
         service: &ServiceName,

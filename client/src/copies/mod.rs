@@ -241,7 +241,7 @@ impl Copies {
     }
 
     /// Records what an operator has found on the disks: each item gets this version, and exactly these storage nodes are
-    /// fresh. The item need not be known. A version below one that the ledger has, or has removed, is refused.
+    /// fresh. The item need not be known. A version below one that the catalog has, or has removed, is refused.
     ///
     /// # Errors
     /// As for [`Copies::report`].

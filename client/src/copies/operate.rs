@@ -147,7 +147,7 @@ impl Copies {
         })
     }
 
-    /// Removes all copies on a node from the ledger, so that its instance can be removed. With `accept_loss`,
+    /// Removes all copies on a node from the catalog, so that its instance can be removed. With `accept_loss`,
     /// items may end up with too few fresh copies, or with none.
     ///
     /// # Errors

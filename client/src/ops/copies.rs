@@ -28,7 +28,7 @@ pub struct CopiesView {
     #[serde(flatten)]
     pub summary: Summary,
     pub storage_nodes: Vec<StorageNodeSummary>,
-    /// What storage nodes say about themselves, by node: why one fails, or that it has data that the ledger lacks.
+    /// What storage nodes say about themselves, by node: why one fails, or that it has data that the catalog lacks.
     pub notes: std::collections::BTreeMap<String, String>,
     pub repair: Option<RepairStatus>,
     pub rebalance: Option<RebalanceStatus>,

@@ -111,7 +111,7 @@ pub(super) async fn spreads(
             Policy::Primary(_) => continue,
             Policy::Peers(it) => (it.healthy_min, None),
             Policy::Copies(it) => match at_risk(ops, &service.name, it, lost).await {
-                // A ledger that was restored lists nothing. A finding says so.
+                // A catalog that was restored lists nothing. A finding says so.
                 Err(Error::Rejected(_)) => continue,
                 items => (it.write_min, Some(items?)),
             },

@@ -3,7 +3,7 @@
 
 use super::{ApplyResult, at_most, known_service, present_node};
 use crate::copies::{
-    Accepted, CopiesCommand, CopiesRefusal, ItemName, Ledger, Obstacles, OneCopy, Placing,
+    Accepted, Catalog, CopiesCommand, CopiesRefusal, ItemName, Obstacles, OneCopy, Placing,
     Rebalance, RebalanceStep, Removing, StorageNodeRecord,
 };
 use crate::{
@@ -22,13 +22,13 @@ pub(super) fn run(
     name: &ServiceName,
     what: &CopiesCommand,
 ) -> ApplyResult {
-    if change.state.ledger(name).is_none() {
+    if change.state.catalog(name).is_none() {
         let kind = known_service(change.state, name)?.kind();
         let reject = Reject::new(RejectCode::NotACopiesService, name);
         return Err(reject.detail(Detail::Kind(kind)));
     }
     let repairs = matches!(what, CopiesCommand::Accept(_));
-    if what.changes_items() && !repairs && change.state.is_ledger_in_doubt(name) {
+    if what.changes_items() && !repairs && change.state.is_catalog_in_doubt(name) {
         return Err(Reject::new(RejectCode::Recovering, name));
     }
     at_most(Subject::Batch, what.items(), ITEMS_PER_REQUEST_MAX)?;
@@ -60,30 +60,33 @@ pub(super) fn run(
 
 /// Applies a batch, and keeps an answer for each of its items.
 fn take(change: &mut Change<'_>, name: &ServiceName, batch: &CopiesCommand) {
-    let Some(ledger) = change.state.ledger_mut(name) else {
+    let Some(catalog) = change.state.catalog_mut(name) else {
         return;
     };
-    let floor = ledger.floor;
+    let floor = catalog.floor;
     let (answers, names): (Vec<Answer>, Vec<&ItemName>) = match batch {
         CopiesCommand::Place(items) => {
-            let place =
-                |one: &Placing| ledger.place(&one.item, one.wanted, &one.nodes).map(nothing);
+            let place = |one: &Placing| {
+                catalog
+                    .place(&one.item, one.wanted, &one.nodes)
+                    .map(nothing)
+            };
             let answers = items.iter().map(place).collect();
             (answers, items.iter().map(|one| &one.item).collect())
         }
         CopiesCommand::Report(items) => {
-            let answers = ledger.report(items).unwrap_or_default();
+            let answers = catalog.report(items).unwrap_or_default();
             (answers, items.iter().map(|one| &one.item).collect())
         }
         CopiesCommand::Accept(items) => {
-            let answers = items.iter().map(|one| ledger.accept(one).map(nothing));
+            let answers = items.iter().map(|one| catalog.accept(one).map(nothing));
             (
                 answers.collect(),
                 items.iter().map(|one| &one.item).collect(),
             )
         }
         CopiesCommand::Verify(items) => {
-            let answers = ledger.verify(items).unwrap_or_default().into_iter();
+            let answers = catalog.verify(items).unwrap_or_default().into_iter();
             let same = |(one, same): (&crate::copies::Checked, Result<bool, CopiesRefusal>)| {
                 let (item, version) = (one.item.clone(), one.version);
                 match same? {
@@ -94,11 +97,11 @@ fn take(change: &mut Change<'_>, name: &ServiceName, batch: &CopiesCommand) {
             let answers = items.iter().zip(answers).map(same).collect();
             (answers, items.iter().map(|one| &one.item).collect())
         }
-        CopiesCommand::Assign(items) => each(ledger, items, Ledger::assign),
-        CopiesCommand::Drop(items) => each(ledger, items, Ledger::drop_copy),
-        CopiesCommand::Dropped(items) => each(ledger, items, Ledger::dropped),
+        CopiesCommand::Assign(items) => each(catalog, items, Catalog::assign),
+        CopiesCommand::Drop(items) => each(catalog, items, Catalog::drop_copy),
+        CopiesCommand::Dropped(items) => each(catalog, items, Catalog::dropped),
         CopiesCommand::Remove(items) => {
-            let remove = |one: &Removing| ledger.remove_item(&one.item, one.version).map(nothing);
+            let remove = |one: &Removing| catalog.remove_item(&one.item, one.version).map(nothing);
             let answers = items.iter().map(remove).collect();
             (answers, items.iter().map(|one| &one.item).collect())
         }
@@ -108,7 +111,7 @@ fn take(change: &mut Change<'_>, name: &ServiceName, batch: &CopiesCommand) {
         | CopiesCommand::Renew { .. }
         | CopiesCommand::Rebalance(_) => return,
     };
-    if ledger.floor != floor {
+    if catalog.floor != floor {
         change.touched.push(Key::Floor(name.clone()));
     }
     let changed =
@@ -126,11 +129,11 @@ fn nothing<T>(_: T) -> Accepted {
 }
 
 fn each<'a>(
-    ledger: &mut Ledger,
+    catalog: &mut Catalog,
     copies: &'a [OneCopy],
-    act: impl Fn(&mut Ledger, &ItemName, NodeId) -> Result<(), CopiesRefusal>,
+    act: impl Fn(&mut Catalog, &ItemName, NodeId) -> Result<(), CopiesRefusal>,
 ) -> (Vec<Answer>, Vec<&'a ItemName>) {
-    let one = |copy: &OneCopy| act(ledger, &copy.item, copy.node).map(nothing);
+    let one = |copy: &OneCopy| act(catalog, &copy.item, copy.node).map(nothing);
     let answers = copies.iter().map(one).collect();
     (answers, copies.iter().map(|copy| &copy.item).collect())
 }
@@ -163,7 +166,7 @@ fn turn(change: &mut Change<'_>, name: &ServiceName, of: Member, lost: bool) -> 
     let node = member(change, name, of)?;
     let storage_node = change
         .state
-        .ledger(name)
+        .catalog(name)
         .and_then(|it| it.storage_node(node.id));
     let Some((was, directory)) =
         storage_node.map(|storage_node| (storage_node.is_lost(), storage_node.directory()))
@@ -202,10 +205,10 @@ fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, directory: u64
         let reject = Reject::new(RejectCode::Invalid, Subject::instance(name, node));
         return Err(reject.detail(Detail::DirectoryIdZero));
     }
-    let Some(ledger) = change.state.ledger_mut(name) else {
+    let Some(catalog) = change.state.catalog_mut(name) else {
         return Ok(None);
     };
-    let known = ledger
+    let known = catalog
         .storage_node(node)
         .map_or(0, crate::copies::StorageNodeState::directory);
     if known == directory {
@@ -214,9 +217,9 @@ fn renew(change: &mut Change<'_>, name: &ServiceName, of: Member, directory: u64
     let stored = if known == 0 {
         Vec::new()
     } else {
-        ledger.items_on(node)
+        catalog.items_on(node)
     };
-    drop(ledger.renew(node, directory));
+    drop(catalog.renew(node, directory));
     touch(change, name, stored);
     change.touched.push(Key::StorageNode(name.clone(), node));
     Ok(None)
@@ -232,18 +235,18 @@ fn touch(change: &mut Change<'_>, name: &ServiceName, items: Vec<ItemName>) {
 fn empty(change: &mut Change<'_>, name: &ServiceName, node: NodeId, accept: bool) -> ApplyResult {
     let node = present_node(change.state, &NodeRef::Id(node))?;
     let now = instance(change, name, &node)?;
-    let Some(ledger) = change.state.ledger_mut(name) else {
+    let Some(catalog) = change.state.catalog_mut(name) else {
         return Ok(None);
     };
-    if ledger.is_evacuated(node.id) {
+    if catalog.is_evacuated(node.id) {
         return Ok(None);
     }
     if !accept {
-        let obstacles = ledger.removal_obstacles(node.id, NAMED);
+        let obstacles = catalog.removal_obstacles(node.id, NAMED);
         refuse(&node, name, obstacles.unwrap_or_default())?;
     }
-    let stored = ledger.items_on(node.id);
-    drop(ledger.empty(node.id));
+    let stored = catalog.items_on(node.id);
+    drop(catalog.empty(node.id));
     touch(change, name, stored);
     let modified = change.revision;
     change.put(Record::Instance(Arc::new(Instance {
@@ -283,15 +286,15 @@ fn rebalance(change: &mut Change<'_>, name: &ServiceName, step: RebalanceStep) -
 /// Promise 9: refuses a drain that would leave items with too few fresh copies, and names the items.
 pub(super) fn check_drain(state: &State, node: &NodeRecord) -> Result<(), Reject> {
     for service in state.services_on(node.id) {
-        if let Some(ledger) = state.ledger(service) {
-            let obstacles = ledger.drain_obstacles(node.id, NAMED);
+        if let Some(catalog) = state.catalog(service) {
+            let obstacles = catalog.drain_obstacles(node.id, NAMED);
             refuse(node, service, obstacles.unwrap_or_default())?;
         }
     }
     Ok(())
 }
 
-/// Promise 9: refuses to remove an instance while the ledger has copies on its node. There is no
+/// Promise 9: refuses to remove an instance while the catalog has copies on its node. There is no
 /// exception.
 pub(super) fn check_removal(
     state: &State,
@@ -299,8 +302,8 @@ pub(super) fn check_removal(
     node: &NodeRecord,
 ) -> Result<(), Reject> {
     let Some(storage_node) = state
-        .ledger(name)
-        .and_then(|ledger| ledger.storage_node(node.id))
+        .catalog(name)
+        .and_then(|catalog| catalog.storage_node(node.id))
     else {
         return Ok(());
     };
@@ -315,7 +318,7 @@ pub(super) fn check_removal(
 
 /// Refuses to remove a service that still has items.
 pub(super) fn check_service(state: &State, name: &ServiceName) -> Result<(), Reject> {
-    let items = state.ledger(name).map_or(0, Ledger::count);
+    let items = state.catalog(name).map_or(0, Catalog::count);
     if items == 0 {
         return Ok(());
     }

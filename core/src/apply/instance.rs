@@ -67,9 +67,9 @@ fn add(
         change.state.instance_count(),
         INSTANCES_MAX,
     )?;
-    if let Some(ledger) = change.state.ledger(name) {
+    if let Some(catalog) = change.state.catalog(name) {
         let subject = Subject::StorageNodes(name.clone());
-        within_limit(subject, ledger.storage_nodes().count(), STORAGE_NODES_MAX)?;
+        within_limit(subject, catalog.storage_nodes().count(), STORAGE_NODES_MAX)?;
     }
     let instance = Instance {
         service: name.clone(),

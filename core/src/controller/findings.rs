@@ -138,11 +138,11 @@ impl<'a> Heard<'a> {
     }
 
     fn of_items(&self) -> Option<Finding> {
-        let ledger = self.ctx.state.ledger(&self.service.name)?;
-        let items = ledger.summary();
-        // The ledger still counts the copies of a storage node that fails, or has only just fallen silent.
+        let catalog = self.ctx.state.catalog(&self.service.name)?;
+        let items = catalog.summary();
+        // The catalog still counts the copies of a storage node that fails, or has only just fallen silent.
         let counts = |node| {
-            ledger
+            catalog
                 .storage_node(node)
                 .is_some_and(|it| !it.is_lost() && it.fresh().0 > 0)
         };

@@ -117,9 +117,9 @@ impl LeaderState {
         }
         let changing = self.services.values().any(ServiceState::is_changing);
         if self.copies.begin_tick(ctx, &self.cluster, changing) {
-            for (service, ledger) in ctx.state.ledgers() {
+            for (service, catalog) in ctx.state.catalogs() {
                 let copies = self.copies.entry(service);
-                let ordered = copies.step(ctx, &self.cluster, service, ledger, &mut self.effects);
+                let ordered = copies.step(ctx, &self.cluster, service, catalog, &mut self.effects);
                 self.outdated.extend(ordered);
             }
         }

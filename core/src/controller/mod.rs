@@ -289,11 +289,11 @@ impl Controller {
         service: &ServiceName,
     ) -> Option<CopiesProgress> {
         let leader = self.leader.as_ref()?;
-        let ledger = state.ledger(service)?;
+        let catalog = state.catalog(service)?;
         let rebalance = state.rebalance(service).map(AsRef::as_ref);
         let fresh = copies::CopiesState::default();
         let copies = leader.copies.get(service).unwrap_or(&fresh);
-        Some(copies.progress(now, ledger, rebalance))
+        Some(copies.progress(now, catalog, rebalance))
     }
 
     /// Starts a verification: nodes read their copies of these items, and the leader compares the
@@ -308,10 +308,10 @@ impl Controller {
         items: Vec<ItemName>,
     ) -> Option<u64> {
         let leader = self.leader.as_mut()?;
-        let ledger = state.ledger(service)?;
+        let catalog = state.catalog(service)?;
         let copies = leader.copies.entry(service);
         copies.end_verification();
-        Some(copies.begin_verification(ledger, items))
+        Some(copies.begin_verification(catalog, items))
     }
 
     /// Stops the verification, if one runs. None when this server does not lead.

@@ -1,8 +1,8 @@
-//! Checks the numbered rules of the ledger with a full scan, for tests and simulations.
+//! Checks the numbered rules of the catalog with a full scan, for tests and simulations.
 
 use super::counts::Counts;
 use super::item::COPIES_MAX;
-use super::{ItemId, Ledger, Stage};
+use super::{Catalog, ItemId, Stage};
 use crate::violation::Violation;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,26 +17,26 @@ impl Found {
     }
 }
 
-/// Checks C1 to C5 for one ledger. The cost grows with the number of items.
+/// Checks C1 to C5 for one catalog. The cost grows with the number of items.
 #[must_use]
-pub fn check(ledger: &Ledger) -> Vec<Violation> {
+pub fn check(catalog: &Catalog) -> Vec<Violation> {
     let mut found = Found(Vec::new());
-    items(ledger, &mut found);
-    names(ledger, &mut found);
-    counts(ledger, &mut found);
+    items(catalog, &mut found);
+    names(catalog, &mut found);
+    counts(catalog, &mut found);
     found.0
 }
 
-fn items(ledger: &Ledger, found: &mut Found) {
-    for slot in 0..ledger.slab.end() {
-        let Some(row) = ledger.slab.get(slot) else {
+fn items(catalog: &Catalog, found: &mut Found) {
+    for slot in 0..catalog.slab.end() {
+        let Some(row) = catalog.slab.get(slot) else {
             continue;
         };
         let storage_nodes: BTreeSet<u16> =
             row.cells().iter().map(|cell| cell.storage_node()).collect();
         let known = storage_nodes
             .iter()
-            .all(|number| ledger.storage_nodes.get(*number).is_some());
+            .all(|number| catalog.storage_nodes.get(*number).is_some());
         found.check(1, known && storage_nodes.len() == row.cells().len(), || {
             format!("copies of {slot}: {:?}", row.cells())
         });
@@ -52,24 +52,24 @@ fn items(ledger: &Ledger, found: &mut Found) {
     }
 }
 
-fn names(ledger: &Ledger, found: &mut Found) {
-    let slots: Vec<u32> = ledger.names.after(&ledger.slab, None).collect();
-    let all = (0..ledger.slab.end()).filter(|slot| ledger.slab.get(*slot).is_some());
-    let ordered = slots.is_sorted_by(|a, b| ledger.slab.name(*a) < ledger.slab.name(*b));
-    let complete = slots.len() == all.count() && slots.len() == ledger.names.len();
+fn names(catalog: &Catalog, found: &mut Found) {
+    let slots: Vec<u32> = catalog.names.after(&catalog.slab, None).collect();
+    let all = (0..catalog.slab.end()).filter(|slot| catalog.slab.get(*slot).is_some());
+    let ordered = slots.is_sorted_by(|a, b| catalog.slab.name(*a) < catalog.slab.name(*b));
+    let complete = slots.len() == all.count() && slots.len() == catalog.names.len();
     found.check(3, ordered && complete, || {
         format!("{} names, ordered: {ordered}", slots.len())
     });
 }
 
-fn counts(ledger: &Ledger, found: &mut Found) {
+fn counts(catalog: &Catalog, found: &mut Found) {
     let mut counts = Counts::default();
     let mut stored: BTreeMap<u16, (BTreeSet<u32>, u64, u64)> = BTreeMap::new();
-    for slot in 0..ledger.slab.end() {
-        let Some(row) = ledger.slab.get(slot) else {
+    for slot in 0..catalog.slab.end() {
+        let Some(row) = catalog.slab.get(slot) else {
             continue;
         };
-        counts.add(slot, row.size, ledger.tally(row));
+        counts.add(slot, row.size, catalog.tally(row));
         for cell in row.cells() {
             let (items, fresh, bytes) = stored.entry(cell.storage_node()).or_default();
             items.insert(slot);
@@ -94,10 +94,10 @@ fn counts(ledger: &Ledger, found: &mut Found) {
         };
         numbers(a) == numbers(b) && classes(a) == classes(b) && a.spare.iter().eq(b.spare.iter())
     };
-    found.check(4, same(&counts, &ledger.counts), || {
-        format!("counted {:?}, a full scan gives {counts:?}", ledger.counts)
+    found.check(4, same(&counts, &catalog.counts), || {
+        format!("counted {:?}, a full scan gives {counts:?}", catalog.counts)
     });
-    for (number, storage_node) in ledger.storage_nodes.iter() {
+    for (number, storage_node) in catalog.storage_nodes.iter() {
         let (items, fresh, bytes) = stored.remove(&number).unwrap_or_default();
         let agrees = storage_node.items.iter().eq(items.iter().copied())
             && storage_node.items.len() == u64::try_from(items.len()).unwrap_or(u64::MAX)
@@ -115,7 +115,7 @@ fn counts(ledger: &Ledger, found: &mut Found) {
 /// Checks C6 and C7 for the step from `before` to `after`, which one decision made. `lossy` says that the
 /// decision may lose copies, or reports lost ones.
 #[must_use]
-pub fn check_step(before: &Ledger, after: &Ledger, lossy: bool) -> Vec<Violation> {
+pub fn check_step(before: &Catalog, after: &Catalog, lossy: bool) -> Vec<Violation> {
     let mut found = Found(Vec::new());
     let slots = 0..before.slab.end();
     for was in slots.filter_map(|slot| before.slab.get(slot)) {
@@ -148,16 +148,16 @@ mod tests {
     use super::*;
     use crate::{CopiesPolicy, NodeId};
 
-    fn ledger() -> Ledger {
-        let mut ledger = Ledger::new(CopiesPolicy::default());
+    fn catalog() -> Catalog {
+        let mut catalog = Catalog::new(CopiesPolicy::default());
         let nodes: Vec<NodeId> = (1..=4).map(NodeId).collect();
         for node in &nodes {
-            ledger.add_node(*node, None, 100).unwrap();
+            catalog.add_node(*node, None, 100).unwrap();
         }
         for name in ["a", "b", "c"] {
             let item = ItemName::new(name).unwrap();
-            let on = ledger.propose(&item, 3, &BTreeSet::new());
-            ledger.place(&item, 3, &on).unwrap();
+            let on = catalog.propose(&item, 3, &BTreeSet::new());
+            catalog.place(&item, 3, &on).unwrap();
             let reported = Reported {
                 item,
                 replaces: 0,
@@ -167,9 +167,9 @@ mod tests {
                 storage_nodes: on,
                 directories: Vec::new(),
             };
-            assert!(ledger.report(&[reported]).unwrap()[0].is_ok());
+            assert!(catalog.report(&[reported]).unwrap()[0].is_ok());
         }
-        ledger
+        catalog
     }
 
     fn numbers(violations: &[Violation]) -> BTreeSet<u32> {
@@ -180,29 +180,29 @@ mod tests {
     }
 
     #[test]
-    fn every_rule_of_one_ledger_can_be_broken() {
-        type Break = fn(&mut Ledger);
+    fn every_rule_of_one_catalog_can_be_broken() {
+        type Break = fn(&mut Catalog);
         let table: [(u32, Break); 8] = [
-            (1, |ledger| {
-                ledger.slab.get_mut(0).unwrap().set(9, CopyState::Stale)
+            (1, |catalog| {
+                catalog.slab.get_mut(0).unwrap().set(9, CopyState::Stale)
             }),
-            (2, |ledger| ledger.slab.get_mut(0).unwrap().wanted = 0),
-            (3, |ledger| {
-                ledger.names = super::super::names::Names::default()
+            (2, |catalog| catalog.slab.get_mut(0).unwrap().wanted = 0),
+            (3, |catalog| {
+                catalog.names = super::super::names::Names::default()
             }),
-            (4, |ledger| ledger.counts.spare.insert(1)),
-            (4, |ledger| ledger.slab.get_mut(2).unwrap().size = 11),
-            (4, |ledger| {
-                ledger.storage_nodes.get_mut(0).unwrap().items.insert(77)
+            (4, |catalog| catalog.counts.spare.insert(1)),
+            (4, |catalog| catalog.slab.get_mut(2).unwrap().size = 11),
+            (4, |catalog| {
+                catalog.storage_nodes.get_mut(0).unwrap().items.insert(77)
             }),
-            (5, |ledger| ledger.slab.get_mut(0).unwrap().version = 0),
-            (5, |ledger| {
-                ledger.slab.get_mut(0).unwrap().stage = Stage::Vacant
+            (5, |catalog| catalog.slab.get_mut(0).unwrap().version = 0),
+            (5, |catalog| {
+                catalog.slab.get_mut(0).unwrap().stage = Stage::Vacant
             }),
         ];
-        assert_eq!(check(&ledger()), []);
+        assert_eq!(check(&catalog()), []);
         for (number, act) in table {
-            let mut broken = ledger();
+            let mut broken = catalog();
             act(&mut broken);
             assert!(numbers(&check(&broken)).contains(&number), "C{number}");
         }
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn every_rule_of_a_step_can_be_broken() {
-        let before = ledger();
+        let before = catalog();
         assert_eq!(check_step(&before, &before, false), []);
         let mut older = before.clone();
         older.change(0, |row| row.version = 0);

@@ -59,20 +59,20 @@ pub enum RebalanceStep {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub enum CopiesCommand {
-    /// [`Ledger::place`](super::Ledger::place) for each item.
+    /// [`Catalog::place`](super::Catalog::place) for each item.
     #[n(0)] Place(#[n(0)] Vec<Placing>),
-    /// [`Ledger::report`](super::Ledger::report).
+    /// [`Catalog::report`](super::Catalog::report).
     #[n(1)] Report(#[n(0)] Vec<Reported>),
-    /// [`Ledger::verify`](super::Ledger::verify). A copy with the same checksum is accepted, any other is
+    /// [`Catalog::verify`](super::Catalog::verify). A copy with the same checksum is accepted, any other is
     /// refused.
     #[n(2)] Verify(#[n(0)] Vec<Checked>),
-    /// [`Ledger::assign`](super::Ledger::assign) for each copy.
+    /// [`Catalog::assign`](super::Catalog::assign) for each copy.
     #[n(3)] Assign(#[n(0)] Vec<OneCopy>),
-    /// [`Ledger::drop_copy`](super::Ledger::drop_copy) for each copy.
+    /// [`Catalog::drop_copy`](super::Catalog::drop_copy) for each copy.
     #[n(4)] Drop(#[n(0)] Vec<OneCopy>),
-    /// [`Ledger::dropped`](super::Ledger::dropped) for each copy.
+    /// [`Catalog::dropped`](super::Catalog::dropped) for each copy.
     #[n(5)] Dropped(#[n(0)] Vec<OneCopy>),
-    /// [`Ledger::remove_item`](super::Ledger::remove_item) for each item.
+    /// [`Catalog::remove_item`](super::Catalog::remove_item) for each item.
     #[n(6)] Remove(#[n(0)] Vec<Removing>),
     /// Forget all copies on a node, so that its instance can be removed.
     #[n(7)] Empty {
@@ -91,7 +91,7 @@ pub enum CopiesCommand {
         /// The node, in the incarnation that was heard.
         #[n(0)] member: Member,
     },
-    /// A node reports the id of its data: [`Ledger::renew`](super::Ledger::renew).
+    /// A node reports the id of its data: [`Catalog::renew`](super::Catalog::renew).
     #[n(10)] Renew {
         /// The node, in the incarnation that reported the id.
         #[n(0)] member: Member,
@@ -100,7 +100,7 @@ pub enum CopiesCommand {
     },
     /// Start, pause, resume or end a rebalance.
     #[n(11)] Rebalance(#[n(0)] RebalanceStep),
-    /// [`Ledger::accept`](super::Ledger::accept) for each item.
+    /// [`Catalog::accept`](super::Catalog::accept) for each item.
     #[n(12)] Accept(#[n(0)] Vec<Reported>),
 }
 

@@ -145,7 +145,7 @@ pub enum CopyState {
     #[n(2)] Stale,
     /// The copy's node drains. The copy has the current version and is still read, but no longer counts.
     #[n(3)] Leaving,
-    /// The copy is being dropped, and is neither read nor written. The ledger forgets the copy when its node reports
+    /// The copy is being dropped, and is neither read nor written. The catalog forgets the copy when its node reports
     /// the deletion.
     #[n(4)] Dropping,
 }
@@ -174,11 +174,11 @@ pub enum Stage {
     #[n(0)] Vacant,
     /// The item has data.
     #[n(1)] Written,
-    /// The item was removed. The ledger forgets it once its nodes have deleted their copies.
+    /// The item was removed. The catalog forgets it once its nodes have deleted their copies.
     #[n(2)] Removed,
 }
 
 /// A short handle of an item, for plans and running transfers. It is valid in this process, for this
-/// ledger, until the item is removed. It is never stored or sent.
+/// catalog, until the item is removed. It is never stored or sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ItemId(pub(crate) u32);

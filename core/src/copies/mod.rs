@@ -1,11 +1,11 @@
 //! The copies of the items of one service: where they are, how fresh they are, and where they should be.
 //! Plans say which copies to make, to move and to drop.
 //!
-//! [`Ledger`] is the agreed state. Its methods that take `&mut self` are the transitions; each succeeds
+//! [`Catalog`] is the agreed state. Its methods that take `&mut self` are the transitions; each succeeds
 //! or returns a [`CopiesRefusal`]. [`placement`] computes where the copies of an item belong. [`repair`] and
 //! [`rebalance`](rebalance::rebalance) compare the two and return what to do. Neither changes anything.
 //!
-//! The ledger notes once for each node whether it is lost or draining. So the loss of a node writes no
+//! The catalog notes once for each node whether it is lost or draining. So the loss of a node writes no
 //! item.
 //!
 //! [`check`] tests the rules C1 to C5, and [`check_step`] tests the others:
@@ -25,11 +25,11 @@
 //! loss.
 
 mod attempts;
+mod catalog;
 mod check;
 mod command;
 mod counts;
 mod item;
-mod ledger;
 mod names;
 pub mod placement;
 mod planned;
@@ -46,6 +46,7 @@ mod told;
 mod writes;
 
 pub use attempts::Attempts;
+pub use catalog::{Catalog, Summary, TooFew};
 pub use check::{check, check_step};
 pub use command::{CopiesCommand, OneCopy, Placing, RebalanceStep, Removing};
 pub use counts::Danger;
@@ -53,7 +54,6 @@ pub use item::{
     CHECKSUM_BYTES_MAX, COPIES_MAX, Checksum, CopyState, ITEM_NAME_BYTES_MAX,
     ITEMS_PER_REQUEST_MAX, ItemId, ItemName, Stage, WANTED_MAX,
 };
-pub use ledger::{Ledger, Summary, TooFew};
 pub use records::{Floor, ItemRecord, Rebalance, StorageNodeRecord};
 pub use refusal::{CopiesRefusal, Counted, NameFault, Obstacles};
 pub(crate) use row::STORAGE_NODES_MAX;

@@ -3,7 +3,7 @@
 use super::{Checksum, ItemId};
 use crate::{Millis, Moment, NodeId};
 
-/// What the leader knows about a node, in addition to the ledger.
+/// What the leader knows about a node, in addition to the catalog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NodeCondition {
     /// Bytes free for copies, if the node reports them.
@@ -118,9 +118,9 @@ pub struct RepairPlan {
     pub transfer: Vec<Transfer>,
     /// Copies that may have the data of an item without a fresh copy. Each node reads its own copy.
     pub salvage: Vec<Transfer>,
-    /// Copies to drop, with [`Ledger::drop_copy`](super::Ledger::drop_copy).
+    /// Copies to drop, with [`Catalog::drop_copy`](super::Catalog::drop_copy).
     pub drop: Vec<Assign>,
-    /// Dropped copies that their nodes must delete. [`Ledger::dropped`](super::Ledger::dropped) comes
+    /// Dropped copies that their nodes must delete. [`Catalog::dropped`](super::Catalog::dropped) comes
     /// afterwards.
     pub delete: Vec<Assign>,
     /// The items that wait, by reason.

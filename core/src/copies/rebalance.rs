@@ -5,14 +5,14 @@
 //! redundancy, and it can stop at any time.
 
 use super::repair::{Assign, NodeCondition, Planner};
-use super::{ItemId, Ledger, placement};
+use super::{Catalog, ItemId, placement};
 use crate::NodeId;
 use std::collections::BTreeMap;
 
 /// Moves of copies, and where to continue.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Moves {
-    /// Copies to assign, with [`Ledger::assign`]. A dry run only shows them.
+    /// Copies to assign, with [`Catalog::assign`]. A dry run only shows them.
     pub assign: Vec<Assign>,
     /// Copies that would be dropped in exchange.
     pub leave: Vec<Assign>,
@@ -28,31 +28,31 @@ pub struct Moves {
 /// that is None. Items that lack copies or have surplus ones are skipped: they are repaired first.
 #[must_use]
 pub fn rebalance(
-    ledger: &Ledger,
+    catalog: &Catalog,
     views: &BTreeMap<NodeId, NodeCondition>,
     from: Option<ItemId>,
     look: u32,
     most: usize,
 ) -> Moves {
     let mut moves = Moves::default();
-    let mut chooser = ledger.chooser();
+    let mut chooser = catalog.chooser();
     let start = from.map_or(0, |item| item.0);
-    let end = start.saturating_add(look).min(ledger.slab.end());
+    let end = start.saturating_add(look).min(catalog.slab.end());
     for slot in start..end {
         if moves.assign.len() >= most {
             moves.next = Some(ItemId(slot));
             return moves;
         }
-        let Some(row) = ledger.slab.get(slot) else {
+        let Some(row) = catalog.slab.get(slot) else {
             continue;
         };
         moves.looked = moves.looked.saturating_add(1);
-        let tally = ledger.tally(row);
+        let tally = catalog.tally(row);
         if !tally.written || tally.missing > 0 || tally.spare {
             continue;
         }
         let has = |node: NodeId| {
-            let number = ledger.storage_nodes.number(node).ok();
+            let number = catalog.storage_nodes.number(node).ok();
             number.is_some_and(|number| row.cell(number).is_some())
         };
         let may = |node| has(node) || Planner::has_room(views, node, row.size);
@@ -62,7 +62,7 @@ pub fn rebalance(
             continue;
         }
         let fresh = row.cells().iter().filter(|cell| cell.is_fresh());
-        let on = fresh.filter_map(|cell| ledger.storage_nodes.get(cell.storage_node()));
+        let on = fresh.filter_map(|cell| catalog.storage_nodes.get(cell.storage_node()));
         let leave = on
             .map(super::StorageNodeState::node)
             .filter(|to| !ideal.contains(to));
@@ -75,6 +75,6 @@ pub fn rebalance(
             }
         }
     }
-    moves.next = (end < ledger.slab.end()).then_some(ItemId(end));
+    moves.next = (end < catalog.slab.end()).then_some(ItemId(end));
     moves
 }

@@ -1,11 +1,11 @@
 //! Plans the repair of items: which nodes get copies, which node fetches from which, and which copies to
-//! drop. A plan is a pure function of the ledger, the leader's knowledge of the nodes, and the time.
+//! drop. A plan is a pure function of the catalog, the leader's knowledge of the nodes, and the time.
 
 use super::attempts::{Attempts, Search};
 use super::counts::Danger;
 use super::placement::{self, Chooser};
 use super::row::{Cell, Row};
-use super::{CopyState, ItemId, Ledger};
+use super::{Catalog, CopyState, ItemId};
 use crate::{Moment, NodeId};
 use std::collections::BTreeMap;
 
@@ -14,33 +14,40 @@ pub use super::planned::{Assign, Limits, NodeCondition, RepairPlan, Transfer, Wa
 /// Makes the plan: first the most endangered items, then the copies to drop.
 #[must_use]
 pub fn plan(
-    ledger: &Ledger,
+    catalog: &Catalog,
     views: &BTreeMap<NodeId, NodeCondition>,
     limits: &Limits,
     attempts: &Attempts,
     now: Moment,
 ) -> RepairPlan {
-    plan_on(ledger, views, limits, attempts, now, &mut Cursor::default())
+    plan_on(
+        catalog,
+        views,
+        limits,
+        attempts,
+        now,
+        &mut Cursor::default(),
+    )
 }
 
-/// Like [`plan`], for a ledger that is too large for one plan. If every plan began with the same items,
+/// Like [`plan`], for a catalog that is too large for one plan. If every plan began with the same items,
 /// those that wait would keep all others from being checked. So half of the plan checks the most
 /// endangered items. The other half continues where the last plan stopped.
 #[must_use]
 pub fn plan_on(
-    ledger: &Ledger,
+    catalog: &Catalog,
     views: &BTreeMap<NodeId, NodeCondition>,
     limits: &Limits,
     attempts: &Attempts,
     now: Moment,
     cursor: &mut Cursor,
 ) -> RepairPlan {
-    let mut planner = Planner::new(ledger, views, limits, attempts, now);
-    let summary = ledger.summary();
+    let mut planner = Planner::new(catalog, views, limits, attempts, now);
+    let summary = catalog.summary();
     planner.plan.items = summary.under_replicated;
     planner.plan.bytes = summary.missing_bytes;
     planner.plan.seconds = summary.missing_bytes.checked_div(limits.bytes_per_second);
-    let classes = ledger.counts.endangered.iter();
+    let classes = catalog.counts.endangered.iter();
     let hopeless = classes.filter(|(danger, _)| danger.usable == 0);
     let hopeless: u64 = hopeless.map(|(_, class)| class.items.len()).sum();
     let mut looked = 0;
@@ -59,7 +66,7 @@ pub fn plan_on(
     planner.plan.waiting.later = summary.under_replicated.saturating_sub(seen);
     let look = limits.look.saturating_sub(looked);
     let mut left = look;
-    let spare = ledger.counts.spare.iter_from(cursor.spare);
+    let spare = catalog.counts.spare.iter_from(cursor.spare);
     cursor.spare = 0;
     for slot in spare {
         if left == 0 {
@@ -81,7 +88,7 @@ pub struct Cursor {
 }
 
 pub(super) struct Planner<'a> {
-    pub(super) ledger: &'a Ledger,
+    pub(super) catalog: &'a Catalog,
     pub(super) views: &'a BTreeMap<NodeId, NodeCondition>,
     limits: &'a Limits,
     attempts: &'a Attempts,
@@ -104,23 +111,23 @@ pub(super) enum Step {
 
 impl<'a> Planner<'a> {
     fn new(
-        ledger: &'a Ledger,
+        catalog: &'a Catalog,
         views: &'a BTreeMap<NodeId, NodeCondition>,
         limits: &'a Limits,
         attempts: &'a Attempts,
         now: Moment,
     ) -> Self {
         let mut planner = Self {
-            ledger,
+            catalog,
             views,
             limits,
             attempts,
             now,
-            chooser: ledger.chooser(),
+            chooser: catalog.chooser(),
             sending: BTreeMap::new(),
             receiving: BTreeMap::new(),
             left: limits.cluster,
-            open: ledger
+            open: catalog
                 .storage_nodes()
                 .filter(|storage_node| storage_node.counts())
                 .count(),
@@ -158,8 +165,8 @@ impl<'a> Planner<'a> {
         most: u32,
         looked: &mut u32,
     ) -> Option<(Danger, u32)> {
-        let ledger = self.ledger;
-        for (danger, class) in &ledger.counts.endangered {
+        let catalog = self.catalog;
+        for (danger, class) in &catalog.counts.endangered {
             if danger.usable == 0 || from.is_some_and(|(first, _)| *danger < first) {
                 continue;
             }
@@ -192,15 +199,15 @@ impl<'a> Planner<'a> {
 
     /// Takes the next step in the repair of one item.
     fn restore(&mut self, danger: Danger, item: ItemId) {
-        let ledger = self.ledger;
-        let Some(row) = ledger.slab.get(item.0) else {
+        let catalog = self.catalog;
+        let Some(row) = catalog.slab.get(item.0) else {
             return;
         };
         let mut missing = usize::from(danger.missing.0);
         let (mut kept, mut unfinished) = (Vec::new(), Vec::new());
         let (mut barred, mut given_up) = (Vec::new(), Vec::new());
         for cell in row.cells() {
-            let Some(storage_node) = ledger.storage_nodes.get(cell.storage_node()) else {
+            let Some(storage_node) = catalog.storage_nodes.get(cell.storage_node()) else {
                 continue;
             };
             if cell.is_dropping() {
@@ -240,7 +247,7 @@ impl<'a> Planner<'a> {
     /// The number of copies on lost nodes that may still return within the grace. A stale one then only has to catch up.
     fn returning(&self, row: &Row) -> usize {
         let waited_for = |cell: &&Cell| {
-            let storage_node = self.ledger.storage_nodes.get(cell.storage_node());
+            let storage_node = self.catalog.storage_nodes.get(cell.storage_node());
             let lost =
                 storage_node.filter(|storage_node| storage_node.lost && !storage_node.draining);
             let view = lost.and_then(|storage_node| self.views.get(&storage_node.node));
@@ -319,7 +326,7 @@ impl<'a> Planner<'a> {
     fn source(&self, row: &Row, failed: Option<NodeId>) -> Option<NodeId> {
         let fresh = row.cells().iter().filter(|cell| cell.is_fresh());
         let storage_nodes =
-            fresh.filter_map(|cell| self.ledger.storage_nodes.get(cell.storage_node()));
+            fresh.filter_map(|cell| self.catalog.storage_nodes.get(cell.storage_node()));
         let nodes = storage_nodes
             .filter(|storage_node| !storage_node.lost)
             .map(|storage_node| storage_node.node);

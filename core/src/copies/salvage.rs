@@ -1,6 +1,6 @@
 //! Looks for the data of items that have no fresh copy to repair from.
 //!
-//! After a disk is replaced, the ledger gives up every copy of that storage node. But a writer may have reached the new
+//! After a disk is replaced, the catalog gives up every copy of that storage node. But a writer may have reached the new
 //! disk before the leader heard of it. And a copy becomes stale if its data are away during one verification. Without
 //! this search, an item that has only such copies would stay unreadable.
 
@@ -15,7 +15,7 @@ const PER_PLAN: usize = 32;
 impl Planner<'_> {
     /// Plans the search for some items, starting at `from`. Returns where the next plan continues.
     pub(super) fn salvage_from(&mut self, from: Option<(Danger, u32)>) -> Option<(Danger, u32)> {
-        let classes = self.ledger.counts.endangered.iter();
+        let classes = self.catalog.counts.endangered.iter();
         let mut items = classes
             .take_while(|(danger, _)| danger.usable == 0)
             .filter(|(danger, _)| from.is_none_or(|(first, _)| first <= **danger))
@@ -31,10 +31,10 @@ impl Planner<'_> {
     }
 
     fn salvage(&mut self, item: ItemId) {
-        let ledger = self.ledger;
+        let catalog = self.catalog;
         // A storage node may have other data under this version, from a write that was never reported. Only a checksum
         // tells them apart.
-        let row = ledger.slab.get(item.0);
+        let row = catalog.slab.get(item.0);
         let Some(row) = row.filter(|row| row.checksum().is_some()) else {
             return;
         };
@@ -42,7 +42,7 @@ impl Planner<'_> {
         let unknown =
             cells.filter(|cell| matches!(cell.state(), CopyState::Syncing | CopyState::Stale));
         let storage_nodes =
-            unknown.filter_map(|cell| ledger.storage_nodes.get(cell.storage_node()));
+            unknown.filter_map(|cell| catalog.storage_nodes.get(cell.storage_node()));
         for storage_node in storage_nodes.filter(|storage_node| !storage_node.lost) {
             self.plan.salvage.push(Transfer {
                 item,

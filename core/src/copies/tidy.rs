@@ -7,17 +7,17 @@ use super::{ItemId, placement};
 impl Planner<'_> {
     /// Plans which copies of an item to drop or to delete.
     pub(super) fn tidy(&mut self, item: ItemId) {
-        let ledger = self.ledger;
-        let Some(row) = ledger.slab.get(item.0) else {
+        let catalog = self.catalog;
+        let Some(row) = catalog.slab.get(item.0) else {
             return;
         };
         let key = placement::key_of(row.name());
         // An item that lacks copies keeps all that it has. Only copies that were dropped before may be
         // deleted.
-        let lacks = ledger.tally(row).missing > 0;
+        let lacks = catalog.tally(row).missing > 0;
         let (mut counted, mut unfinished) = (Vec::new(), Vec::new());
         for cell in row.cells() {
-            let Some(storage_node) = ledger
+            let Some(storage_node) = catalog
                 .storage_nodes
                 .get(cell.storage_node())
                 .filter(|storage_node| !storage_node.lost)

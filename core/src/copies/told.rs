@@ -1,12 +1,12 @@
 //! Says where items are, in the forms that clients see and that are stored. Restores stored items.
 
+use super::catalog::{check_copies, name_of};
 use super::item::ITEMS_PER_REQUEST_MAX;
-use super::ledger::{check_copies, name_of};
 use super::row::{Cell, Row};
 use super::writes::check_request;
 use super::{
-    Checksum, CopiesRefusal, CopyState, Counted, ItemId, ItemName, Ledger, Stage, StorageNodeState,
-    placement,
+    Catalog, Checksum, CopiesRefusal, CopyState, Counted, ItemId, ItemName, Stage,
+    StorageNodeState, placement,
 };
 use crate::{NodeId, Zone};
 use minicbor::{Decode, Encode};
@@ -35,7 +35,7 @@ pub struct Item {
 }
 
 impl Item {
-    /// Whether the item has the form that [`Ledger::stored`] returns.
+    /// Whether the item has the form that [`Catalog::stored`] returns.
     #[must_use]
     pub fn has_stored_form(&self) -> bool {
         self.follows == (self.wanted == 0)
@@ -73,7 +73,7 @@ pub struct Located {
     pub writable: Vec<NodeId>,
 }
 
-impl Ledger {
+impl Catalog {
     /// An item as clients see it.
     #[must_use]
     pub fn item(&self, id: ItemId) -> Option<Item> {
@@ -281,10 +281,10 @@ impl Ledger {
     }
 }
 
-/// Two ledgers are equal if their contents are. Where the items are in memory does not matter.
-impl PartialEq for Ledger {
+/// Two catalogs are equal if their contents are. Where the items are in memory does not matter.
+impl PartialEq for Catalog {
     fn eq(&self, other: &Self) -> bool {
-        let storage_nodes = |ledger: &Self| -> Vec<_> {
+        let storage_nodes = |catalog: &Self| -> Vec<_> {
             let stand = |storage_node: &StorageNodeState| {
                 let ways = (
                     storage_node.is_lost(),
@@ -298,7 +298,7 @@ impl PartialEq for Ledger {
                     ways,
                 )
             };
-            ledger.storage_nodes().map(stand).collect()
+            catalog.storage_nodes().map(stand).collect()
         };
         (self.policy, self.floor) == (other.policy, other.floor)
             && self.names.len() == other.names.len()
@@ -307,4 +307,4 @@ impl PartialEq for Ledger {
     }
 }
 
-impl Eq for Ledger {}
+impl Eq for Catalog {}

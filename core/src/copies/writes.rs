@@ -1,10 +1,10 @@
 //! Reports of writers and nodes about items, and decisions on single copies. Each is accepted or refused.
 
+use super::catalog::check_copies;
 use super::item::ITEMS_PER_REQUEST_MAX;
-use super::ledger::check_copies;
 use super::placement::{Chooser, key_of};
 use super::row::{Cell, Row};
-use super::{Checksum, CopiesRefusal, CopyState, Counted, ItemId, ItemName, Ledger, Stage};
+use super::{Catalog, Checksum, CopiesRefusal, CopyState, Counted, ItemId, ItemName, Stage};
 use crate::NodeId;
 use minicbor::{Decode, Encode};
 use std::collections::BTreeSet;
@@ -55,7 +55,7 @@ pub struct Checked {
     #[n(3)] pub found: Option<Checksum>,
 }
 
-impl Ledger {
+impl Catalog {
     /// Creates an item without data, with copies assigned to `nodes`. An item with data stays as it is, so a retry is
     /// safe. One without data gets some of `nodes` in place of those that are lost or drain.
     ///
@@ -131,7 +131,7 @@ impl Ledger {
         }
     }
 
-    /// Removes an item that is at `version`. The ledger forgets the item once its nodes have deleted
+    /// Removes an item that is at `version`. The catalog forgets the item once its nodes have deleted
     /// their copies. Later items begin above its version, so a repeated request removes none of them.
     ///
     /// # Errors
@@ -229,7 +229,7 @@ impl Ledger {
     /// are fresh. The item need not be known, and the storage nodes need not be assigned. `replaces` is ignored.
     ///
     /// # Errors
-    /// [`CopiesRefusal::OldVersion`] if the ledger has, or has removed, a later version. [`CopiesRefusal::ChecksumDiffers`] if it has
+    /// [`CopiesRefusal::OldVersion`] if the catalog has, or has removed, a later version. [`CopiesRefusal::ChecksumDiffers`] if it has
     /// other data under this version. [`CopiesRefusal::ChecksumLength`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::TooMany`] copies,
     /// [`CopiesRefusal::TooFewCopies`] without a storage node.
     pub fn accept(&mut self, found: &Reported) -> Result<(), CopiesRefusal> {
@@ -415,7 +415,7 @@ impl Ledger {
     }
 
     /// Drops a node's copy of an item. Once this is committed, the node may delete the data.
-    /// [`Ledger::dropped`] then notes the deletion.
+    /// [`Catalog::dropped`] then notes the deletion.
     ///
     /// # Errors
     /// [`CopiesRefusal::NoSuchItem`], [`CopiesRefusal::NoSuchNode`], [`CopiesRefusal::NotACopy`]. [`CopiesRefusal::CopyNeeded`]
@@ -516,7 +516,7 @@ impl Ledger {
         )
     }
 
-    /// [`Ledger::propose`] for many items. If the wanted number is 0, the policy decides.
+    /// [`Catalog::propose`] for many items. If the wanted number is 0, the policy decides.
     #[must_use]
     pub fn propose_many(
         &self,
@@ -538,7 +538,7 @@ impl Ledger {
     }
 
     /// Proposes nodes for the copies of a new item, without those that are `full`. Pass the result to
-    /// [`Ledger::place`].
+    /// [`Catalog::place`].
     #[must_use]
     pub fn propose(&self, item: &ItemName, wanted: u8, full: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let key = key_of(item.as_str().as_bytes());

@@ -1,17 +1,17 @@
-//! Checks the rules C1 to C7 for the ledger of every service.
+//! Checks the rules C1 to C7 for the catalog of every service.
 
 use super::{Found, Violation};
 use crate::{Policy, State, copies};
 
 pub(super) fn state(state: &State, found: &mut Found) {
-    for (service, ledger) in state.ledgers() {
-        for violation in copies::check(ledger) {
+    for (service, catalog) in state.catalogs() {
+        for violation in copies::check(catalog) {
             let (number, what) = (violation.number, violation.what);
             found.check(21, false, || format!("{service}: C{number}: {what}"));
         }
         let known = state.services.get(service);
         let policy = known.map(|service| service.policy);
-        let same = policy == Some(Policy::Copies(*ledger.policy()));
+        let same = policy == Some(Policy::Copies(*catalog.policy()));
         found.check(21, same, || format!("{service}: {policy:?}"));
     }
 }
@@ -21,8 +21,8 @@ pub(super) fn state(state: &State, found: &mut Found) {
 #[must_use]
 pub fn check_copies_step(before: &State, after: &State, lossy: bool) -> Vec<Violation> {
     let mut found = Found::default();
-    for (service, was) in before.ledgers() {
-        let Some(now) = after.ledger(service) else {
+    for (service, was) in before.catalogs() {
+        let Some(now) = after.catalog(service) else {
             found.check(22, was.count() == 0, || {
                 format!("{service} went with its items")
             });

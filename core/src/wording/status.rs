@@ -64,9 +64,9 @@ impl fmt::Display for Problem {
             Self::Paused { until, reason } => {
                 write!(f, "automation is paused {}: {reason}", super::until(*until))
             }
-            Self::LedgerInDoubt(service) => write!(
+            Self::CatalogInDoubt(service) => write!(
                 f,
-                "its ledger was restored, so no item is read, written or deleted; `tenure copies rebuild --service \
+                "its catalog was restored, so no item is read, written or deleted; `tenure copies rebuild --service \
                  {service}` adds the later writes from the storage nodes' disks (docs/trouble.md)"
             ),
             Self::BackupOld { age, why } => write!(f, "has written no backup for {}; {why}", crate::Period(*age)),

@@ -10,15 +10,17 @@ use tenure_core::copies::{Checked, CopiesRefusal, CopyState, ItemId, ItemName, R
 impl World {
     pub(super) fn write(&mut self, counts: &mut Counts) {
         let item = self.any_item();
-        let Some(id) = self.ledger.find(&item) else {
+        let Some(id) = self.catalog.find(&item) else {
             let wanted = 1 + self.dice.below(4) as u8;
-            let nodes = self.ledger.propose(&item, wanted, &BTreeSet::new());
-            let placed = self.step(false, "place", |ledger| ledger.place(&item, wanted, &nodes));
+            let nodes = self.catalog.propose(&item, wanted, &BTreeSet::new());
+            let placed = self.step(false, "place", |catalog| {
+                catalog.place(&item, wanted, &nodes)
+            });
             let too_few = nodes.len() < usize::from(wanted.min(2));
             assert_eq!(placed.is_err(), too_few, "{placed:?} {nodes:?}");
             return counts.see("placed");
         };
-        let known = self.ledger.item(id).unwrap();
+        let known = self.catalog.item(id).unwrap();
         let miss = self.dice.below(40);
         let kept = known.copies.iter();
         let kept = kept.filter(|(_, state)| *state != CopyState::Dropping);
@@ -40,7 +42,7 @@ impl World {
             directories: Vec::new(),
         };
         let answers = self
-            .step(true, "write", |ledger| ledger.report(&[reported]))
+            .step(true, "write", |catalog| catalog.report(&[reported]))
             .unwrap();
         match &answers[0] {
             Ok(_) => {
@@ -62,7 +64,11 @@ impl World {
     /// Corrupts a copy, and lets a verification find it. Spares the last readable fresh copy.
     pub(super) fn rot(&mut self, counts: &mut Counts) {
         let item = self.any_item();
-        let Some(known) = self.ledger.find(&item).and_then(|id| self.ledger.item(id)) else {
+        let Some(known) = self
+            .catalog
+            .find(&item)
+            .and_then(|id| self.catalog.item(id))
+        else {
             return;
         };
         let fresh = known.copies.iter().filter(|(node, state)| {
@@ -83,7 +89,7 @@ impl World {
             found: Some(checksum),
         };
         let answers = self
-            .step(true, "verify", |ledger| ledger.verify(&[checked]))
+            .step(true, "verify", |catalog| catalog.verify(&[checked]))
             .unwrap();
         assert_eq!(answers, [Ok(false)]);
         counts.see("found rotten");
@@ -93,7 +99,7 @@ impl World {
         let node = self.any_node();
         if self.lost.remove(&node).is_some() {
             counts.see("returned");
-            self.step(false, "regain", |ledger| ledger.regain(node))
+            self.step(false, "regain", |catalog| catalog.regain(node))
                 .unwrap();
         } else if self.lost.len() < 2 {
             counts.see("lost");
@@ -101,18 +107,19 @@ impl World {
             self.attempts.lost(node, self.now, &self.limits);
             self.transfers
                 .retain(|transfer| transfer.from != node && transfer.to != node);
-            self.step(true, "lose", |ledger| ledger.lose(node)).unwrap();
+            self.step(true, "lose", |catalog| catalog.lose(node))
+                .unwrap();
         }
     }
 
     pub(super) fn drain_or_not(&mut self, counts: &mut Counts) {
         let node = self.any_node();
-        if self.ledger.storage_node(node).unwrap().is_draining() {
-            self.step(false, "stop drain", |ledger| ledger.stop_drain(node))
+        if self.catalog.storage_node(node).unwrap().is_draining() {
+            self.step(false, "stop drain", |catalog| catalog.stop_drain(node))
                 .unwrap();
             return counts.see("drains stopped");
         }
-        let drained = self.step(false, "drain", |ledger| ledger.drain(node, REFUSE));
+        let drained = self.step(false, "drain", |catalog| catalog.drain(node, REFUSE));
         counts.see(if drained.is_ok() {
             "drained"
         } else {
@@ -121,15 +128,15 @@ impl World {
     }
 
     pub(super) fn remove_or_add(&mut self, counts: &mut Counts) {
-        if self.ledger.storage_nodes().count() <= NODES_MIN || self.dice.percent(20) {
+        if self.catalog.storage_nodes().count() <= NODES_MIN || self.dice.percent(20) {
             let (node, zone) = (NodeId(self.next_node), zone(self.dice.below(4)));
             self.next_node += 1;
-            self.step(false, "add", |ledger| ledger.add_node(node, zone, 100))
+            self.step(false, "add", |catalog| catalog.add_node(node, zone, 100))
                 .unwrap();
             return counts.see("added");
         }
         let node = self.any_node();
-        let removed = self.step(false, "remove", |ledger| ledger.remove_node(node, REFUSE));
+        let removed = self.step(false, "remove", |catalog| catalog.remove_node(node, REFUSE));
         if removed.is_err() {
             return counts.see("removals refused");
         }
@@ -142,20 +149,20 @@ impl World {
     }
 
     fn name_of(&self, item: ItemId) -> Option<ItemName> {
-        Some(self.ledger.item(item)?.name)
+        Some(self.catalog.item(item)?.name)
     }
 
     pub(super) fn assign(&mut self, assign: Assign) {
         let Some(item) = self.name_of(assign.item) else {
             return;
         };
-        let given = self.step(false, "assign", |ledger| ledger.assign(&item, assign.to));
+        let given = self.step(false, "assign", |catalog| catalog.assign(&item, assign.to));
         assert!(given.is_ok(), "{given:?}");
     }
 
     pub(super) fn repair(&mut self, counts: &mut Counts) -> RepairPlan {
         let plan = plan(
-            &self.ledger,
+            &self.catalog,
             &self.views(),
             &self.limits,
             &self.attempts,
@@ -170,7 +177,7 @@ impl World {
         }
         for gone in &plan.drop {
             let item = self.name_of(gone.item).unwrap();
-            let dropped = self.step(false, "drop", |ledger| ledger.drop_copy(&item, gone.to));
+            let dropped = self.step(false, "drop", |catalog| catalog.drop_copy(&item, gone.to));
             assert!(dropped.is_ok(), "{dropped:?}");
             self.transfers
                 .retain(|transfer| (transfer.item, transfer.to) != (gone.item, gone.to));
@@ -184,7 +191,7 @@ impl World {
             }
             let item = self.name_of(gone.item).unwrap();
             self.disks.remove(&(gone.to, item.clone()));
-            let dropped = self.step(false, "dropped", |ledger| ledger.dropped(&item, gone.to));
+            let dropped = self.step(false, "dropped", |catalog| catalog.dropped(&item, gone.to));
             assert!(dropped.is_ok(), "{dropped:?}");
             counts.see("dropped");
         }
@@ -228,7 +235,7 @@ impl World {
             directories: Vec::new(),
         };
         let answers = self
-            .step(false, "caught up", |ledger| ledger.report(&[reported]))
+            .step(false, "caught up", |catalog| catalog.report(&[reported]))
             .unwrap();
         counts.see(if answers[0].is_ok() {
             "caught up"

@@ -1,7 +1,7 @@
 //! Which node gets a copy, and which copy is dropped.
 
 use super::repairs::{Views, fill, later, lost_since, unlimited};
-use super::{ledger, name, put, wrote};
+use super::{catalog, name, put, wrote};
 use std::collections::BTreeSet;
 use tenure_core::NodeId;
 use tenure_core::copies::repair::{Limits, plan};
@@ -9,13 +9,13 @@ use tenure_core::copies::{Attempts, rebalance};
 
 #[test]
 fn a_replacement_goes_to_a_zone_without_a_copy() {
-    let mut ledger = ledger(12, 4);
-    fill(&mut ledger, 300);
-    ledger.lose(NodeId(1)).unwrap();
+    let mut catalog = catalog(12, 4);
+    fill(&mut catalog, 300);
+    catalog.lose(NodeId(1)).unwrap();
     let limits = unlimited();
     let now = later(&limits);
     let plan = plan(
-        &ledger,
+        &catalog,
         &lost_since(1, 0),
         &limits,
         &Attempts::default(),
@@ -23,7 +23,7 @@ fn a_replacement_goes_to_a_zone_without_a_copy() {
     );
     assert!(plan.assign.len() > 30);
     for assign in plan.assign {
-        let item = ledger.item(assign.item).unwrap();
+        let item = catalog.item(assign.item).unwrap();
         let kept = item.copies.iter().filter(|(node, _)| *node != NodeId(1));
         let zones: BTreeSet<u64> = kept.map(|(node, _)| node.0 % 4).collect();
         assert!(!zones.contains(&(assign.to.0 % 4)), "{item:?} {assign:?}");
@@ -32,21 +32,21 @@ fn a_replacement_goes_to_a_zone_without_a_copy() {
 
 #[test]
 fn a_surplus_stale_copy_is_dropped_if_misplaced_and_refreshed_otherwise() {
-    let mut ledger = ledger(6, 6);
-    let best = ledger.propose(&name("a"), 3, &BTreeSet::new());
+    let mut catalog = catalog(6, 6);
+    let best = catalog.propose(&name("a"), 3, &BTreeSet::new());
     let other = (1..=6)
         .map(NodeId)
         .find(|node| !best.contains(node))
         .unwrap();
     for (item, stale) in [("a", other), ("a", best[0])] {
-        let known = ledger.find(&name(item));
+        let known = catalog.find(&name(item));
         if known.is_none() {
-            put(&mut ledger, item, &best);
+            put(&mut catalog, item, &best);
         }
         if stale == other {
-            ledger.assign(&name(item), other).unwrap();
+            catalog.assign(&name(item), other).unwrap();
             let plan = plan(
-                &ledger,
+                &catalog,
                 &Views::new(),
                 &Limits::default(),
                 &Attempts::default(),
@@ -57,10 +57,10 @@ fn a_surplus_stale_copy_is_dropped_if_misplaced_and_refreshed_otherwise() {
             continue;
         }
         let fresh = [best[1], best[2], other];
-        assert!(ledger.report(&[wrote(item, 1, &fresh)]).unwrap()[0].is_ok());
-        assert_eq!(ledger.summary().under_replicated, 0);
+        assert!(catalog.report(&[wrote(item, 1, &fresh)]).unwrap()[0].is_ok());
+        assert_eq!(catalog.summary().under_replicated, 0);
         let plan = plan(
-            &ledger,
+            &catalog,
             &Views::new(),
             &Limits::default(),
             &Attempts::default(),
@@ -73,34 +73,34 @@ fn a_surplus_stale_copy_is_dropped_if_misplaced_and_refreshed_otherwise() {
 
 #[test]
 fn an_item_that_lacks_copies_is_repaired_before_it_is_moved() {
-    let mut ledger = ledger(6, 6);
-    let best = ledger.propose(&name("a"), 3, &BTreeSet::new());
+    let mut catalog = catalog(6, 6);
+    let best = catalog.propose(&name("a"), 3, &BTreeSet::new());
     let elsewhere: Vec<NodeId> = (1..=6)
         .map(NodeId)
         .filter(|node| !best.contains(node))
         .collect();
-    put(&mut ledger, "a", &elsewhere);
-    let moves = |ledger: &_| {
-        rebalance::rebalance(ledger, &Views::new(), None, 10, 10)
+    put(&mut catalog, "a", &elsewhere);
+    let moves = |catalog: &_| {
+        rebalance::rebalance(catalog, &Views::new(), None, 10, 10)
             .assign
             .len()
     };
-    assert_eq!(moves(&ledger), 3);
-    assert!(ledger.report(&[wrote("a", 1, &elsewhere[..2])]).unwrap()[0].is_ok());
-    assert_eq!(moves(&ledger), 0);
+    assert_eq!(moves(&catalog), 3);
+    assert!(catalog.report(&[wrote("a", 1, &elsewhere[..2])]).unwrap()[0].is_ok());
+    assert_eq!(moves(&catalog), 0);
 }
 
 #[test]
 fn a_plan_stops_when_no_node_can_receive_more() {
-    let mut ledger = ledger(5, 5);
-    fill(&mut ledger, 300);
-    ledger.lose(NodeId(1)).unwrap();
+    let mut catalog = catalog(5, 5);
+    fill(&mut catalog, 300);
+    catalog.lose(NodeId(1)).unwrap();
     let limits = Limits {
         per_node: 2,
         ..Limits::default()
     };
     let plan = plan(
-        &ledger,
+        &catalog,
         &lost_since(1, 0),
         &limits,
         &Attempts::default(),
@@ -113,15 +113,15 @@ fn a_plan_stops_when_no_node_can_receive_more() {
 
 #[test]
 fn a_rebalance_does_not_count_removed_items() {
-    let mut ledger = ledger(3, 3);
-    let on = ledger.propose(&name("removed"), 3, &[].into());
-    ledger.place(&name("removed"), 3, &on).unwrap();
-    fill(&mut ledger, 5);
-    ledger.remove_item(&name("removed"), 0).unwrap();
+    let mut catalog = catalog(3, 3);
+    let on = catalog.propose(&name("removed"), 3, &[].into());
+    catalog.place(&name("removed"), 3, &on).unwrap();
+    fill(&mut catalog, 5);
+    catalog.remove_item(&name("removed"), 0).unwrap();
     for node in on {
-        ledger.dropped(&name("removed"), node).unwrap();
+        catalog.dropped(&name("removed"), node).unwrap();
     }
-    assert_eq!(ledger.summary().items, 5);
-    let moves = rebalance::rebalance(&ledger, &Views::new(), None, u32::MAX, usize::MAX);
+    assert_eq!(catalog.summary().items, 5);
+    let moves = rebalance::rebalance(&catalog, &Views::new(), None, u32::MAX, usize::MAX);
     assert_eq!(moves.looked, 5);
 }

@@ -1,12 +1,12 @@
 //! Measures memory and speed with `TENURE_COPIES_ITEMS` items; run it in release. Without the
 //! variable, 100 items only show that the measurement works.
 
-use super::{ledger, name, number};
+use super::{catalog, name, number};
 use std::collections::BTreeMap;
 use std::time::Instant;
 use tenure_core::copies::placement::key_of;
 use tenure_core::copies::repair::{Limits, NodeCondition, plan};
-use tenure_core::copies::{Attempts, ItemName, Ledger, Reader, Reported, check, rebalance};
+use tenure_core::copies::{Attempts, Catalog, ItemName, Reader, Reported, check, rebalance};
 use tenure_core::{Moment, NodeId};
 
 const BATCH: usize = 1_000;
@@ -46,8 +46,8 @@ fn per_second(items: u64, since: Instant) -> u64 {
     items * 1_000_000 / (since.elapsed().as_micros() as u64).max(1)
 }
 
-fn fill(ledger: &mut Ledger, items: u64) {
-    let nodes: Vec<_> = ledger
+fn fill(catalog: &mut Catalog, items: u64) {
+    let nodes: Vec<_> = catalog
         .storage_nodes()
         .map(|storage_node| {
             (
@@ -64,8 +64,8 @@ fn fill(ledger: &mut Ledger, items: u64) {
     for of in 0..items {
         let item = item(of);
         let on = chooser.choose(key_of(item.as_str().as_bytes()), 3, &[], |_| true);
-        ledger.place(&item, 3, &on).unwrap();
-        assert!(ledger.report(&[write(of, 1, on)]).unwrap()[0].is_ok());
+        catalog.place(&item, 3, &on).unwrap();
+        assert!(catalog.report(&[write(of, 1, on)]).unwrap()[0].is_ok());
     }
 }
 
@@ -73,12 +73,12 @@ fn fill(ledger: &mut Ledger, items: u64) {
 fn memory_and_speed() {
     let items = number("TENURE_COPIES_ITEMS", 100);
     // Warm up, so that code and allocator are resident before the measurement.
-    fill(&mut ledger(100, 10), 1_000);
+    fill(&mut catalog(100, 10), 1_000);
     let before = resident();
     let nodes = number("TENURE_COPIES_NODES", 100);
-    let mut ledger = ledger(nodes, 10);
+    let mut catalog = catalog(nodes, 10);
     let start = Instant::now();
-    fill(&mut ledger, items);
+    fill(&mut catalog, items);
     println!("{items} items, 3 copies on {nodes} nodes, names of 24 bytes, checksums of 32");
     println!(
         "placed and written, one by one: {} a second",
@@ -88,17 +88,17 @@ fn memory_and_speed() {
         "memory: {} bytes an item",
         resident().saturating_sub(before) / items
     );
-    updates(&mut ledger, items);
-    locate(&ledger, items);
-    losses(&mut ledger, items, nodes);
-    restart(&ledger);
-    assert!(items > 1_000 || check(&ledger).is_empty());
+    updates(&mut catalog, items);
+    locate(&catalog, items);
+    losses(&mut catalog, items, nodes);
+    restart(&catalog);
+    assert!(items > 1_000 || check(&catalog).is_empty());
 }
 
-fn updates(ledger: &mut Ledger, items: u64) {
-    let storage_nodes = |ledger: &Ledger, of| {
-        let id = ledger.find(&item(of)).unwrap();
-        ledger
+fn updates(catalog: &mut Catalog, items: u64) {
+    let storage_nodes = |catalog: &Catalog, of| {
+        let id = catalog.find(&item(of)).unwrap();
+        catalog
             .item(id)
             .unwrap()
             .copies
@@ -114,11 +114,11 @@ fn updates(ledger: &mut Ledger, items: u64) {
         .collect();
     let reports: Vec<Reported> = of
         .iter()
-        .map(|of| write(*of, 2, storage_nodes(ledger, *of)))
+        .map(|of| write(*of, 2, storage_nodes(catalog, *of)))
         .collect();
     let start = Instant::now();
     for batch in reports.chunks(BATCH) {
-        assert!(ledger.report(batch).unwrap().iter().all(Result::is_ok));
+        assert!(catalog.report(batch).unwrap().iter().all(Result::is_ok));
     }
     println!(
         "updates in batches of {BATCH}: {} a second",
@@ -126,7 +126,7 @@ fn updates(ledger: &mut Ledger, items: u64) {
     );
 }
 
-fn locate(ledger: &Ledger, items: u64) {
+fn locate(catalog: &Catalog, items: u64) {
     let loads = BTreeMap::from([(NodeId(7), 500), (NodeId(9), 100)]);
     let zone = super::zone(3);
     let reader = Reader {
@@ -139,7 +139,7 @@ fn locate(ledger: &Ledger, items: u64) {
     let start = Instant::now();
     for batch in names.chunks(BATCH) {
         assert!(
-            ledger
+            catalog
                 .locate(batch, reader)
                 .unwrap()
                 .iter()
@@ -152,13 +152,13 @@ fn locate(ledger: &Ledger, items: u64) {
     );
 }
 
-fn losses(ledger: &mut Ledger, items: u64, nodes: u64) {
+fn losses(catalog: &mut Catalog, items: u64, nodes: u64) {
     let lost = NodeId(nodes / 2);
     let start = Instant::now();
-    ledger.lose(lost).unwrap();
+    catalog.lose(lost).unwrap();
     println!(
         "one node lost: {} items recounted in {:?}",
-        ledger.storage_node(lost).unwrap().items(),
+        catalog.storage_node(lost).unwrap().items(),
         start.elapsed()
     );
     let lost_at = Some(Moment(0));
@@ -182,7 +182,7 @@ fn losses(ledger: &mut Ledger, items: u64, nodes: u64) {
         ("within the limits", Limits::default()),
     ] {
         let start = Instant::now();
-        let plan = plan(ledger, &views, &limits, &none, now);
+        let plan = plan(catalog, &views, &limits, &none, now);
         let (took, given) = (start.elapsed(), plan.assign.len());
         println!(
             "plan of its repair, {what}: {took:?}, {given} copies given of {} items",
@@ -190,18 +190,18 @@ fn losses(ledger: &mut Ledger, items: u64, nodes: u64) {
         );
     }
     let start = Instant::now();
-    let obstacles = ledger.removal_obstacles(lost, 10).unwrap();
+    let obstacles = catalog.removal_obstacles(lost, 10).unwrap();
     println!(
         "items that its removal would leave with too few copies: {} in {:?}",
         obstacles.count,
         start.elapsed()
     );
-    ledger.regain(lost).unwrap();
-    ledger
+    catalog.regain(lost).unwrap();
+    catalog
         .add_node(NodeId(nodes + 1), super::zone(1), 100)
         .unwrap();
     let start = Instant::now();
-    let moves = rebalance::rebalance(ledger, &views, None, u32::MAX, usize::MAX);
+    let moves = rebalance::rebalance(catalog, &views, None, u32::MAX, usize::MAX);
     let (took, due) = (start.elapsed(), items * 3 / (nodes + 1));
     println!(
         "rebalance to a new node: {} moves (its share is {due}) in {took:?}",
@@ -209,12 +209,12 @@ fn losses(ledger: &mut Ledger, items: u64, nodes: u64) {
     );
 }
 
-/// Reads all items page by page, and makes a ledger of them again.
-fn restart(ledger: &Ledger) {
+/// Reads all items page by page, and makes a catalog of them again.
+fn restart(catalog: &Catalog) {
     let (start, mut pages) = (Instant::now(), Vec::new());
     let mut after = None;
     loop {
-        let page = ledger.list(after.as_ref(), BATCH);
+        let page = catalog.list(after.as_ref(), BATCH);
         let Some(last) = page.last() else { break };
         after = Some(last.name.clone());
         pages.push(page);
@@ -224,8 +224,8 @@ fn restart(ledger: &Ledger) {
         "listed: {} items a second",
         per_second(items.clone().count() as u64, start)
     );
-    let mut restored = Ledger::new(*ledger.policy());
-    for storage_node in ledger.storage_nodes() {
+    let mut restored = Catalog::new(*catalog.policy());
+    for storage_node in catalog.storage_nodes() {
         restored
             .add_node(
                 storage_node.node(),
@@ -242,5 +242,5 @@ fn restart(ledger: &Ledger) {
         "restored: {} items a second",
         per_second(restored.summary().items, start)
     );
-    assert_eq!(restored.summary(), ledger.summary());
+    assert_eq!(restored.summary(), catalog.summary());
 }

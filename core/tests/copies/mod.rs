@@ -1,4 +1,4 @@
-//! Tests of the ledger of copies: refusals, examples of repair, random sequences, and the balance
+//! Tests of the catalog of copies: refusals, examples of repair, random sequences, and the balance
 //! and stability of placement.
 //!
 //! | variable | what it sets |
@@ -25,7 +25,7 @@ mod words;
 mod writes;
 
 use crate::walk::dice;
-use tenure_core::copies::{Checksum, Ledger, Reported};
+use tenure_core::copies::{Catalog, Checksum, Reported};
 use tenure_core::copies::{ItemName, TooFew};
 use tenure_core::{CopiesPolicy, NodeId, Zone};
 
@@ -44,15 +44,15 @@ fn zone(of: u64) -> Option<Zone> {
     Some(Zone::new(&format!("zone-{of}")).unwrap())
 }
 
-/// A ledger with nodes 1 to `nodes` of equal weight, spread over `zones` zones.
-fn ledger(nodes: u64, zones: u64) -> Ledger {
-    let mut ledger = Ledger::new(CopiesPolicy::default());
+/// A catalog with nodes 1 to `nodes` of equal weight, spread over `zones` zones.
+fn catalog(nodes: u64, zones: u64) -> Catalog {
+    let mut catalog = Catalog::new(CopiesPolicy::default());
     for node in 1..=nodes {
-        ledger
+        catalog
             .add_node(NodeId(node), zone(node % zones), 100)
             .unwrap();
     }
-    ledger
+    catalog
 }
 
 fn name(text: &str) -> ItemName {
@@ -81,9 +81,9 @@ fn wrote(item: &str, replaces: u64, storage_nodes: &[NodeId]) -> Reported {
 }
 
 /// Places an item on these nodes and writes it once to all of them.
-fn put(ledger: &mut Ledger, item: &str, on: &[NodeId]) {
+fn put(catalog: &mut Catalog, item: &str, on: &[NodeId]) {
     let wanted = u8::try_from(on.len()).unwrap();
-    ledger.place(&name(item), wanted, on).unwrap();
-    let answers = ledger.report(&[wrote(item, 0, on)]).unwrap();
+    catalog.place(&name(item), wanted, on).unwrap();
+    let answers = catalog.report(&[wrote(item, 0, on)]).unwrap();
     assert!(answers[0].is_ok(), "{answers:?}");
 }

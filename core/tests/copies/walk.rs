@@ -2,11 +2,11 @@
 //! must regain its wanted copies.
 
 use super::dice::Dice;
-use super::{ledger, name, number, sum};
+use super::{catalog, name, number, sum};
 use std::collections::BTreeMap;
 use tenure_core::copies::repair::{Limits, NodeCondition, Transfer};
 use tenure_core::copies::{
-    Attempts, CopyState, ItemName, Ledger, Stage, check, check_step, rebalance,
+    Attempts, Catalog, CopyState, ItemName, Stage, check, check_step, rebalance,
 };
 use tenure_core::{Millis, Moment, NodeId};
 
@@ -25,7 +25,7 @@ impl Counts {
 pub struct World {
     pub(super) seed: u64,
     pub(super) dice: Dice,
-    pub(super) ledger: Ledger,
+    pub(super) catalog: Catalog,
     /// The contents of the disks: version and checksum.
     pub(super) disks: BTreeMap<(NodeId, ItemName), (u64, u64)>,
     pub(super) attempts: Attempts,
@@ -49,7 +49,7 @@ impl World {
         Self {
             seed,
             dice,
-            ledger: ledger(nodes, zones),
+            catalog: catalog(nodes, zones),
             disks: BTreeMap::new(),
             attempts: Attempts::default(),
             transfers: Vec::new(),
@@ -60,26 +60,26 @@ impl World {
         }
     }
 
-    /// Runs `act` on the ledger and checks every rule. With `lossy`, the action may report or accept a loss.
+    /// Runs `act` on the catalog and checks every rule. With `lossy`, the action may report or accept a loss.
     pub(super) fn step<R: std::fmt::Debug>(
         &mut self,
         lossy: bool,
         what: &str,
-        act: impl FnOnce(&mut Ledger) -> R,
+        act: impl FnOnce(&mut Catalog) -> R,
     ) -> R {
-        let before = self.ledger.clone();
-        let answer = act(&mut self.ledger);
+        let before = self.catalog.clone();
+        let answer = act(&mut self.catalog);
         let label = format!("TENURE_COPIES_SEED={} {what}: {answer:?}", self.seed);
-        let broken = check(&self.ledger);
+        let broken = check(&self.catalog);
         assert!(broken.is_empty(), "{label}: {broken:?}");
-        let broken = check_step(&before, &self.ledger, lossy);
+        let broken = check_step(&before, &self.catalog, lossy);
         assert!(broken.is_empty(), "{label}: {broken:?}");
         answer
     }
 
-    /// Checks that every fresh copy in the ledger matches the disk.
+    /// Checks that every fresh copy in the catalog matches the disk.
     fn compare_disks(&self) {
-        for item in self.ledger.list(None, 1_000) {
+        for item in self.catalog.list(None, 1_000) {
             for (node, state) in &item.copies {
                 if matches!(state, CopyState::InSync | CopyState::Leaving) {
                     let on_disk = self.disks.get(&(*node, item.name.clone())).copied();
@@ -101,7 +101,7 @@ impl World {
 
     pub(super) fn any_node(&mut self) -> NodeId {
         let nodes: Vec<NodeId> = self
-            .ledger
+            .catalog
             .storage_nodes()
             .map(|storage_node| storage_node.node())
             .collect();
@@ -131,7 +131,7 @@ impl World {
             46..50 => self.drain_or_not(counts),
             50..53 => self.remove_or_add(counts),
             53..55 => {
-                let moves = rebalance::rebalance(&self.ledger, &self.views(), None, 1_000, 3);
+                let moves = rebalance::rebalance(&self.catalog, &self.views(), None, 1_000, 3);
                 for assign in moves.assign {
                     counts.see("moved");
                     self.assign(assign);
@@ -139,10 +139,14 @@ impl World {
             }
             55..56 => {
                 let item = self.any_item();
-                if let Some(known) = self.ledger.find(&item).and_then(|id| self.ledger.item(id)) {
-                    let id = self.ledger.find(&item).unwrap();
-                    self.step(true, "remove item", |ledger| {
-                        ledger.remove_item(&item, known.version)
+                if let Some(known) = self
+                    .catalog
+                    .find(&item)
+                    .and_then(|id| self.catalog.item(id))
+                {
+                    let id = self.catalog.find(&item).unwrap();
+                    self.step(true, "remove item", |catalog| {
+                        catalog.remove_item(&item, known.version)
                     })
                     .unwrap();
                     self.transfers.retain(|transfer| transfer.item != id);
@@ -162,15 +166,15 @@ impl World {
     /// wanted fresh copies.
     fn heal(&mut self, counts: &mut Counts) {
         let nodes: Vec<NodeId> = self
-            .ledger
+            .catalog
             .storage_nodes()
             .map(|storage_node| storage_node.node())
             .collect();
         for node in nodes {
             self.lost.remove(&node);
-            self.step(false, "regain", |ledger| ledger.regain(node))
+            self.step(false, "regain", |catalog| catalog.regain(node))
                 .unwrap();
-            self.step(false, "stop drain", |ledger| ledger.stop_drain(node))
+            self.step(false, "stop drain", |catalog| catalog.stop_drain(node))
                 .unwrap();
         }
         for _ in 0..2_000 {
@@ -180,14 +184,14 @@ impl World {
                 self.transfer(0, counts);
             }
             let idle = plan.assign.is_empty() && plan.transfer.is_empty() && plan.drop.is_empty();
-            let summary = self.ledger.summary();
+            let summary = self.catalog.summary();
             if idle && summary.under_replicated == 0 && summary.spare == 0 {
                 break;
             }
         }
         self.compare_disks();
         for item in self
-            .ledger
+            .catalog
             .list(None, 1_000)
             .into_iter()
             .filter(|item| item.stage == Stage::Written)
@@ -205,11 +209,11 @@ impl World {
         }
     }
 
-    /// Checks that a ledger restored from the stored rows equals this one.
+    /// Checks that a catalog restored from the stored rows equals this one.
     fn restore(&self) {
-        let mut restored = Ledger::new(*self.ledger.policy());
-        restored.floor = self.ledger.floor;
-        for storage_node in self.ledger.storage_nodes() {
+        let mut restored = Catalog::new(*self.catalog.policy());
+        restored.floor = self.catalog.floor;
+        for storage_node in self.catalog.storage_nodes() {
             restored
                 .add_node(
                     storage_node.node(),
@@ -218,11 +222,11 @@ impl World {
                 )
                 .unwrap();
         }
-        let items: Vec<_> = self.ledger.all_stored().collect();
+        let items: Vec<_> = self.catalog.all_stored().collect();
         for item in &items {
             restored.restore(item).unwrap();
         }
-        for storage_node in self.ledger.storage_nodes() {
+        for storage_node in self.catalog.storage_nodes() {
             if storage_node.is_draining() {
                 restored
                     .drain(storage_node.node(), super::TooFew::AcceptLoss)
@@ -232,9 +236,9 @@ impl World {
                 restored.lose(storage_node.node()).unwrap();
             }
         }
-        assert_eq!(restored, self.ledger);
-        assert_eq!(restored.summary(), self.ledger.summary());
-        assert!(restored.census().eq(self.ledger.census()));
+        assert_eq!(restored, self.catalog);
+        assert_eq!(restored.summary(), self.catalog.summary());
+        assert!(restored.census().eq(self.catalog.census()));
         let broken = check(&restored);
         assert!(broken.is_empty(), "{broken:?}");
         assert!(items.is_empty() || restored.restore(&items[0]).is_err());

@@ -19,7 +19,7 @@ fn sum(dice: &mut Dice) -> Option<Checksum> {
 
 impl Generator<'_> {
     pub fn copies(&mut self) -> Command {
-        let with = self.state.ledgers().map(|(service, _)| service.clone());
+        let with = self.state.catalogs().map(|(service, _)| service.clone());
         let with: Vec<ServiceName> = with.collect();
         let some = self.dice.pick(with).filter(|_| self.dice.percent(95));
         let service = some.unwrap_or_else(|| service("p"));
@@ -80,8 +80,10 @@ impl Generator<'_> {
     }
 
     fn storage_node(&mut self, service: &ServiceName) -> NodeId {
-        let ledger = self.state.ledger(service);
-        let storage_nodes = ledger.into_iter().flat_map(|ledger| ledger.storage_nodes());
+        let catalog = self.state.catalog(service);
+        let storage_nodes = catalog
+            .into_iter()
+            .flat_map(|catalog| catalog.storage_nodes());
         let storage_nodes: Vec<NodeId> = storage_nodes
             .map(|storage_node| storage_node.node())
             .collect();
@@ -93,17 +95,17 @@ impl Generator<'_> {
     }
 
     fn known(&self, service: &ServiceName, name: &ItemName) -> Option<Item> {
-        let ledger = self.state.ledger(service)?;
-        ledger.item(ledger.find(name)?)
+        let catalog = self.state.catalog(service)?;
+        catalog.item(catalog.find(name)?)
     }
 
     fn placing(&mut self, service: &ServiceName) -> Placing {
         let item = self.item_name();
         let wanted = u8::try_from(self.dice.below(4)).expect("small");
-        let ledger = self.state.ledger(service);
-        let nodes = ledger.map(|ledger| {
+        let catalog = self.state.catalog(service);
+        let nodes = catalog.map(|catalog| {
             let count = if wanted == 0 { 3 } else { wanted };
-            ledger.propose(&item, count, &BTreeSet::new())
+            catalog.propose(&item, count, &BTreeSet::new())
         });
         let mut nodes = nodes.unwrap_or_default();
         if self.dice.percent(10) {

@@ -6247,7 +6247,7 @@ pub enum CopyState {
     Stale = 3,
     /// The copy has the current version and is readable, but does not count, because its node drains.
     Leaving = 4,
-    /// The copy is being deleted, and is neither read nor written. The ledger drops it when its node reports the
+    /// The copy is being deleted, and is neither read nor written. The catalog drops it when its node reports the
     /// deletion.
     Dropping = 5,
 }
@@ -6571,7 +6571,7 @@ pub mod copies_client {
                 .insert(GrpcMethod::new("tenure.v1.Copies", "Rebalance"));
             self.inner.unary(req, path, codec).await
         }
-        /// Removes all copies on a node from the ledger, so that its instance can be removed. Refused while an item
+        /// Removes all copies on a node from the catalog, so that its instance can be removed. Refused while an item
         /// needs its copy there, unless `accept_loss` is set.
         pub async fn empty_storage_node(
             &mut self,
@@ -6598,7 +6598,7 @@ pub mod copies_client {
             self.inner.unary(req, path, codec).await
         }
         /// Records what an operator has found on the disks: each item gets this version, and exactly these storage nodes are fresh.
-        /// It works while the ledger is in doubt. A version below one that the ledger has, or has removed, is refused.
+        /// It works while the catalog is in doubt. A version below one that the catalog has, or has removed, is refused.
         pub async fn accept(
             &mut self,
             request: impl tonic::IntoRequest<super::AcceptCopiesRequest>,
@@ -6724,7 +6724,7 @@ pub mod copies_server {
             tonic::Response<super::RebalanceResponse>,
             tonic::Status,
         >;
-        /// Removes all copies on a node from the ledger, so that its instance can be removed. Refused while an item
+        /// Removes all copies on a node from the catalog, so that its instance can be removed. Refused while an item
         /// needs its copy there, unless `accept_loss` is set.
         async fn empty_storage_node(
             &self,
@@ -6734,7 +6734,7 @@ pub mod copies_server {
             tonic::Status,
         >;
         /// Records what an operator has found on the disks: each item gets this version, and exactly these storage nodes are fresh.
-        /// It works while the ledger is in doubt. A version below one that the ledger has, or has removed, is refused.
+        /// It works while the catalog is in doubt. A version below one that the catalog has, or has removed, is refused.
         async fn accept(
             &self,
             request: tonic::Request<super::AcceptCopiesRequest>,

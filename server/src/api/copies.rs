@@ -111,9 +111,9 @@ fn check_kind(state: &State, service: &ServiceName) -> Result<(), Status> {
     )))
 }
 
-/// Also refuses while the ledger may lack items. A caller would take them for absent.
-fn check_ledger(state: &State, service: &ServiceName) -> Result<(), Status> {
-    match state.is_ledger_in_doubt(service) {
+/// Also refuses while the catalog may lack items. A caller would take them for absent.
+fn check_catalog(state: &State, service: &ServiceName) -> Result<(), Status> {
+    match state.is_catalog_in_doubt(service) {
         true => Err(refusal::rejected(&tenure_core::Reject::new(
             tenure_core::RejectCode::Recovering,
             service,
@@ -323,9 +323,9 @@ impl Service {
         let full = full.map(|(node, _)| *node).collect();
         let good: Vec<(ItemName, u8)> = items.iter().flatten().cloned().collect();
         let places = self.consensus.reader().read(|state| {
-            check_ledger(state, service)?;
-            let ledger = state.ledger(service);
-            Ok::<_, Status>(ledger.map(|ledger| ledger.propose_many(&good, &full)))
+            check_catalog(state, service)?;
+            let catalog = state.catalog(service);
+            Ok::<_, Status>(catalog.map(|catalog| catalog.propose_many(&good, &full)))
         })?;
         let mut places = places.unwrap_or_default().into_iter();
         let placing = |item: &Result<(ItemName, u8), CopiesRefusal>| {

@@ -121,8 +121,8 @@ fn changes(state: &State) -> Vec<Command> {
 }
 
 fn summary(state: &State) -> String {
-    let ledger = state.ledger(&service()).expect("a ledger");
-    format!("{:?}", ledger.summary())
+    let catalog = state.catalog(&service()).expect("a catalog");
+    format!("{:?}", catalog.summary())
 }
 
 #[tokio::test]
@@ -136,11 +136,11 @@ async fn items_and_their_counts_survive_a_restart() {
     let changes = changes(&state);
     fixture.apply(changes).await;
     let (state, digest) = (fixture.state(), fixture.store().reader.digest());
-    let ledger = state.ledger(&service()).expect("a ledger");
-    assert_eq!(ledger.count(), ITEMS - 10);
-    assert!(ledger.summary().under_replicated > 0);
+    let catalog = state.catalog(&service()).expect("a catalog");
+    assert_eq!(catalog.count(), ITEMS - 10);
+    assert!(catalog.summary().under_replicated > 0);
     assert!(
-        ledger
+        catalog
             .storage_nodes()
             .any(|storage_node| storage_node.is_lost())
     );

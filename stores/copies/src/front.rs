@@ -80,7 +80,7 @@ pub enum Condition {
     Version(u64),
 }
 
-/// A version that the ledger has.
+/// A version that the catalog has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Written {
     /// The name of the item.
@@ -198,7 +198,7 @@ impl Front {
                 endpoint: at.endpoint.clone()?,
             })
         };
-        // A disk that was away during a restore may have versions that the ledger has lost.
+        // A disk that was away during a restore may have versions that the catalog has lost.
         let era = found.header.revision.era().first_revision().0;
         Ok(Some(Place {
             id: Id::of(located.version, located.checksum),
@@ -349,7 +349,7 @@ impl Front {
         }
     }
 
-    /// Writes a file, or with `push` a pack. Returns once the ledger has the write.
+    /// Writes a file, or with `push` a pack. Returns once the catalog has the write.
     pub(crate) async fn write(
         &self,
         name: &ItemName,

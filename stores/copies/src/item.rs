@@ -73,7 +73,7 @@ pub(crate) fn sum(hash: blake3::Hash) -> Sum {
     std::array::from_fn(|at| hash.as_bytes()[at])
 }
 
-/// One write of an item. Two writers may choose the same version, and even send the same data. So the ledger's checksum
+/// One write of an item. Two writers may choose the same version, and even send the same data. So the catalog's checksum
 /// is the hash of the data, followed by the random number of the write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]

@@ -2,8 +2,8 @@
 //! writes them.
 //!
 //! A write has four steps. The front *uploads* the data to all storage nodes. Each storage node *stages* them durably under the next
-//! version. The front reports them to the ledger, and that log entry decides. Then the storage nodes *commit*. Every later
-//! request names the ledger's version, so a storage node that missed the last step makes up for it.
+//! version. The front reports them to the catalog, and that log entry decides. Then the storage nodes *commit*. Every later
+//! request names the catalog's version, so a storage node that missed the last step makes up for it.
 //!
 //! A repository is stored like a file whose content is its list of refs. Its objects only ever grow.
 //!

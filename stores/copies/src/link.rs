@@ -32,7 +32,7 @@ pub(crate) enum Ask {
     Item(ItemName, Step),
     /// Answers with an [`Inventory`].
     Inventory,
-    /// The operator has entered the directory's items into the ledger.
+    /// The operator has entered the directory's items into the catalog.
     Bind,
 }
 
@@ -67,7 +67,7 @@ pub(crate) enum Step {
 pub(crate) struct Write {
     /// A random number that names the upload.
     pub(crate) write: u64,
-    /// The ledger's version and checksum. None if the item has no data.
+    /// The catalog's version and checksum. None if the item has no data.
     pub(crate) base: Option<Id>,
     /// A storage node that has `base`.
     pub(crate) source: Option<NodeId>,
@@ -85,7 +85,7 @@ pub(crate) struct StoredVersion {
 /// All that a storage node has, except damaged copies.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Inventory {
-    /// Whether the directory belongs to the present ledger.
+    /// Whether the directory belongs to the present catalog.
     pub(crate) is_bound: bool,
     /// Each version with its size, and whether the storage node has seen it take effect.
     pub(crate) items: Vec<(ItemName, Id, u64, bool)>,

@@ -358,7 +358,7 @@ impl Port {
                 .await
             }
         };
-        // The caller has the ledger's word that this storage node has the copy.
+        // The caller has the catalog's word that this storage node has the copy.
         answer.inspect_err(|why| {
             lock(&storage_node.doubts).extend((why.cause >= ErrorKind::Damaged).then_some(name))
         })

@@ -1,4 +1,4 @@
-//! An operator's commands that put what the disks have into the ledger.
+//! An operator's commands that put what the disks have into the catalog.
 
 use crate::{
     Error, ErrorKind, Front, Written,
@@ -33,13 +33,13 @@ pub struct Rebuilt {
     pub storage_nodes: Vec<String>,
     /// The storage nodes that have not answered.
     pub absent: Vec<String>,
-    /// How many items the ledger has in the version that the disks have.
+    /// How many items the catalog has in the version that the disks have.
     pub items: usize,
-    /// Items on a disk that the ledger has removed.
+    /// Items on a disk that the catalog has removed.
     pub outdated: Vec<ItemName>,
-    /// Items of which a late storage node has a higher version, from another ledger. They stay as they are.
+    /// Items of which a late storage node has a higher version, from another catalog. They stay as they are.
     pub conflicts: Vec<ItemName>,
-    /// Items whose version in the ledger no disk has. They may have been removed after the backup.
+    /// Items whose version in the catalog no disk has. They may have been removed after the backup.
     pub missing: Vec<ItemName>,
 }
 
@@ -51,12 +51,12 @@ struct Found {
     storage_nodes: Vec<NodeId>,
 }
 
-/// For each item, the writes that have its highest version. The likeliest winner comes first. The ledger takes the
+/// For each item, the writes that have its highest version. The likeliest winner comes first. The catalog takes the
 /// first that does not contradict it.
 fn latest(inventories: &[(Peer, Inventory)]) -> Vec<Reported> {
     let mut all = BTreeMap::<&ItemName, BTreeMap<Id, Found>>::new();
     for (peer, inventory) in inventories {
-        // The present ledger knows which staged writes have won. An earlier ledger has taken that with it.
+        // The present catalog knows which staged writes have won. An earlier catalog has taken that with it.
         for (name, id, size, is_current) in inventory
             .items
             .iter()
@@ -96,7 +96,7 @@ fn reported(name: &ItemName, id: Id, size: u64, storage_nodes: Vec<NodeId>) -> R
 }
 
 impl Front {
-    /// Enters the latest version of each item on the storage nodes' disks into the ledger, and binds their directories to it. It
+    /// Enters the latest version of each item on the storage nodes' disks into the catalog, and binds their directories to it. It
     /// never sets an item back, and deletes nothing. Returns when the storage nodes serve.
     ///
     /// # Errors
@@ -111,7 +111,7 @@ impl Front {
                 .filter(move |it| it.1.is_bound == is_bound);
             all.flat_map(|(peer, it)| it.items.iter().map(move |it| (&it.0, it.1, peer)))
         };
-        // A write of this ledger may have a lower version than one of another cluster. Only eras order them.
+        // A write of this catalog may have a lower version than one of another cluster. Only eras order them.
         let served = BTreeSet::from_iter(stored(true).map(|it| (it.0, it.1)));
         let stays = |found: &Reported| {
             let own = before.get(&found.item).filter(|it| it.version > era);
@@ -130,7 +130,7 @@ impl Front {
         taken
             .iter_mut()
             .for_each(|(name, it)| *it |= after.contains_key(name));
-        // The ledger refuses a version below one that it has removed, under any name. A late storage node's item may be new to it.
+        // The catalog refuses a version below one that it has removed, under any name. A late storage node's item may be new to it.
         let mut late = Vec::from_iter(stored(false));
         late.sort_by_key(|it| Reverse(it.1));
         for (name, id, peer) in &late {
@@ -181,7 +181,7 @@ impl Front {
             .map_or(Ok(()), Err)
     }
 
-    /// The ledger's items, and the version above which those of the present era lie. A ledger in doubt lists nothing.
+    /// The catalog's items, and the version above which those of the present era lie. A catalog in doubt lists nothing.
     async fn listed(&self) -> Result<(BTreeMap<ItemName, Id>, u64), Error> {
         let era = self
             .copies

@@ -4,12 +4,12 @@
 //! |---|---|
 //! | `items/XX/NAME/VERSION-SUM` | a file |
 //! | `NAME.git/tenure/VERSION-SUM` | the refs of a repository; its `packed-refs` and `HEAD` are derived from this |
-//! | `.tenure/directory` | the directory's id, and the era of the ledger that it belongs to |
+//! | `.tenure/directory` | the directory's id, and the era of the catalog that it belongs to |
 //! | `.tenure/work/WRITE/` | an upload or a fetch under way |
 //! | `.tenure/trash/` | copies that were replaced although they may have data of their own, for a week |
 //!
 //! A version that is only staged, or that is damaged, has that word as a suffix. Staging is durable. A commit need not
-//! be, because the ledger repeats it.
+//! be, because the catalog repeats it.
 
 #[cfg(test)]
 mod tests;
@@ -337,7 +337,7 @@ impl Locked<'_> {
         fs::rename(&from, to).map_err(at(&from))
     }
 
-    /// Makes a staged version the current one, and deletes those that it replaces. The ledger must have it.
+    /// Makes a staged version the current one, and deletes those that it replaces. The catalog must have it.
     pub(crate) fn commit(&self, id: Id) -> Result<(), Error> {
         let (stage, all) = (Stage::Staged, self.all()?);
         if !all.contains(&Version { id, stage }) {

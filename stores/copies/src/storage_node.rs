@@ -57,19 +57,19 @@ struct Settings {
 /// Whether the directory may serve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// No server has said whether the ledger knows this directory.
+    /// No server has said whether the catalog knows this directory.
     Unknown,
-    /// The directory tells the leader its id, and waits for the ledger to have it.
+    /// The directory tells the leader its id, and waits for the catalog to have it.
     Claimed(u64),
-    /// The ledger knows the directory, and has lost nothing since.
+    /// The catalog knows the directory, and has lost nothing since.
     Bound(u64),
-    /// The directory has data of another cluster, or of a time that the ledger has lost. It serves and deletes nothing.
+    /// The directory has data of another cluster, or of a time that the catalog has lost. It serves and deletes nothing.
     Foreign,
     Broken(Error),
 }
 
 impl Standing {
-    /// Judges the directory by its marker, and by the directory id and the era of the ledger.
+    /// Judges the directory by its marker, and by the directory id and the era of the catalog.
     fn judge(&self, marker: Option<Marker>, is_empty: bool, (known, era): (u64, Era)) -> Self {
         match marker.filter(|it| it.era == era) {
             Some(it) if it.id == known => Self::Bound(it.id),
@@ -88,7 +88,7 @@ pub(crate) struct StorageServer {
     looking: tokio::sync::Mutex<()>,
     standing: Mutex<Standing>,
     pub(crate) doubts: Mutex<BTreeSet<ItemName>>,
-    /// The items on the disk that the ledger does not place here, and since when. A restart begins their week anew.
+    /// The items on the disk that the catalog does not place here, and since when. A restart begins their week anew.
     unknown: Mutex<BTreeMap<ItemName, Instant>>,
     /// One repack at a time is enough.
     pub(crate) repacking: Mutex<()>,
@@ -303,26 +303,26 @@ impl StorageServer {
         match self.standing() {
             Standing::Unknown | Standing::Claimed(_) => (
                 Health::Starting,
-                format!("the ledger of {service} does not know its directory yet"),
+                format!("the catalog of {service} does not know its directory yet"),
             ),
             Standing::Broken(why) => (Health::Failing, why.to_string()),
             Standing::Foreign => (
                 Health::Failing,
                 format!(
-                    "its directory has data that this ledger does not know: run `tenure copies rebuild --service {service}`, or give it an empty directory"
+                    "its directory has data that this catalog does not know: run `tenure copies rebuild --service {service}`, or give it an empty directory"
                 ),
             ),
             Standing::Bound(_) => {
                 let unknown = lock(&self.unknown);
                 let first = unknown.keys().next().map(|first| {
-                    format!("{} items on its disk are not in the ledger, and are deleted after a week; the first is {first}", unknown.len())
+                    format!("{} items on its disk are not in the catalog, and are deleted after a week; the first is {first}", unknown.len())
                 });
                 (Health::Healthy, first.unwrap_or_default())
             }
         }
     }
 
-    /// Fails unless the directory belongs to the ledger. Reads also go on while no server has answered.
+    /// Fails unless the directory belongs to the catalog. Reads also go on while no server has answered.
     pub(crate) fn check(&self, reads: bool) -> Result<(), Error> {
         match self.standing() {
             Standing::Bound(_) => Ok(()),
@@ -387,7 +387,7 @@ impl StorageServer {
     ) -> Result<(FileLock, tenure_proto::net::Incoming), Error> {
         // Only the first start makes the directory.
         let is_first =
-            !self.shelf.directory.is_dir() && self.ledger().await.is_some_and(|it| it.0 == 0);
+            !self.shelf.directory.is_dir() && self.catalog().await.is_some_and(|it| it.0 == 0);
         let directory = self.on_shelf(move |shelf| {
             (shelf.kind == ItemKind::Git)
                 .then(git::check_version)
@@ -412,8 +412,8 @@ impl StorageServer {
         ))
     }
 
-    /// The directory id that the ledger has for this node, and its era. None without a leader.
-    async fn ledger(&self) -> Option<(u64, Era)> {
+    /// The directory id that the catalog has for this node, and its era. None without a leader.
+    async fn catalog(&self) -> Option<(u64, Era)> {
         let status = timeout(
             2 * LOOK_EVERY,
             self.front.copies.status(Consistency::Linearizable),
@@ -429,12 +429,12 @@ impl StorageServer {
         })
     }
 
-    /// Reads the ledger and the directory, and judges them. `is_entered` is the operator's word that the ledger has the
+    /// Reads the catalog and the directory, and judges them. `is_entered` is the operator's word that the catalog has the
     /// directory's items.
     pub(crate) async fn look(self: &Arc<Self>, is_entered: bool) {
         let _alone = self.looking.lock().await;
         let _stays = timeout(2 * LOOK_EVERY, self.front.refresh(Consistency::ANY_AGE)).await;
-        let ledger = self.ledger().await;
+        let catalog = self.catalog().await;
         let before = self.standing();
         let others = self.front.kind();
         let judged = self.on_shelf(move |shelf| {
@@ -445,15 +445,15 @@ impl StorageServer {
                 )));
             }
             let (mut marker, is_empty) = (shelf.marker()?, shelf.is_empty()?);
-            if let Some((_, era)) = ledger
+            if let Some((_, era)) = catalog
                 && (is_empty || is_entered)
                 && marker.is_none_or(|it| it.era != era)
             {
                 marker = Some(shelf.mark(era)?);
             }
             marker.map(|_| shelf.probe()).transpose()?;
-            Ok(match (ledger, before) {
-                (Some(ledger), before) => before.judge(marker, is_empty || is_entered, ledger),
+            Ok(match (catalog, before) {
+                (Some(catalog), before) => before.judge(marker, is_empty || is_entered, catalog),
                 (None, Standing::Broken(_)) => Standing::Unknown,
                 (None, before) => before,
             })
@@ -471,7 +471,7 @@ impl StorageServer {
         self.turn(judged.unwrap_or_else(Standing::Broken));
     }
 
-    /// Compares the versions on the disk with the ledger, and makes up for missed commits. Returns whether no fresh copy lacks.
+    /// Compares the versions on the disk with the catalog, and makes up for missed commits. Returns whether no fresh copy lacks.
     ///
     /// A fresh copy that the disk lacks is doubted: the leader cannot see that a disk was set back during a short restart.
     async fn sweep(self: &Arc<Self>) -> Result<bool, Error> {
@@ -522,7 +522,7 @@ impl StorageServer {
         self.note_unknown(unplaced).await.map(|()| is_sound)
     }
 
-    /// Notes the items that the ledger does not place here, and deletes them after a week.
+    /// Notes the items that the catalog does not place here, and deletes them after a week.
     async fn note_unknown(self: &Arc<Self>, unplaced: BTreeSet<ItemName>) -> Result<(), Error> {
         let (before, mut unknown) = (lock(&self.unknown).clone(), BTreeMap::new());
         for name in unplaced {
@@ -535,7 +535,7 @@ impl StorageServer {
             let is_left = self.on_shelf(move |shelf| {
                 let item = shelf.lock(&item)?;
                 if is_due {
-                    tracing::warn!(item = %item.name, "data that the ledger has not known for a week are deleted");
+                    tracing::warn!(item = %item.name, "data that the catalog has not known for a week are deleted");
                     item.drop_up_to(u64::MAX)?;
                 }
                 Ok(!item.all()?.is_empty())
@@ -566,7 +566,7 @@ impl StorageServer {
             id => id,
         };
         if order.from.is_some() {
-            self.yield_to_ledger(&name).await?;
+            self.yield_to_catalog(&name).await?;
         }
         let sound = self
             .on_shelf(move |shelf| shelf.verify(&name, version, id))
@@ -584,7 +584,7 @@ impl StorageServer {
         }
     }
 
-    /// Promise 11: fails unless the item is removed, or another storage node has just read a sound copy. The ledger may count
+    /// Promise 11: fails unless the item is removed, or another storage node has just read a sound copy. The catalog may count
     /// copies that are dead or rotten.
     async fn see_another_copy(&self, name: &ItemName) -> Result<(), Error> {
         let place = self.front.locate(name).await?;
@@ -607,8 +607,8 @@ impl StorageServer {
         Err(ErrorKind::Unavailable.of(format!("no other storage node shows a sound copy, so {} keeps its own; `tenure copies accept` can take it", self.node)))
     }
 
-    /// Sets a version aside that is above the ledger's. It is from another ledger, and would block every repair.
-    async fn yield_to_ledger(self: &Arc<Self>, name: &ItemName) -> Result<(), Error> {
+    /// Sets a version aside that is above the catalog's. It is from another catalog, and would block every repair.
+    async fn yield_to_catalog(self: &Arc<Self>, name: &ItemName) -> Result<(), Error> {
         let item = name.clone();
         let Some(had) = self
             .on_shelf(move |shelf| shelf.lock(&item)?.latest())

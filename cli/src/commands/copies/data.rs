@@ -24,12 +24,12 @@ use tenure_core::{NodeName, ServiceName, copies::ItemName, wording::join};
 /// A transfer that ends sooner shows no bar.
 const DRAW_EVERY: Duration = Duration::from_millis(200);
 
-/// The commands that move data, or that compare the disks with the ledger.
+/// The commands that move data, or that compare the disks with the catalog.
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
     /// Store a file
     #[command(after_help = "\
-Exit code 0 means that enough storage nodes have the file on their disks, and that the ledger has it.
+Exit code 0 means that enough storage nodes have the file on their disks, and that the catalog has it.
 
 Example:
   tenure copies put photos/cat.jpg cat.jpg
@@ -82,10 +82,10 @@ Example:
         #[command(flatten)]
         of: OfService,
     },
-    /// Enter what the storage nodes' disks have into the ledger, such as after a restore
+    /// Enter what the storage nodes' disks have into the catalog, such as after a restore
     #[command(after_help = "\
 Each item gets the latest version that any disk has. Nothing is set back or deleted, so you can repeat the command.
-Exit code 1 when a storage node was left out, when the ledger has items that no disk has, or when a late storage node's
+Exit code 1 when a storage node was left out, when the catalog has items that no disk has, or when a late storage node's
 version conflicts with a newer write.
 
 Example:
@@ -370,7 +370,7 @@ async fn rebuild(
     };
     let told = [
         Some(format!(
-            "the ledger has {} items as they are on the disks of {}",
+            "the catalog has {} items as they are on the disks of {}",
             it.items,
             it.storage_nodes.join(", ")
         )),
@@ -390,7 +390,7 @@ async fn rebuild(
         ),
         some(
             &it.missing,
-            "are on no disk in the ledger's version; `tenure copies accept` takes an older one, or if they were removed after the backup, repeat `tenure copies remove`",
+            "are on no disk in the catalog's version; `tenure copies accept` takes an older one, or if they were removed after the backup, repeat `tenure copies remove`",
         ),
     ];
     context

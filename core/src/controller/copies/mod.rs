@@ -23,7 +23,7 @@ use super::effects::{CopiesProposal, Effects, Proposal};
 use crate::copies::rebalance::rebalance;
 use crate::copies::repair::{Cursor, Limits, NodeCondition, RepairPlan};
 use crate::copies::{
-    Attempts, CopiesCommand, ITEMS_PER_REQUEST_MAX, ItemId, Ledger, OneCopy, Rebalance,
+    Attempts, Catalog, CopiesCommand, ITEMS_PER_REQUEST_MAX, ItemId, OneCopy, Rebalance,
     RebalanceStep, StorageNodeState, repair,
 };
 use crate::{
@@ -105,7 +105,7 @@ impl Copies {
             return false;
         }
         self.services
-            .retain(|service, _| ctx.state.ledger(service).is_some());
+            .retain(|service, _| ctx.state.catalog(service).is_some());
         true
     }
 
@@ -113,10 +113,10 @@ impl Copies {
     pub fn on_heartbeat(&mut self, ctx: Context<'_>, known: &MemberState, effects: &mut Effects) {
         for status in &known.beat.statuses {
             if let Some(storage_node) = &status.storage_node
-                && let Some(ledger) = ctx.state.ledger(&status.service)
+                && let Some(catalog) = ctx.state.catalog(&status.service)
                 && let Some(state) = self.get_mut(&status.service)
             {
-                state.hear(ctx, ledger, known.member.node, storage_node, effects);
+                state.hear(ctx, catalog, known.member.node, storage_node, effects);
             }
         }
     }
@@ -141,15 +141,15 @@ impl CopiesState {
         ctx: Context<'_>,
         cluster: &Cluster,
         service: &ServiceName,
-        ledger: &Ledger,
+        catalog: &Catalog,
         effects: &mut Effects,
     ) -> BTreeSet<NodeId> {
-        self.update_storage_node_health(ctx, cluster, service, ledger, effects);
+        self.update_storage_node_health(ctx, cluster, service, catalog, effects);
         for (purpose, what) in self.results.flush() {
             propose(service, purpose, what, effects);
         }
         if ctx.now >= self.due && self.outstanding == 0 {
-            self.make_plan(ctx, cluster, service, ledger, effects);
+            self.make_plan(ctx, cluster, service, catalog, effects);
         }
         self.news.retain(|node| cluster.heard(ctx, *node).is_some());
         std::mem::take(&mut self.news)
@@ -165,11 +165,11 @@ impl CopiesState {
         ctx: Context<'_>,
         cluster: &Cluster,
         service: &ServiceName,
-        ledger: &Ledger,
+        catalog: &Catalog,
         effects: &mut Effects,
     ) {
-        let views = self.views(ctx, cluster, service, ledger);
-        self.prune(ctx, ledger);
+        let views = self.views(ctx, cluster, service, catalog);
+        self.prune(ctx, catalog);
         let scopes = [Scope::Cluster, Scope::Service(service.clone())];
         let is_paused = scopes.iter().any(|scope| ctx.paused(scope).is_some());
         self.tally.paused = is_paused;
@@ -177,17 +177,17 @@ impl CopiesState {
             self.due = ctx.now.after(IDLE_EVERY);
             return self.give_up();
         }
-        let limits = limits(ledger, self);
+        let limits = limits(catalog, self);
         let plan = repair::plan_on(
-            ledger,
+            catalog,
             &views,
             &limits,
             &self.attempts,
             ctx.now,
             &mut self.cursor,
         );
-        let mut decided = self.take_plan(ctx, service, ledger, &plan);
-        if ledger
+        let mut decided = self.take_plan(ctx, service, catalog, &plan);
+        if catalog
             .storage_nodes()
             .any(|it| may_have_other_data(cluster, service, it))
         {
@@ -198,12 +198,12 @@ impl CopiesState {
             && !rebalance.paused
             && plan.assign.is_empty()
         {
-            decided.extend(self.move_on(ledger, &views, &limits));
+            decided.extend(self.move_on(catalog, &views, &limits));
         }
-        self.verify_on(ctx, ledger);
+        self.verify_on(ctx, catalog);
         if !self.is_verifying() {
             self.scrub
-                .step(ctx, ledger, &mut self.orders, &mut self.news);
+                .step(ctx, catalog, &mut self.orders, &mut self.news);
         }
         self.plan = plan;
         let every = if is_idle && decided.is_empty() && !self.is_verifying() {
@@ -250,7 +250,7 @@ impl CopiesState {
         &mut self,
         ctx: Context<'_>,
         service: &ServiceName,
-        ledger: &Ledger,
+        catalog: &Catalog,
         plan: &RepairPlan,
     ) -> Vec<CopiesCommand> {
         for transfer in &plan.transfer {
@@ -258,7 +258,7 @@ impl CopiesState {
             let Some(source) = source.map(|it| it.endpoint.clone()) else {
                 continue;
             };
-            if let Some(name) = ledger.name(transfer.item) {
+            if let Some(name) = catalog.name(transfer.item) {
                 self.attempts.started(transfer);
                 self.orders.fetch(ctx.now, name, transfer, source);
                 self.news.insert(transfer.to);
@@ -266,7 +266,7 @@ impl CopiesState {
         }
         for copy in &plan.salvage {
             if self.orders.count(copy.to, OrderKind::Fetch) < SALVAGES_PER_NODE
-                && let Some(name) = ledger.name(copy.item)
+                && let Some(name) = catalog.name(copy.item)
                 && self.orders.salvage(ctx.now, name, copy)
             {
                 self.news.insert(copy.to);
@@ -274,11 +274,11 @@ impl CopiesState {
         }
         for gone in &plan.delete {
             let of_node = self.orders.deletes(gone.to);
-            if let Some(name) = ledger
+            if let Some(name) = catalog
                 .name(gone.item)
                 .filter(|_| of_node < DELETES_PER_NODE)
             {
-                let version = ledger.version(gone.item);
+                let version = catalog.version(gone.item);
                 if self.orders.delete(ctx.now, name, gone, version) {
                     self.news.insert(gone.to);
                 }
@@ -286,7 +286,7 @@ impl CopiesState {
         }
         let copies = |of: &[repair::Assign]| -> Vec<OneCopy> {
             let copy = |one: &repair::Assign| {
-                let item = ledger.name(one.item)?;
+                let item = catalog.name(one.item)?;
                 Some(OneCopy { item, node: one.to })
             };
             of.iter().filter_map(copy).collect()
@@ -302,17 +302,17 @@ impl CopiesState {
     /// Finds the next moves of a rebalance. Ends the rebalance after a round that found nothing to move.
     fn move_on(
         &mut self,
-        ledger: &Ledger,
+        catalog: &Catalog,
         views: &BTreeMap<NodeId, repair::NodeCondition>,
         limits: &Limits,
     ) -> Vec<CopiesCommand> {
-        let summary = ledger.summary();
+        let summary = catalog.summary();
         let room = MOVES_MAX.saturating_sub(summary.spare);
         let most = usize::try_from(room.min(limits.cluster.into())).unwrap_or_default();
         if most == 0 {
             return Vec::new();
         }
-        let moves = rebalance(ledger, views, self.moves.from, LOOK, most);
+        let moves = rebalance(catalog, views, self.moves.from, LOOK, most);
         self.moves.from = moves.next;
         self.moves.looked = self.moves.looked.saturating_add(moves.looked);
         let found = u64::try_from(moves.assign.len()).unwrap_or(u64::MAX);
@@ -329,7 +329,7 @@ impl CopiesState {
             }
         }
         let copy = |one: &repair::Assign| {
-            let item = ledger.name(one.item)?;
+            let item = catalog.name(one.item)?;
             Some(OneCopy { item, node: one.to })
         };
         let all: Vec<OneCopy> = moves.assign.iter().filter_map(copy).collect();
@@ -343,11 +343,11 @@ impl CopiesState {
         ctx: Context<'_>,
         cluster: &Cluster,
         service: &ServiceName,
-        ledger: &Ledger,
+        catalog: &Catalog,
         effects: &mut Effects,
     ) {
         let (mut nodes, mut batch) = (Vec::new(), Vec::new());
-        for storage_node in ledger.storage_nodes() {
+        for storage_node in catalog.storage_nodes() {
             let node = storage_node.node();
             if !storage_node.is_lost() && self.lost_at.remove(&node).is_some() {
                 self.scrub.restart(node);
@@ -376,16 +376,16 @@ impl CopiesState {
         }
     }
 
-    /// What a plan must know about the nodes besides the ledger.
+    /// What a plan must know about the nodes besides the catalog.
     fn views(
         &mut self,
         ctx: Context<'_>,
         cluster: &Cluster,
         service: &ServiceName,
-        ledger: &Ledger,
+        catalog: &Catalog,
     ) -> BTreeMap<NodeId, NodeCondition> {
         let mut views = BTreeMap::new();
-        for storage_node in ledger.storage_nodes() {
+        for storage_node in catalog.storage_nodes() {
             let node = storage_node.node();
             let known = cluster.members.get(node);
             let told = known.and_then(|known| known.status(service)?.storage_node.as_ref());
@@ -423,10 +423,10 @@ impl CopiesState {
     pub(in crate::controller) fn progress(
         &self,
         now: Moment,
-        ledger: &Ledger,
+        catalog: &Catalog,
         rebalance: Option<&Rebalance>,
     ) -> CopiesProgress {
-        let summary = ledger.summary();
+        let summary = catalog.summary();
         let rate = self.tally.rate_at(now);
         let running = u64::try_from(self.attempts.running()).unwrap_or(u64::MAX);
         let repair = RepairProgress {
@@ -475,9 +475,9 @@ fn propose(
     effects.propose(purpose, Command::Copies { service, what });
 }
 
-fn limits(ledger: &Ledger, state: &CopiesState) -> Limits {
-    let policy: &CopiesPolicy = ledger.policy();
-    let storage_nodes = u32::try_from(ledger.storage_nodes().count()).unwrap_or(u32::MAX);
+fn limits(catalog: &Catalog, state: &CopiesState) -> Limits {
+    let policy: &CopiesPolicy = catalog.policy();
+    let storage_nodes = u32::try_from(catalog.storage_nodes().count()).unwrap_or(u32::MAX);
     let cluster = policy.transfers_per_node.saturating_mul(storage_nodes);
     let most = state.attempts.under_way().saturating_add(PER_PLAN);
     let urgent = u8::try_from(policy.write_min).unwrap_or(u8::MAX);
@@ -494,7 +494,7 @@ fn limits(ledger: &Ledger, state: &CopiesState) -> Limits {
 
 const _: () = assert!(PER_ENTRY <= ITEMS_PER_REQUEST_MAX);
 
-/// Whether a storage node's agent is heard, but does not name the data that the ledger knows. The storage node's disk may have been
+/// Whether a storage node's agent is heard, but does not name the data that the catalog knows. The storage node's disk may have been
 /// replaced, so no other copy may be dropped in favour of its copies.
 fn may_have_other_data(
     cluster: &Cluster,

@@ -8,7 +8,7 @@ use crate::controller::{
     effects::{CopiesProposal, Effects, OrderKey},
 };
 use crate::copies::{
-    Accepted, Checked, CopiesCommand, CopiesRefusal, CopyState, Ledger, OneCopy, Reported,
+    Accepted, Catalog, Checked, CopiesCommand, CopiesRefusal, CopyState, OneCopy, Reported,
 };
 use crate::decision::Notice;
 use crate::{Millis, NodeId, OrderKind, OrderProgress, OrderReport, StorageNodeStatus, StoredCopy};
@@ -60,7 +60,7 @@ impl CopiesState {
     pub(super) fn hear(
         &mut self,
         ctx: Context<'_>,
-        ledger: &Ledger,
+        catalog: &Catalog,
         node: NodeId,
         status: &StorageNodeStatus,
         effects: &mut Effects,
@@ -69,7 +69,7 @@ impl CopiesState {
         for report in &status.orders {
             let Some((key, ordered)) = self.orders.answered(node, report) else {
                 if (report.kind, &report.progress) == (OrderKind::Verify, &OrderProgress::Missing) {
-                    self.scrub.doubt_copy(ledger, node, &report.item);
+                    self.scrub.doubt_copy(catalog, node, &report.item);
                 }
                 self.claim(ctx, node, report, effects);
                 continue;
@@ -89,14 +89,14 @@ impl CopiesState {
                 // The item was written during the fetch. The next plan lets the node catch up.
                 OrderProgress::Stored(_) | OrderProgress::Missing | OrderProgress::Failed(_)
                     if key.kind == OrderKind::Fetch
-                        && ledger.version(ordered.id) != ordered.order.version =>
+                        && catalog.version(ordered.id) != ordered.order.version =>
                 {
                     self.fetched(ctx, node, &key, false);
                     self.news.insert(node);
                     self.due = crate::Moment(0);
                 }
                 OrderProgress::Stored(stored) => {
-                    self.stored(ctx, ledger, node, key, &ordered, stored)
+                    self.stored(ctx, catalog, node, key, &ordered, stored)
                 }
                 OrderProgress::Missing => self.missing(ctx, node, key, &ordered),
                 OrderProgress::Failed(why) => self.failed(ctx, node, key, &ordered, why, effects),
@@ -126,7 +126,7 @@ impl CopiesState {
     fn stored(
         &mut self,
         ctx: Context<'_>,
-        ledger: &Ledger,
+        catalog: &Catalog,
         node: NodeId,
         key: OrderKey,
         ordered: &Ordered,
@@ -158,8 +158,8 @@ impl CopiesState {
             }
             OrderKind::Drop => self.rest(ctx, node, &key),
             OrderKind::Verify => {
-                let stands = ledger.find(&key.item) == Some(ordered.id)
-                    && ledger.version(ordered.id) == order.version;
+                let stands = catalog.find(&key.item) == Some(ordered.id)
+                    && catalog.version(ordered.id) == order.version;
                 // A later version alone does not help a reader: its write may never be reported.
                 if !stands {
                     return self.unread(node, &key);
@@ -168,8 +168,8 @@ impl CopiesState {
                 if found.is_none() && stored.version == order.version {
                     return self.unread(node, &key);
                 }
-                if found.is_some() && found == ledger.item(ordered.id).and_then(|it| it.checksum) {
-                    // The ledger would not change, so the log needs no entry.
+                if found.is_some() && found == catalog.item(ordered.id).and_then(|it| it.checksum) {
+                    // The catalog would not change, so the log needs no entry.
                     return self.compared(ctx, node, &key, Ok(Accepted::default()));
                 }
                 self.check(node, key, ordered, found);
@@ -328,10 +328,10 @@ impl CopiesState {
         }
     }
 
-    /// Cancels orders that the ledger no longer needs, and orders that make no progress.
-    pub(super) fn prune(&mut self, ctx: Context<'_>, ledger: &Ledger) {
+    /// Cancels orders that the catalog no longer needs, and orders that make no progress.
+    pub(super) fn prune(&mut self, ctx: Context<'_>, catalog: &Catalog) {
         self.attempts
-            .retain(|item, node| ledger.is_unfinished(item, node));
+            .retain(|item, node| catalog.is_unfinished(item, node));
         // A search for lost data takes the place of a fetch of the same copy.
         let fetches = self
             .orders
@@ -341,11 +341,11 @@ impl CopiesState {
             .keep_ordered(&fetches.map(|(node, _, it)| (it.id, node)).collect());
         let mut ended = Vec::new();
         for (node, key, ordered) in self.orders.iter() {
-            let state = ledger.copy_state(ordered.id, &key.item, node);
-            let present = ledger.version(ordered.id) == ordered.order.version;
+            let state = catalog.copy_state(ordered.id, &key.item, node);
+            let present = catalog.version(ordered.id) == ordered.order.version;
             let source = ordered.order.from.as_ref().map(|from| from.node);
             let lost = |node| {
-                ledger
+                catalog
                     .storage_node(node)
                     .is_none_or(|storage_node| storage_node.is_lost())
             };
@@ -385,7 +385,7 @@ impl CopiesState {
             .filter_map(|it| it.wake(ctx.now).then_some(()));
         if woken.count() > 0 {
             self.news.extend(
-                ledger
+                catalog
                     .storage_nodes()
                     .map(crate::copies::StorageNodeState::node),
             );

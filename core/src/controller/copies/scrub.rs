@@ -5,7 +5,7 @@
 
 use super::{IDLE_EVERY, orders::Orders};
 use crate::controller::Context;
-use crate::copies::{CopyState, ItemId, ItemName, Ledger};
+use crate::copies::{Catalog, CopyState, ItemId, ItemName};
 use crate::{Incarnation, Millis, Moment, NodeId, OrderKind};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,9 +29,9 @@ pub(super) struct Scrub {
 }
 
 impl Scrub {
-    pub(super) fn doubt_copy(&mut self, ledger: &Ledger, node: NodeId, item: &ItemName) {
+    pub(super) fn doubt_copy(&mut self, catalog: &Catalog, node: NodeId, item: &ItemName) {
         if self.copies.len() < DOUBTS_MAX {
-            self.copies.extend(ledger.find(item).map(|id| (node, id)));
+            self.copies.extend(catalog.find(item).map(|id| (node, id)));
         }
     }
 
@@ -49,21 +49,21 @@ impl Scrub {
     pub(super) fn step(
         &mut self,
         ctx: Context<'_>,
-        ledger: &Ledger,
+        catalog: &Catalog,
         orders: &mut Orders,
         news: &mut BTreeSet<NodeId>,
     ) {
-        self.note_restarts(ctx, ledger);
+        self.note_restarts(ctx, catalog);
         let mut reads = Reads {
             now: ctx.now,
-            ledger,
+            catalog,
             orders,
             news,
         };
         self.copies.retain(|(node, id)| !reads.order(*node, *id));
         self.storage_nodes.retain(|node, next| {
             for _ in 0..LOOK {
-                match ledger.next_on(*node, *next) {
+                match catalog.next_on(*node, *next) {
                     None => return false,
                     Some(id) if reads.order(*node, id) => *next = id.0.saturating_add(1),
                     Some(_) => break,
@@ -74,8 +74,8 @@ impl Scrub {
         self.follow_schedule(ctx, &mut reads);
     }
 
-    fn note_restarts(&mut self, ctx: Context<'_>, ledger: &Ledger) {
-        let nodes = ledger
+    fn note_restarts(&mut self, ctx: Context<'_>, catalog: &Catalog) {
+        let nodes = catalog
             .storage_nodes()
             .filter_map(|it| ctx.state.nodes().get(&it.node()));
         let now = nodes.map(|it| (it.id, it.incarnation)).collect();
@@ -88,8 +88,8 @@ impl Scrub {
 
     fn follow_schedule(&mut self, ctx: Context<'_>, reads: &mut Reads<'_>) {
         let (every, slots) = (
-            reads.ledger.policy().verify_every_ms.0,
-            reads.ledger.slots(),
+            reads.catalog.policy().verify_every_ms.0,
+            reads.catalog.slots(),
         );
         let Some(pace) = every.checked_div(slots.into()).filter(|_| every > 0) else {
             return;
@@ -113,7 +113,7 @@ impl Scrub {
             }
             let id = ItemId(*next);
             let copies = reads
-                .ledger
+                .catalog
                 .item(id)
                 .map(|it| it.copies)
                 .unwrap_or_default();
@@ -135,7 +135,7 @@ impl Scrub {
 
 struct Reads<'a> {
     now: Moment,
-    ledger: &'a Ledger,
+    catalog: &'a Catalog,
     orders: &'a mut Orders,
     news: &'a mut BTreeSet<NodeId>,
 }
@@ -150,13 +150,14 @@ impl Reads<'_> {
         if self.is_busy(node) {
             return false;
         }
-        let ledger = self.ledger;
-        if let Some(name) = ledger.name(id)
-            && let Some(CopyState::InSync | CopyState::Leaving) = ledger.copy_state(id, &name, node)
-            && ledger.storage_node(node).is_some_and(|it| !it.is_lost())
+        let catalog = self.catalog;
+        if let Some(name) = catalog.name(id)
+            && let Some(CopyState::InSync | CopyState::Leaving) =
+                catalog.copy_state(id, &name, node)
+            && catalog.storage_node(node).is_some_and(|it| !it.is_lost())
             && self
                 .orders
-                .verify(self.now, node, id, name, ledger.version(id))
+                .verify(self.now, node, id, name, catalog.version(id))
         {
             self.news.insert(node);
         }

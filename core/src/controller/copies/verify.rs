@@ -4,7 +4,7 @@ use super::CopiesState;
 use super::orders::Orders;
 use crate::controller::{Context, effects::OrderKey};
 use crate::copies::{
-    Accepted, CopiesRefusal, CopyState, ITEMS_PER_REQUEST_MAX, Item, ItemName, Ledger,
+    Accepted, Catalog, CopiesRefusal, CopyState, ITEMS_PER_REQUEST_MAX, Item, ItemName,
 };
 use crate::{NodeId, OrderKind};
 use std::collections::{BTreeSet, VecDeque};
@@ -63,7 +63,7 @@ impl CopiesState {
     /// Starts a verification in place of the last one. Returns about how many copies there are to read.
     pub(in crate::controller) fn begin_verification(
         &mut self,
-        ledger: &Ledger,
+        catalog: &Catalog,
         items: Vec<ItemName>,
     ) -> u64 {
         let fresh = |item: &Item| {
@@ -72,14 +72,14 @@ impl CopiesState {
             u64::try_from(fresh.count()).unwrap_or(u64::MAX)
         };
         let copies = if items.is_empty() {
-            ledger
+            catalog
                 .storage_nodes()
                 .map(|storage_node| storage_node.fresh().0)
                 .sum()
         } else {
             let known = items
                 .iter()
-                .filter_map(|name| ledger.item(ledger.find(name)?));
+                .filter_map(|name| catalog.item(catalog.find(name)?));
             known.map(|item| fresh(&item)).sum()
         };
         // Reads that are under way would be counted too.
@@ -120,18 +120,18 @@ impl CopiesState {
     }
 
     /// Orders nodes to read the next copies.
-    pub(super) fn verify_on(&mut self, ctx: Context<'_>, ledger: &Ledger) {
+    pub(super) fn verify_on(&mut self, ctx: Context<'_>, catalog: &Catalog) {
         let Some(verification) = self.verification.as_mut().filter(|it| it.running) else {
             return;
         };
         let mut left = LOOK;
         while left > 0 && !verification.ordered {
-            let Some(item) = verification.next(ledger) else {
+            let Some(item) = verification.next(catalog) else {
                 verification.ordered = true;
                 break;
             };
             left = left.saturating_sub(1);
-            if !verification.read(ctx, ledger, &item, &mut self.orders, &mut self.news) {
+            if !verification.read(ctx, catalog, &item, &mut self.orders, &mut self.news) {
                 break;
             }
             verification.pass(item.name);
@@ -147,13 +147,13 @@ impl Verification {
     fn read(
         &mut self,
         ctx: Context<'_>,
-        ledger: &Ledger,
+        catalog: &Catalog,
         item: &Item,
         orders: &mut Orders,
         news: &mut BTreeSet<NodeId>,
     ) -> bool {
         let lost = |node| {
-            ledger
+            catalog
                 .storage_node(node)
                 .is_none_or(|storage_node| storage_node.is_lost())
         };
@@ -163,7 +163,7 @@ impl Verification {
         if nodes.iter().any(|node| !lost(*node) && busy(node)) {
             return false;
         }
-        let Some(id) = ledger.find(&item.name) else {
+        let Some(id) = catalog.find(&item.name) else {
             return true;
         };
         for node in nodes {
@@ -180,13 +180,13 @@ impl Verification {
     }
 
     /// The next item. Named items that do not exist are skipped.
-    fn next(&mut self, ledger: &Ledger) -> Option<Item> {
+    fn next(&mut self, catalog: &Catalog) -> Option<Item> {
         let Some(named) = &mut self.named else {
-            return ledger.list(self.after.as_ref(), 1).pop();
+            return catalog.list(self.after.as_ref(), 1).pop();
         };
         loop {
             let name = named.front()?;
-            if let Some(item) = ledger.find(name).and_then(|id| ledger.item(id)) {
+            if let Some(item) = catalog.find(name).and_then(|id| catalog.item(id)) {
                 return Some(item);
             }
             named.pop_front();

@@ -70,8 +70,8 @@ fn is_run_by_agents(state: &State, service: &ServiceName) -> bool {
 /// Copies of a service that a node has, in any state.
 fn copies_on(state: &State, service: &ServiceName, node: NodeId) -> u64 {
     let storage_node = state
-        .ledger(service)
-        .and_then(|ledger| ledger.storage_node(node));
+        .catalog(service)
+        .and_then(|catalog| catalog.storage_node(node));
     storage_node.map_or(0, crate::copies::StorageNodeState::items)
 }
 
@@ -91,11 +91,11 @@ fn stays(state: &State, instance: &Instance, is_primary: bool) -> Option<Obstacl
 
 /// Why a service is not removed although the topology does not name it.
 fn holds_items(state: &State, service: &Service) -> Option<Obstacle> {
-    let ledger = state.ledger(&service.name)?;
+    let catalog = state.catalog(&service.name)?;
     let held = state
         .instances(&service.name)
         .any(|instance| copies_on(state, &service.name, instance.node) > 0);
-    let items = ledger.count();
+    let items = catalog.count();
     (items > 0 || held).then_some(Obstacle::HasItems { items })
 }
 

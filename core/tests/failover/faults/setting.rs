@@ -27,7 +27,7 @@ pub fn is_named_by_hand(seed: u64) -> bool {
 }
 
 /// In one of this many seeds, operators restore earlier states. Services with copies are left out, because nothing rebuilds
-/// their ledger yet.
+/// their catalog yet.
 const RESTORES: u64 = 4;
 
 pub fn has_restores(seed: u64) -> bool {

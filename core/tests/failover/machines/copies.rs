@@ -160,7 +160,7 @@ fn a_new_leader_gives_the_same_orders_and_a_pause_ends_them() {
 fn a_delete_order_stays_until_the_node_confirms_it() {
     let mut bench = Bench::new(3, 0);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
-    let located = bench.state.ledger(&service()).expect("the ledger exists");
+    let located = bench.state.catalog(&service()).expect("the catalog exists");
     let known = located
         .item(located.find(&item(0)).expect("the item exists"))
         .expect("the item exists");
@@ -174,7 +174,7 @@ fn a_delete_order_stays_until_the_node_confirms_it() {
         let orders = bench.beat(node.0, Presence::Running, Vec::new());
         assert_eq!(orders.len(), 1);
         assert_eq!((orders[0].kind, orders[0].version), (OrderKind::Drop, 1));
-        let state = bench.state.ledger(&service()).expect("the ledger exists");
+        let state = bench.state.catalog(&service()).expect("the catalog exists");
         let stored = state.stored(&item(0)).expect("the item exists");
         assert!(stored.copies.contains(&(*node, CopyState::Dropping)));
         bench.beat(
@@ -184,8 +184,12 @@ fn a_delete_order_stays_until_the_node_confirms_it() {
         );
         bench.pass(100, &[]);
     }
-    let ledger = bench.state.ledger(&service()).expect("the ledger exists");
-    assert_eq!(ledger.stored(&item(0)), None, "the ledger forgot the copy");
+    let catalog = bench.state.catalog(&service()).expect("the catalog exists");
+    assert_eq!(
+        catalog.stored(&item(0)),
+        None,
+        "the catalog forgot the copy"
+    );
     assert_eq!(
         bench.beat(known.copies[0].0.0, Presence::Running, Vec::new()),
         []
@@ -197,8 +201,8 @@ fn a_delete_order_stays_until_the_node_confirms_it() {
 fn assigning_a_copy_again_cancels_its_delete_order() {
     let mut bench = Bench::new(3, 0);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
-    let ledger = bench.state.ledger(&service()).expect("the ledger exists");
-    let known = ledger.stored(&item(0)).expect("the item exists");
+    let catalog = bench.state.catalog(&service()).expect("the catalog exists");
+    let known = catalog.stored(&item(0)).expect("the item exists");
     let nodes: Vec<_> = known.copies.iter().map(|(node, _)| *node).collect();
     let removing = tenure_core::copies::Removing {
         item: item(0),
@@ -233,8 +237,8 @@ fn the_copies_on_a_replaced_disk_no_longer_count() {
     let mut bench = Bench::new(20, 600_000);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
     assert_eq!(bench.lacking(), 0);
-    let ledger = bench.state.ledger(&service()).expect("the ledger exists");
-    let stored = ledger.items_on(tenure_core::NodeId(1)).len() as u64;
+    let catalog = bench.state.catalog(&service()).expect("the catalog exists");
+    let stored = catalog.items_on(tenure_core::NodeId(1)).len() as u64;
     assert!(stored > 0);
     bench.directory = 2;
     bench.pass(2_000, &[1]);
@@ -249,8 +253,8 @@ fn an_item_without_a_fresh_copy_is_salvaged_from_a_storage_node_that_has_its_dat
     bench.directory = 2;
     bench.pass(3_000, &all);
     let fresh = |bench: &Bench| -> Vec<u64> {
-        let ledger = bench.state.ledger(&service()).expect("the ledger exists");
-        let copies = ledger.stored(&item(0)).expect("the item exists").copies;
+        let catalog = bench.state.catalog(&service()).expect("the catalog exists");
+        let copies = catalog.stored(&item(0)).expect("the item exists").copies;
         let fresh = copies.into_iter().filter(|it| it.1 == CopyState::InSync);
         fresh.map(|it| it.0.0).collect()
     };

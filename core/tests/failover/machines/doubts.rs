@@ -1,4 +1,4 @@
-//! The leader and storage nodes whose disks differ from the ledger, or whose transfers are slow or fail.
+//! The leader and storage nodes whose disks differ from the catalog, or whose transfers are slow or fail.
 
 use super::storage_nodes::{Bench, item, report, service, stored, sum};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ fn begun(items: u64, grace: u64) -> Bench {
 fn copies(bench: &Bench, of: u64, state: CopyState) -> Vec<u64> {
     let all = bench
         .state
-        .ledger(&service())
+        .catalog(&service())
         .expect("it exists")
         .stored(&item(of))
         .expect("it exists")
@@ -127,7 +127,7 @@ fn a_copy_that_its_storage_node_doubts_is_replaced_and_so_is_the_other_rot_on_th
     let bad = copies(&bench, 0, CopyState::InSync)[0];
     let held_there = bench
         .state
-        .ledger(&service())
+        .catalog(&service())
         .expect("it exists")
         .items_on(NodeId(bad))
         .len();

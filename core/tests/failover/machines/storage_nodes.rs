@@ -82,8 +82,8 @@ impl Bench {
             bench.node(node);
         }
         let names: Vec<(ItemName, u8)> = (0..items).map(|of| (item(of), 0)).collect();
-        let ledger = bench.state.ledger(&service()).expect("the ledger exists");
-        let places = ledger.propose_many(&names, &BTreeSet::new());
+        let catalog = bench.state.catalog(&service()).expect("the catalog exists");
+        let places = catalog.propose_many(&names, &BTreeSet::new());
         let both = || {
             names
                 .iter()
@@ -340,16 +340,16 @@ impl Bench {
     pub fn lost(&self) -> Vec<u64> {
         let storage_nodes = self
             .state
-            .ledger(&service())
-            .expect("the ledger exists")
+            .catalog(&service())
+            .expect("the catalog exists")
             .storage_nodes();
         let lost = storage_nodes.filter(|storage_node| storage_node.is_lost());
         lost.map(|storage_node| storage_node.node().0).collect()
     }
 
     pub fn lacking(&self) -> u64 {
-        let ledger = self.state.ledger(&service()).expect("the ledger exists");
-        ledger.summary().under_replicated
+        let catalog = self.state.catalog(&service()).expect("the catalog exists");
+        catalog.summary().under_replicated
     }
 }
 

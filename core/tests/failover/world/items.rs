@@ -1,5 +1,5 @@
 //! Items and their copies in the model. Clients write to nodes and report which nodes they reached.
-//! Nodes carry out orders. The checks compare the ledger with the real files.
+//! Nodes carry out orders. The checks compare the catalog with the real files.
 
 mod checks;
 mod clients;
@@ -13,7 +13,7 @@ use tenure_core::{
     StoredCopy,
     agent::AgentInput,
     copies::{
-        Checksum, CopiesCommand, Item, ItemName, Ledger, RebalanceStep, Removing, Reported, Stage,
+        Catalog, Checksum, CopiesCommand, Item, ItemName, RebalanceStep, Removing, Reported, Stage,
     },
 };
 
@@ -140,8 +140,8 @@ fn key(order: &CopyOrder) -> OrderKey {
 }
 
 impl World {
-    fn ledger(&self) -> Option<&Ledger> {
-        self.state.ledger(&self.services[self.items.service?])
+    fn catalog(&self) -> Option<&Catalog> {
+        self.state.catalog(&self.services[self.items.service?])
     }
 
     /// Whether the process that holds copies answers on a node.
@@ -246,7 +246,7 @@ impl World {
         let shelf = self.items.shelf(node);
         (shelf.directory, shelf.files, shelf.snapshot) =
             (directory, Files::default(), Files::default());
-        // A writer cannot name a disk that the ledger has not heard of.
+        // A writer cannot name a disk that the catalog has not heard of.
         for Pending { report, .. } in &mut self.items.pending {
             let named = std::iter::zip(report.storage_nodes.clone(), report.directories.clone());
             (report.storage_nodes, report.directories) =
@@ -263,7 +263,7 @@ impl World {
     }
 
     fn written(&self) -> Vec<Item> {
-        let all = self.ledger().into_iter().flat_map(Ledger::all_stored);
+        let all = self.catalog().into_iter().flat_map(Catalog::all_stored);
         all.filter(|item| item.stage == Stage::Written).collect()
     }
 

@@ -81,9 +81,9 @@ impl Service {
         let mut from: Option<ItemId> = None;
         loop {
             let look = |state: &State| {
-                let ledger = state.ledger(service)?;
+                let catalog = state.catalog(service)?;
                 Some(rebalance(
-                    ledger,
+                    catalog,
                     &BTreeMap::new(),
                     from,
                     ITEMS_PER_STEP,

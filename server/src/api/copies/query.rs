@@ -1,11 +1,11 @@
 //! Read-only requests about items and their copies. Every server answers them.
 
-use super::{Service, bounded, check_kind, check_ledger};
+use super::{Service, bounded, check_catalog, check_kind};
 use crate::api::{parse, refusal};
 use crate::hub::DiskReport;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tenure_core::copies::{CopiesRefusal, Item, ItemName, Ledger, Located, Reader};
+use tenure_core::copies::{Catalog, CopiesRefusal, Item, ItemName, Located, Reader};
 use tenure_core::{NodeId, ServiceName, State, Zone};
 use tenure_proto::{copies as wire, v1};
 use tonic::Status;
@@ -24,7 +24,7 @@ type Answer = Result<Located, CopiesRefusal>;
 fn storage_node_at(state: &State, service: &ServiceName, node: NodeId) -> v1::StorageNode {
     let record = state.nodes().get(&node);
     let instance = state.instance(service, node);
-    let storage_node = state.ledger(service).and_then(|it| it.storage_node(node));
+    let storage_node = state.catalog(service).and_then(|it| it.storage_node(node));
     v1::StorageNode {
         node: node.0,
         directory: storage_node.map_or(0, |it| it.directory()),
@@ -51,14 +51,14 @@ fn storage_nodes_at(
 }
 
 fn locate(
-    ledger: &Ledger,
+    catalog: &Catalog,
     items: &[Result<ItemName, CopiesRefusal>],
     zone: Option<&Zone>,
     loads: &BTreeMap<NodeId, u32>,
 ) -> Vec<Answer> {
     let reader = Reader { zone, loads };
     let one = |item: &Result<ItemName, CopiesRefusal>| match item {
-        Ok(item) => ledger.locate_item(item, reader),
+        Ok(item) => catalog.locate_item(item, reader),
         Err(refusal) => Err(refusal.clone()),
     };
     items.iter().map(one).collect()
@@ -81,7 +81,7 @@ impl Service {
         })?;
         let names = request.items.iter().map(|name| ItemName::new(name));
         let names: Vec<Result<ItemName, CopiesRefusal>> = names.collect();
-        let check = |state: &State| check_ledger(state, &service);
+        let check = |state: &State| check_catalog(state, &service);
         let (header, checked) = self.reads.read(request.consistency, check).await?;
         checked?;
         let (items, storage_nodes) = self.look_up(&service, &names, zone.as_ref())?;
@@ -116,8 +116,8 @@ impl Service {
         let mut named = BTreeSet::new();
         for part in names.chunks(ITEMS_AT_ONCE) {
             let look = |state: &State| {
-                let ledger = state.ledger(service);
-                ledger.map(|ledger| locate(ledger, part, zone, &loads))
+                let catalog = state.catalog(service);
+                catalog.map(|catalog| locate(catalog, part, zone, &loads))
             };
             let located = self.consensus.reader().read(look);
             let gone = || refusal::not_found(format!("service {service}"));
@@ -149,30 +149,30 @@ impl Service {
             .collect::<Result<_, _>>()?;
         let after = parse::optional(&request.after, |text| name("after", text))?;
         let look = |state: &State| {
-            check_ledger(state, &service)?;
-            let Some(ledger) = state.ledger(&service) else {
+            check_catalog(state, &service)?;
+            let Some(catalog) = state.catalog(&service) else {
                 return Ok((Vec::new(), false, Vec::new()));
             };
             let (found, more): (Vec<Item>, bool) = if !names.is_empty() {
-                let ids = names.iter().filter_map(|name| ledger.find(name));
-                (ids.filter_map(|id| ledger.item(id)).collect(), false)
+                let ids = names.iter().filter_map(|name| catalog.find(name));
+                (ids.filter_map(|id| catalog.item(id)).collect(), false)
             } else if request.under_replicated {
-                let ids = ledger.under_replicated().take(wanted);
-                let found: Vec<Item> = ids.filter_map(|(_, id)| ledger.item(id)).collect();
-                let lacking = ledger.summary().under_replicated;
+                let ids = catalog.under_replicated().take(wanted);
+                let found: Vec<Item> = ids.filter_map(|(_, id)| catalog.item(id)).collect();
+                let lacking = catalog.summary().under_replicated;
                 let more = u64::try_from(found.len()).is_ok_and(|found| found < lacking);
                 (found, more)
             } else {
-                let found = ledger.list(after.as_ref(), wanted);
+                let found = catalog.list(after.as_ref(), wanted);
                 let more = found
                     .last()
-                    .is_some_and(|last| !ledger.list(Some(&last.name), 1).is_empty());
+                    .is_some_and(|last| !catalog.list(Some(&last.name), 1).is_empty());
                 (found, more)
             };
             let nodes = found.iter().flat_map(|item| &item.copies);
             let nodes = nodes.map(|(node, _)| *node).collect();
             let is_lost = |node| {
-                ledger
+                catalog
                     .storage_node(node)
                     .is_some_and(|storage_node| storage_node.is_lost())
             };
@@ -201,10 +201,10 @@ impl Service {
         let reports = self.hub.disks.of(&service);
         let look = |state: &State| {
             check_kind(state, &service)?;
-            let ledger = state.ledger(&service);
-            let told = ledger.map(|ledger| v1::CopiesStatusResponse {
-                storage_nodes: summaries(state, &service, ledger, &reports),
-                ..wire::summary_to_wire(&ledger.summary())
+            let catalog = state.catalog(&service);
+            let told = catalog.map(|catalog| v1::CopiesStatusResponse {
+                storage_nodes: summaries(state, &service, catalog, &reports),
+                ..wire::summary_to_wire(&catalog.summary())
             });
             Ok::<_, Status>(told.unwrap_or_default())
         };
@@ -232,8 +232,8 @@ impl Service {
             let services = state.services_on(found.id);
             let services = services.filter(|name| only.as_ref().is_none_or(|only| only == *name));
             let of = |name: &ServiceName| {
-                let ledger = state.ledger(name)?;
-                obstacles(name, ledger, found.id, named)
+                let catalog = state.catalog(name)?;
+                obstacles(name, catalog, found.id, named)
             };
             Ok::<_, Status>(services.filter_map(of).collect())
         };
@@ -252,16 +252,16 @@ impl Service {
 
 fn obstacles(
     service: &ServiceName,
-    ledger: &Ledger,
+    catalog: &Catalog,
     node: NodeId,
     named: usize,
 ) -> Option<v1::obstacles_response::OfService> {
     let names = |items: &[ItemName]| items.iter().map(ToString::to_string).collect();
-    let drain = ledger.drain_obstacles(node, named).ok()?;
-    let removal = ledger.removal_obstacles(node, named).ok()?;
+    let drain = catalog.drain_obstacles(node, named).ok()?;
+    let removal = catalog.removal_obstacles(node, named).ok()?;
     Some(v1::obstacles_response::OfService {
         service: service.to_string(),
-        items: ledger.storage_node(node)?.items(),
+        items: catalog.storage_node(node)?.items(),
         drain: drain.count,
         drain_items: names(&drain.first),
         removal: removal.count,
@@ -272,7 +272,7 @@ fn obstacles(
 fn summaries(
     state: &State,
     service: &ServiceName,
-    ledger: &Ledger,
+    catalog: &Catalog,
     reports: &BTreeMap<NodeId, DiskReport>,
 ) -> Vec<v1::StorageNodeSummary> {
     let one = |storage_node: &tenure_core::copies::StorageNodeState| {
@@ -286,5 +286,5 @@ fn summaries(
             ..storage_node.into()
         }
     };
-    ledger.storage_nodes().map(one).collect()
+    catalog.storage_nodes().map(one).collect()
 }

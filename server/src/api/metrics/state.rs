@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tenure_core::copies::Ledger;
+use tenure_core::copies::Catalog;
 use tenure_core::{HookName, NodeId, Phase, Policy, Scope, Service, ServiceName, State};
 use tokio::task::coop::consume_budget;
 
@@ -62,8 +62,8 @@ fn write_service(page: &mut Page, state: &State, service: &Service) {
         write_assignment(page, state, name);
         write_receipts(page, state, name);
     }
-    if let Some(ledger) = state.ledger(name) {
-        write_items(page, ledger, name);
+    if let Some(catalog) = state.catalog(name) {
+        write_items(page, catalog, name);
     }
 }
 
@@ -105,10 +105,10 @@ fn write_receipts(page: &mut Page, state: &State, name: &ServiceName) {
     }
 }
 
-fn write_items(page: &mut Page, ledger: &Ledger, name: &ServiceName) {
-    page.put(names::ITEMS, &[name], ledger.count());
+fn write_items(page: &mut Page, catalog: &Catalog, name: &ServiceName) {
+    page.put(names::ITEMS, &[name], catalog.count());
     let mut short = BTreeMap::from([(0, 0), (1, 0)]);
-    for (danger, items) in ledger.census() {
+    for (danger, items) in catalog.census() {
         if danger.missing.0 > 0 {
             *short.entry(danger.usable).or_insert(0) += items;
         }

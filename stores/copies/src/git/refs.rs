@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub(crate) const ZERO: &str = "0000000000000000000000000000000000000000";
 pub(crate) const BRANCHES: &str = "refs/heads/";
 
-/// All refs. Their text is what the ledger's checksum covers.
+/// All refs. Their text is what the catalog's checksum covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refs {
     /// The branch that a clone checks out. It need not exist.

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 
 #[derive(Debug, Clone)]
 enum Event {
-    /// A writer stages these data on the ledger's version, and may win.
+    /// A writer stages these data on the catalog's version, and may win.
     Write {
         data: u8,
         wins: bool,
@@ -26,19 +26,19 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn a_reader_gets_the_ledgers_version_whatever_losers_and_late_requests_do(events in prop::collection::vec(event(), 1..16)) {
+    fn a_reader_gets_the_catalogs_version_whatever_losers_and_late_requests_do(events in prop::collection::vec(event(), 1..16)) {
         let (directory, name) = (tempfile::tempdir().unwrap(), ItemName::new("a/b").unwrap());
         let shelf = Shelf::new(ItemKind::Files, directory.path().to_owned());
         shelf.mark(Era(0)).unwrap();
-        let mut ledger = Vec::<(Id, u8)>::new();
+        let mut catalog = Vec::<(Id, u8)>::new();
         for (write, event) in (0..).zip(events.into_iter().chain([Event::Read])) {
-            let (base, replaced) = (ledger.last().copied(), ledger.iter().rev().nth(1).map(|it| it.0));
+            let (base, replaced) = (catalog.last().copied(), catalog.iter().rev().nth(1).map(|it| it.0));
             match (event, base, replaced) {
                 (Event::Write { data, wins }, ..) => {
                     shelf.receive(write, &mut [data].as_slice()).unwrap();
-                    let write = Write { write, base: base.map(|it| it.0), source: None, version: ledger.len() as u64 + 1 };
+                    let write = Write { write, base: base.map(|it| it.0), source: None, version: catalog.len() as u64 + 1 };
                     let stored = shelf.lock(&name).unwrap().stage(write, None).unwrap();
-                    ledger.extend(wins.then_some((stored.id, data)));
+                    catalog.extend(wins.then_some((stored.id, data)));
                 }
                 (Event::Read, Some((id, data)), _) => prop_assert_eq!(shelf.open(&name, id).unwrap().2().unwrap(), [data]),
                 (Event::Forget, ..) => {

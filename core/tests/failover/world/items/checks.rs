@@ -1,4 +1,4 @@
-//! Compares the ledger with the real files.
+//! Compares the catalog with the real files.
 
 use super::World;
 use tenure_core::{
@@ -7,16 +7,18 @@ use tenure_core::{
 };
 
 impl World {
-    /// Checks that every fresh copy in the ledger really exists, unless it was damaged unnoticed.
+    /// Checks that every fresh copy in the catalog really exists, unless it was damaged unnoticed.
     /// An acknowledged version must not
     /// roll back, nor vanish while one of its disks remains.
     pub(super) fn check_items(&mut self) {
-        let Some(ledger) = self.ledger() else { return };
+        let Some(catalog) = self.catalog() else {
+            return;
+        };
         let mut found = Vec::new();
-        for item in ledger.all_stored() {
+        for item in catalog.all_stored() {
             for (node, state) in &item.copies {
                 let shelf = &self.items.shelves[usize::try_from(node.0).expect("in range") - 1];
-                let same_disk = ledger
+                let same_disk = catalog
                     .storage_node(*node)
                     .is_some_and(|it| it.directory() == shelf.directory);
                 let fresh = *state == CopyState::InSync;
@@ -33,7 +35,7 @@ impl World {
             }
         }
         for (name, (version, _)) in &self.items.acked {
-            let known = ledger.stored(name);
+            let known = catalog.stored(name);
             if known.as_ref().is_none_or(|item| item.version < *version) {
                 found.push(format!(
                     "{name} was acknowledged at {version}, and is {known:?}"
@@ -56,12 +58,12 @@ impl World {
         }
     }
 
-    /// Whether the ledger counts a copy on a disk that was replaced while its node is off. Until that node's lease ends,
+    /// Whether the catalog counts a copy on a disk that was replaced while its node is off. Until that node's lease ends,
     /// nothing tells the leader so, and it may drop a surplus copy elsewhere.
     fn counts_on_unseen_disk(&self, item: &Item) -> bool {
         item.copies.iter().any(|(node, state)| {
             let shelf = &self.items.shelves[usize::try_from(node.0).expect("in range") - 1];
-            let storage_node = self.ledger().and_then(|it| it.storage_node(*node));
+            let storage_node = self.catalog().and_then(|it| it.storage_node(*node));
             let is_replaced =
                 storage_node.is_some_and(|it| !it.is_lost() && it.directory() != shelf.directory);
             *state == CopyState::InSync && is_replaced && self.node(node.0).kept.is_none()
@@ -71,21 +73,21 @@ impl World {
     /// Whether every item has exactly the wanted copies, and all dropped copies are deleted.
     /// An item may be lost with its disks or by damage, but then no copy of it may count as fresh.
     pub fn items_are_whole(&self) -> bool {
-        let Some(ledger) = self.ledger() else {
+        let Some(catalog) = self.catalog() else {
             return true;
         };
-        let takers = ledger
+        let takers = catalog
             .storage_nodes()
             .filter(|storage_node| storage_node.takes_copies())
             .count();
-        ledger.all_stored().all(|item| {
+        catalog.all_stored().all(|item| {
             let wanted = if item.follows {
-                usize::try_from(ledger.policy().copies).expect("in range")
+                usize::try_from(catalog.policy().copies).expect("in range")
             } else {
                 item.wanted.into()
             };
             let wanted = wanted.min(takers);
-            // A copy on a replaced disk does not count, even if the ledger calls it fresh.
+            // A copy on a replaced disk does not count, even if the catalog calls it fresh.
             let has = |node: NodeId| {
                 let index = usize::try_from(node.0).expect("in range") - 1;
                 self.items.shelves[index].has(&item.name, item.version) == item.checksum
@@ -110,11 +112,11 @@ impl World {
     }
 
     pub(in super::super) fn items_picture(&self) -> String {
-        let Some(ledger) = self.ledger() else {
+        let Some(catalog) = self.catalog() else {
             return String::new();
         };
-        let items: Vec<Item> = ledger.all_stored().collect();
-        let storage_nodes: Vec<_> = ledger
+        let items: Vec<Item> = catalog.all_stored().collect();
+        let storage_nodes: Vec<_> = catalog
             .storage_nodes()
             .map(|it| (it.node(), it.is_lost(), it.is_draining(), it.directory()))
             .collect();

@@ -20,7 +20,7 @@ impl World {
             zone: None,
             loads: &loads,
         };
-        let located = self.ledger()?.locate(std::slice::from_ref(item), reader);
+        let located = self.catalog()?.locate(std::slice::from_ref(item), reader);
         located.ok()?.pop()?.ok()
     }
 
@@ -55,7 +55,7 @@ impl World {
         }
         let (late, report) = (self.dice.below(300), self.dice.percent(90));
         if report {
-            let directory = |node: &NodeId| Some(self.ledger()?.storage_node(*node)?.directory());
+            let directory = |node: &NodeId| Some(self.catalog()?.storage_node(*node)?.directory());
             let directories = storage_nodes
                 .iter()
                 .map(|it| directory(it).unwrap_or_default())
@@ -75,9 +75,11 @@ impl World {
     }
 
     fn place_item(&mut self, item: ItemName) {
-        let Some(ledger) = self.ledger() else { return };
-        let wanted = u8::try_from(ledger.policy().copies).expect("in range");
-        let nodes = ledger.propose(&item, wanted, &BTreeSet::new());
+        let Some(catalog) = self.catalog() else {
+            return;
+        };
+        let wanted = u8::try_from(catalog.policy().copies).expect("in range");
+        let nodes = catalog.propose(&item, wanted, &BTreeSet::new());
         let wanted = 0;
         let placing = Placing {
             item,
@@ -157,7 +159,7 @@ impl World {
             self.items.acked.insert(item.clone(), (version, sum));
             self.items.lost.remove(&item);
         }
-        // The ledger may hear of the new disk only after this report.
+        // The catalog may hear of the new disk only after this report.
         if met_old_disk
             && self
                 .items

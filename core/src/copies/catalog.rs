@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The items of one service of the kind `copies`, and their copies.
 #[derive(Debug, Clone, Default)]
-pub struct Ledger {
+pub struct Catalog {
     pub(super) policy: CopiesPolicy,
     pub(super) slab: Slab,
     pub(super) names: Names,
@@ -84,8 +84,8 @@ pub enum TooFew {
     AcceptLoss,
 }
 
-impl Ledger {
-    /// An empty ledger. Copies wanted and the minimum for a write come from the service's policy.
+impl Catalog {
+    /// An empty catalog. Copies wanted and the minimum for a write come from the service's policy.
     #[must_use]
     pub fn new(policy: CopiesPolicy) -> Self {
         Self {
@@ -305,7 +305,7 @@ impl Ledger {
         Tally::of(row, &self.storage_nodes)
     }
 
-    /// Marks a node as lost. Its copies no longer count and are not read, but the ledger keeps them.
+    /// Marks a node as lost. Its copies no longer count and are not read, but the catalog keeps them.
     ///
     /// # Errors
     /// [`CopiesRefusal::NoSuchNode`].
@@ -395,7 +395,7 @@ impl Ledger {
             .collect()
     }
 
-    /// Whether the ledger has no copy on the node. Then its removal loses nothing.
+    /// Whether the catalog has no copy on the node. Then its removal loses nothing.
     #[must_use]
     pub fn is_evacuated(&self, node: NodeId) -> bool {
         self.storage_node(node)
