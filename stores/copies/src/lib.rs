@@ -14,9 +14,9 @@ mod front;
 mod git;
 mod item;
 mod link;
+mod local_store;
 mod port;
 mod repair;
-mod shelf;
 mod storage_node;
 mod stream;
 

@@ -5,8 +5,8 @@ use crate::{
     git::{self, Push},
     item::Id,
     link::{ASK, Ask, ID, Inventory, MESSAGE_BYTES_MAX, Step, StoredVersion, Write, id_of},
+    local_store::Stage,
     lock, random,
-    shelf::Stage,
     storage_node::{Standing, StorageServer},
     stream::{self, Reader},
 };
@@ -252,7 +252,7 @@ impl Port {
             path.strip_prefix('/').unwrap_or(&path),
             &self.storage_node.front,
         );
-        if self.storage_node.shelf.kind == ItemKind::Git {
+        if self.storage_node.local_store.kind == ItemKind::Git {
             return git::serve_http(front, path, request).await;
         }
         let (head, body) = request.into_parts();
@@ -301,12 +301,14 @@ impl Port {
         let answer = match step {
             Step::Upload(write) => {
                 storage_node.catch_up(&name, write).await?;
-                let uploaded = storage_node.on_shelf(move |shelf| {
-                    let received = match shelf.kind {
-                        ItemKind::Git => shelf.receive_pack(&item, write.write, write.base, body),
-                        ItemKind::Files => shelf.receive(write.write, &mut body).map(drop),
+                let uploaded = storage_node.in_local_store(move |local_store| {
+                    let received = match local_store.kind {
+                        ItemKind::Git => {
+                            local_store.receive_pack(&item, write.write, write.base, body)
+                        }
+                        ItemKind::Files => local_store.receive(write.write, &mut body).map(drop),
                     };
-                    received.or_else(|why| shelf.lock(&item)?.end(write.write).and(Err(why)))
+                    received.or_else(|why| local_store.lock(&item)?.end(write.write).and(Err(why)))
                 });
                 uploaded.await.and_then(|()| json(&()))
             }
@@ -320,14 +322,16 @@ impl Port {
             Step::Look => {
                 return json(
                     &storage_node
-                        .on_shelf(move |shelf| shelf.lock(&item)?.current(None))
+                        .in_local_store(move |local_store| local_store.lock(&item)?.current(None))
                         .await?
                         .id,
                 );
             }
             Step::Check(id) => {
                 let sound = storage_node
-                    .on_shelf(move |shelf| shelf.verify(&item, id.version, Some(id)))
+                    .in_local_store(move |local_store| {
+                        local_store.verify(&item, id.version, Some(id))
+                    })
                     .await?;
                 sound.map_or_else(
                     || Err(ErrorKind::Damaged.of("its copy is not sound")),
@@ -335,8 +339,8 @@ impl Port {
                 )
             }
             Step::Relabel(version) => {
-                let relabelled = storage_node.on_shelf(move |shelf| {
-                    let (item, write) = (shelf.lock(&item)?, random()?);
+                let relabelled = storage_node.in_local_store(move |local_store| {
+                    let (item, write) = (local_store.lock(&item)?, random()?);
                     let stored = item.relabel(version, write);
                     item.end(write).and(stored)
                 });
@@ -373,12 +377,13 @@ impl Port {
         let (storage_node, item) = (&self.storage_node, name.clone());
         let push: Option<Push> =
             serde_json::from_slice(&stream::whole(body, MESSAGE_BYTES_MAX).await?)?;
-        if push.is_some() != (storage_node.shelf.kind == ItemKind::Git) {
+        if push.is_some() != (storage_node.local_store.kind == ItemKind::Git) {
             return Err(ErrorKind::Invalid.of("it has another driver than the other storage nodes"));
         }
         storage_node.catch_up(&name, write).await?;
-        let staged =
-            storage_node.on_shelf(move |shelf| shelf.lock(&item)?.stage(write, push.as_ref()));
+        let staged = storage_node.in_local_store(move |local_store| {
+            local_store.lock(&item)?.stage(write, push.as_ref())
+        });
         let staged = staged.await;
         // The missing objects may be the storage node's own.
         if write.base.is_some()
@@ -392,14 +397,14 @@ impl Port {
     }
 
     async fn commit(&self, name: ItemName, write: u64, id: Option<Id>) -> Result<(), Error> {
-        let root = self.storage_node.on_shelf(move |shelf| {
-            let item = shelf.lock(&name)?;
+        let root = self.storage_node.in_local_store(move |local_store| {
+            let item = local_store.lock(&name)?;
             item.end(write)?;
             id.map(|id| item.current(Some(id)).map(|_| item.root.clone()))
                 .transpose()
         });
         let (root, storage_node) = (root.await?, self.storage_node.clone());
-        if let Some(root) = root.filter(|_| storage_node.shelf.kind == ItemKind::Git) {
+        if let Some(root) = root.filter(|_| storage_node.local_store.kind == ItemKind::Git) {
             tokio::task::spawn_blocking(move || {
                 if let Ok(Err(why)) = storage_node
                     .repacking
@@ -416,12 +421,12 @@ impl Port {
     async fn read(&self, name: ItemName, wanted: Id) -> Result<Response<Body>, Error> {
         let storage_node = self.storage_node.clone();
         let opened = blocking(move || {
-            let (id, size, mut read) = storage_node.shelf.open(&name, wanted)?;
+            let (id, size, mut read) = storage_node.local_store.open(&name, wanted)?;
             let mut next = move || {
                 read().or_else(|why| {
                     lock(&storage_node.doubts).insert(name.clone());
                     storage_node
-                        .shelf
+                        .local_store
                         .lock(&name)?
                         .condemn(id, &why)
                         .and(Err(why))
@@ -452,8 +457,8 @@ impl Port {
         run: impl FnOnce(&std::path::Path, &mut stream::Pipe) -> Result<(), Error> + Send + 'static,
     ) -> Result<Response<Body>, Error> {
         let (storage_node, item) = (self.storage_node.clone(), name.clone());
-        let root = self.storage_node.on_shelf(move |shelf| {
-            let item = shelf.lock(&item)?;
+        let root = self.storage_node.in_local_store(move |local_store| {
+            let item = local_store.lock(&item)?;
             item.current(Some(wanted)).map(|_| item.root.clone())
         });
         let root = root.await?;
@@ -480,10 +485,10 @@ impl Port {
                     .and(Err(ErrorKind::Unavailable.of("it has just started")));
             }
         };
-        let listed = self.storage_node.on_shelf(move |shelf| {
+        let listed = self.storage_node.in_local_store(move |local_store| {
             let mut items = Vec::new();
-            for name in shelf.items()? {
-                let item = shelf.lock(&name)?;
+            for name in local_store.items()? {
+                let item = local_store.lock(&name)?;
                 for it in item
                     .all()?
                     .into_iter()

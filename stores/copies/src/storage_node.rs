@@ -6,8 +6,8 @@ use crate::{
     Error, ErrorKind, Front, ItemKind, blocking, git,
     item::Id,
     link::{Ask, MESSAGE_BYTES_MAX, Peer, Step, StoredVersion, id_of},
+    local_store::{LocalStore, Marker, WEEK, make_directory},
     lock, port, random,
-    shelf::{Marker, Shelf, WEEK, make_directory},
     stream::{self, Reader},
 };
 use axum::body::Body;
@@ -81,7 +81,7 @@ impl Standing {
 
 /// What the tasks of one storage node share.
 pub(crate) struct StorageServer {
-    pub(crate) shelf: Shelf,
+    pub(crate) local_store: LocalStore,
     pub(crate) front: Front,
     node: NodeName,
     /// Also keeps a look and an operator's word from overtaking each other.
@@ -138,7 +138,7 @@ impl Driver for StorageNodeDriver {
         let (stop, running) = (CancellationToken::new(), self.running.clone());
         self._stop = Some(stop.clone().drop_guard());
         let (client, node, service) = (client.clone(), node.clone(), self.at.service.clone());
-        let shelf = Shelf::new(self.kind, self.settings.directory.clone());
+        let local_store = LocalStore::new(self.kind, self.settings.directory.clone());
         let listen = self
             .settings
             .listen
@@ -153,7 +153,7 @@ impl Driver for StorageNodeDriver {
                 .build()?;
             let ended = runtime.block_on(async {
                 let storage_node = Arc::new(StorageServer {
-                    shelf,
+                    local_store,
                     front: Front::new(client.with_own_connections()?, service),
                     node,
                     looking: tokio::sync::Mutex::default(),
@@ -263,7 +263,7 @@ impl CopyDriver for Running {
         }
         Box::pin(self.run("measuring the directory", |storage_node| {
             blocking(move || {
-                let disk = rustix::fs::statvfs(&storage_node.shelf.directory).ok();
+                let disk = rustix::fs::statvfs(&storage_node.local_store.directory).ok();
                 let bytes = disk.map(|it| {
                     (
                         it.f_bavail.saturating_mul(it.f_frsize),
@@ -333,20 +333,20 @@ impl StorageServer {
         }
     }
 
-    /// Runs work on the shelf, on a thread that may block.
-    pub(crate) async fn on_shelf<T: Send + 'static>(
+    /// Runs work on the local store, on a thread that may block.
+    pub(crate) async fn in_local_store<T: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&Shelf) -> Result<T, Error> + Send + 'static,
+        work: impl FnOnce(&LocalStore) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let this = self.clone();
-        blocking(move || work(&this.shelf)).await
+        blocking(move || work(&this.local_store)).await
     }
 
     fn turn(&self, to: Standing) {
         if std::mem::replace(&mut *lock(&self.standing), to.clone()) != to
             && self.health().0 == Health::Failing
         {
-            tracing::warn!(directory = %self.shelf.directory.display(), why = self.health().1, "the storage node does not serve");
+            tracing::warn!(directory = %self.local_store.directory.display(), why = self.health().1, "the storage node does not serve");
         }
     }
 
@@ -386,25 +386,25 @@ impl StorageServer {
         listen: &str,
     ) -> Result<(FileLock, tenure_proto::net::Incoming), Error> {
         // Only the first start makes the directory.
-        let is_first =
-            !self.shelf.directory.is_dir() && self.catalog().await.is_some_and(|it| it.0 == 0);
-        let directory = self.on_shelf(move |shelf| {
-            (shelf.kind == ItemKind::Git)
+        let is_first = !self.local_store.directory.is_dir()
+            && self.catalog().await.is_some_and(|it| it.0 == 0);
+        let directory = self.in_local_store(move |local_store| {
+            (local_store.kind == ItemKind::Git)
                 .then(git::check_version)
                 .transpose()?;
             is_first
-                .then(|| make_directory(&shelf.directory))
+                .then(|| make_directory(&local_store.directory))
                 .transpose()?;
-            shelf.is_empty()?;
-            let directory = File::open(&shelf.directory)?;
+            local_store.is_empty()?;
+            let directory = File::open(&local_store.directory)?;
             let taken = |_| {
                 ErrorKind::Invalid.of(format!(
                     "another storage node uses {}: give each its own directory",
-                    shelf.directory.display()
+                    local_store.directory.display()
                 ))
             };
             let locked = FileLock::acquire(directory).map_err(taken)?;
-            shelf.tidy(true).map(|()| locked)
+            local_store.tidy(true).map(|()| locked)
         });
         Ok((
             directory.await?,
@@ -437,21 +437,21 @@ impl StorageServer {
         let catalog = self.catalog().await;
         let before = self.standing();
         let others = self.front.kind();
-        let judged = self.on_shelf(move |shelf| {
-            if let Some(others) = others.filter(|it| *it != shelf.kind) {
+        let judged = self.in_local_store(move |local_store| {
+            if let Some(others) = others.filter(|it| *it != local_store.kind) {
                 return Err(ErrorKind::Invalid.of(format!(
                     "the other storage nodes store {}: change its driver",
                     others.word()
                 )));
             }
-            let (mut marker, is_empty) = (shelf.marker()?, shelf.is_empty()?);
+            let (mut marker, is_empty) = (local_store.marker()?, local_store.is_empty()?);
             if let Some((_, era)) = catalog
                 && (is_empty || is_entered)
                 && marker.is_none_or(|it| it.era != era)
             {
-                marker = Some(shelf.mark(era)?);
+                marker = Some(local_store.mark(era)?);
             }
-            marker.map(|_| shelf.probe()).transpose()?;
+            marker.map(|_| local_store.probe()).transpose()?;
             Ok(match (catalog, before) {
                 (Some(catalog), before) => before.judge(marker, is_empty || is_entered, catalog),
                 (None, Standing::Broken(_)) => Standing::Unknown,
@@ -477,7 +477,9 @@ impl StorageServer {
     async fn sweep(self: &Arc<Self>) -> Result<bool, Error> {
         self.check(false)?;
         let mut is_sound = true;
-        let all = self.on_shelf(|shelf| shelf.tidy(false).and_then(|()| shelf.items()));
+        let all = self.in_local_store(|local_store| {
+            local_store.tidy(false).and_then(|()| local_store.items())
+        });
         let (mut unplaced, own, mut after) = (
             BTreeSet::from_iter(all.await?),
             lock(&self.front.roster).own,
@@ -503,9 +505,9 @@ impl StorageServer {
                         .map(|id| (item.name, id)),
                 );
             }
-            let lacking = self.on_shelf(move |shelf| {
+            let lacking = self.in_local_store(move |local_store| {
                 fresh.retain(|(name, id)| {
-                    shelf
+                    local_store
                         .lock(name)
                         .and_then(|it| it.current(Some(*id)))
                         .is_err()
@@ -532,8 +534,8 @@ impl StorageServer {
             );
             let is_due = since.elapsed() >= WEEK && self.see_another_copy(&name).await.is_ok();
             self.check(false)?;
-            let is_left = self.on_shelf(move |shelf| {
-                let item = shelf.lock(&item)?;
+            let is_left = self.in_local_store(move |local_store| {
+                let item = local_store.lock(&item)?;
                 if is_due {
                     tracing::warn!(item = %item.name, "data that the catalog has not known for a week are deleted");
                     item.drop_up_to(u64::MAX)?;
@@ -552,7 +554,7 @@ impl StorageServer {
         if order.kind == OrderKind::Drop {
             self.see_another_copy(&name).await?;
             return self
-                .on_shelf(move |shelf| shelf.lock(&name)?.drop_up_to(version))
+                .in_local_store(move |local_store| local_store.lock(&name)?.drop_up_to(version))
                 .await;
         }
         let id = match Id::of(version, order.checksum) {
@@ -569,7 +571,7 @@ impl StorageServer {
             self.yield_to_catalog(&name).await?;
         }
         let sound = self
-            .on_shelf(move |shelf| shelf.verify(&name, version, id))
+            .in_local_store(move |local_store| local_store.verify(&name, version, id))
             .await?;
         match order.from.zip(id).filter(|_| sound.is_none()) {
             None => Ok(sound),
@@ -611,7 +613,7 @@ impl StorageServer {
     async fn yield_to_catalog(self: &Arc<Self>, name: &ItemName) -> Result<(), Error> {
         let item = name.clone();
         let Some(had) = self
-            .on_shelf(move |shelf| shelf.lock(&item)?.latest())
+            .in_local_store(move |local_store| local_store.lock(&item)?.latest())
             .await?
         else {
             return Ok(());
@@ -623,7 +625,7 @@ impl StorageServer {
         );
         match known.is_some_and(|it| it.version < had.id.version) {
             true => {
-                self.on_shelf(move |shelf| shelf.lock(&item)?.set_aside())
+                self.in_local_store(move |local_store| local_store.lock(&item)?.set_aside())
                     .await
             }
             false => Ok(()),
@@ -637,7 +639,7 @@ impl StorageServer {
         tokio::task::spawn_blocking(move || {
             let began = Instant::now();
             if let Some(mut next) = this.next_check.try_lock().ok().filter(|it| **it <= began) {
-                if matches!(this.shelf.verify(&name, 0, None), Ok(None)) {
+                if matches!(this.local_store.verify(&name, 0, None), Ok(None)) {
                     lock(&this.doubts).insert(name);
                 }
                 *next = began + 20 * began.elapsed();
@@ -654,12 +656,12 @@ impl StorageServer {
         let peers = lock(&self.front.roster).peers.clone();
         let source = peers.iter().find(|it| Some(it.node) == write.source);
         let (ItemKind::Git, Some(base), Some(source), item) =
-            (self.shelf.kind, write.base, source, name.clone())
+            (self.local_store.kind, write.base, source, name.clone())
         else {
             return Ok(());
         };
-        let current = self.on_shelf(move |shelf| {
-            let item = shelf.lock(&item)?;
+        let current = self.in_local_store(move |local_store| {
+            let item = local_store.lock(&item)?;
             item.commit(base)?;
             item.latest()
         });
@@ -696,11 +698,11 @@ impl StorageServer {
         let answer = ask(Step::Read(id), Body::empty()).await?;
         let (id, item, work) = (id_of(&answer)?, name.clone(), Work(self.clone(), write));
         let (data, pack, base): (Box<dyn std::io::BufRead + Send>, _, _) =
-            if self.shelf.kind == ItemKind::Git {
+            if self.local_store.kind == ItemKind::Git {
                 let text = stream::whole(answer.into_body(), MESSAGE_BYTES_MAX).await?;
                 let own = name.clone();
-                let had = self.on_shelf(move |shelf| {
-                    let item = shelf.lock(&own)?;
+                let had = self.in_local_store(move |local_store| {
+                    let item = local_store.lock(&own)?;
                     Ok(item
                         .current(None)
                         .and_then(|it| Ok((it.id, item.refs(it)?)))
@@ -727,14 +729,14 @@ impl StorageServer {
             } else {
                 (Box::new(reader(answer.into_body())), None, None)
             };
-        self.on_shelf(move |shelf| {
+        self.in_local_store(move |local_store| {
             let (_work, mut data) = (work, data);
-            if shelf.receive(write, &mut data)? != id.sum {
+            if local_store.receive(write, &mut data)? != id.sum {
                 return Err(ErrorKind::Damaged.of("the fetched data differ from their checksum"));
             }
-            pack.map(|it| shelf.receive_pack(&item, write, base, it))
+            pack.map(|it| local_store.receive_pack(&item, write, base, it))
                 .transpose()?;
-            shelf.lock(&item)?.install(write, id, base)
+            local_store.lock(&item)?.install(write, id, base)
         })
         .await
     }
@@ -746,6 +748,6 @@ struct Work(Arc<StorageServer>, u64);
 impl Drop for Work {
     fn drop(&mut self) {
         // A later sweep tries again.
-        let _stays = crate::shelf::delete(&self.0.shelf.work(self.1));
+        let _stays = crate::local_store::delete(&self.0.local_store.work(self.1));
     }
 }

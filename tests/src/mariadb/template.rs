@@ -59,39 +59,39 @@ pub struct Template {
 }
 
 impl Template {
-    /// The MariaDB template in `shelf`. The first caller makes it, while other callers wait.
+    /// The MariaDB template in `local_store`. The first caller makes it, while other callers wait.
     ///
     /// # Errors
     /// [`TemplateError`]. A half-made template is never used.
-    pub fn on(shelf: &Path) -> Result<Self, TemplateError> {
-        Self::of(Dialect::MariaDb, shelf)
+    pub fn on(local_store: &Path) -> Result<Self, TemplateError> {
+        Self::of(Dialect::MariaDb, local_store)
     }
 
     /// Like [`Self::on`], for either dialect.
     ///
     /// # Errors
     /// See [`Self::on`].
-    pub fn of(dialect: Dialect, shelf: &Path) -> Result<Self, TemplateError> {
+    pub fn of(dialect: Dialect, local_store: &Path) -> Result<Self, TemplateError> {
         let failed = |path: &Path| {
             let path = path.to_path_buf();
             move |source| TemplateError::Write { path, source }
         };
-        fs::create_dir_all(shelf).map_err(failed(shelf))?;
+        fs::create_dir_all(local_store).map_err(failed(local_store))?;
         let accounts = accounts(dialect);
         let mut digest = tenure_core::Digest::new();
         digest.update(accounts.as_bytes());
         digest.update(dialect.tool("mysqld").as_os_str().as_encoded_bytes());
         let recipe = format!("{}-{RECIPE}-{digest}", dialect.program_name());
-        let lock = shelf.join(format!("{recipe}.lock"));
+        let lock = local_store.join(format!("{recipe}.lock"));
         let held = File::create(&lock).map_err(failed(&lock))?;
         #[expect(
             clippy::disallowed_methods,
             reason = "the others wait, so a late release does no harm"
         )]
         held.lock().map_err(failed(&lock))?;
-        let data = shelf.join(recipe);
+        let data = local_store.join(recipe);
         if !data.exists() {
-            let begun = tempfile::tempdir_in(shelf).map_err(failed(shelf))?;
+            let begun = tempfile::tempdir_in(local_store).map_err(failed(local_store))?;
             let fresh = begun.path().join("data");
             match dialect {
                 Dialect::MariaDb => make(&fresh, &accounts)?,

@@ -25,7 +25,7 @@ type OrderKey = (OrderKind, ItemName, u64);
 
 /// A node's files and orders.
 #[derive(Clone, Default)]
-pub struct Shelf {
+pub struct LocalStore {
     /// Identifies the disk.
     pub directory: u64,
     /// The files on the disk. The node keeps all versions of an item until one version is settled.
@@ -51,7 +51,7 @@ pub struct Items {
     /// The index of the service. None in a world without items.
     pub service: Option<usize>,
     /// The files and orders of each node, node 1 first.
-    pub shelves: Vec<Shelf>,
+    pub local_stores: Vec<LocalStore>,
     pending: Vec<Pending>,
     /// The latest acknowledged version of each item.
     acked: BTreeMap<ItemName, (u64, Checksum)>,
@@ -75,9 +75,9 @@ impl Items {
         self.service = Some(service);
         for _ in 0..nodes {
             let directory = self.number();
-            self.shelves.push(Shelf {
+            self.local_stores.push(LocalStore {
                 directory,
-                ..Shelf::default()
+                ..LocalStore::default()
             });
         }
     }
@@ -87,12 +87,12 @@ impl Items {
         self.next
     }
 
-    fn shelf(&mut self, node: u64) -> &mut Shelf {
-        &mut self.shelves[usize::try_from(node).expect("in range") - 1]
+    fn local_store(&mut self, node: u64) -> &mut LocalStore {
+        &mut self.local_stores[usize::try_from(node).expect("in range") - 1]
     }
 }
 
-impl Shelf {
+impl LocalStore {
     /// Stores a version. Returns false if that version has other data here, unless `force` is set.
     fn keep(&mut self, item: &ItemName, version: u64, sum: Checksum, force: bool) -> bool {
         let versions = self.files.entry(item.clone()).or_default();
@@ -193,9 +193,9 @@ impl World {
             return;
         };
         let service = self.services[service].clone();
-        let shelf = self.items.shelf(node);
+        let local_store = self.items.local_store(node);
         let report = |order: &CopyOrder| {
-            let progress = shelf.reports.get(&key(order)).cloned();
+            let progress = local_store.reports.get(&key(order)).cloned();
             OrderReport {
                 kind: order.kind,
                 item: order.item.clone(),
@@ -204,8 +204,8 @@ impl World {
             }
         };
         let store = StorageNodeStatus {
-            directory: shelf.directory,
-            orders: shelf.orders.iter().map(report).collect(),
+            directory: local_store.directory,
+            orders: local_store.orders.iter().map(report).collect(),
             ..StorageNodeStatus::default()
         };
         self.tell_agent(
@@ -220,10 +220,10 @@ impl World {
     /// Replaces a storage node's orders. The storage node abandons orders that are no longer listed.
     pub(super) fn ordered(&mut self, node: u64, orders: Vec<CopyOrder>) {
         let keys: BTreeSet<OrderKey> = orders.iter().map(key).collect();
-        let shelf = self.items.shelf(node);
-        shelf.orders = orders;
-        shelf.reports.retain(|key, _| keys.contains(key));
-        shelf.fetching.retain(|key, _| keys.contains(key));
+        let local_store = self.items.local_store(node);
+        local_store.orders = orders;
+        local_store.reports.retain(|key, _| keys.contains(key));
+        local_store.fetching.retain(|key, _| keys.contains(key));
     }
 
     /// A restarted storage node keeps its files but forgets its orders.
@@ -231,10 +231,10 @@ impl World {
         if self.items.service.is_none() {
             return;
         }
-        let shelf = self.items.shelf(node);
-        shelf.orders.clear();
-        shelf.reports.clear();
-        shelf.fetching.clear();
+        let local_store = self.items.local_store(node);
+        local_store.orders.clear();
+        local_store.reports.clear();
+        local_store.fetching.clear();
     }
 
     /// Replaces a node's disk. Items with no other copy are lost.
@@ -243,9 +243,12 @@ impl World {
             return;
         }
         let directory = self.items.number();
-        let shelf = self.items.shelf(node);
-        (shelf.directory, shelf.files, shelf.snapshot) =
-            (directory, Files::default(), Files::default());
+        let local_store = self.items.local_store(node);
+        (
+            local_store.directory,
+            local_store.files,
+            local_store.snapshot,
+        ) = (directory, Files::default(), Files::default());
         // A writer cannot name a disk that the catalog has not heard of.
         for Pending { report, .. } in &mut self.items.pending {
             let named = std::iter::zip(report.storage_nodes.clone(), report.directories.clone());
@@ -269,8 +272,9 @@ impl World {
 
     /// Whether any node has the current data of an item.
     fn exists(&self, item: &Item) -> bool {
-        let has = |shelf: &Shelf| shelf.has(&item.name, item.version) == item.checksum;
-        self.items.shelves.iter().any(has)
+        let has =
+            |local_store: &LocalStore| local_store.has(&item.name, item.version) == item.checksum;
+        self.items.local_stores.iter().any(has)
     }
 
     pub(super) fn items_go_on(&mut self) {
@@ -291,34 +295,40 @@ impl World {
     }
 
     fn carry_out_orders(&mut self, node: u64) {
-        let (now, shelf) = (self.now, self.items.shelf(node));
-        let open = |order: &&CopyOrder| match shelf.fetching.get(&key(order)) {
+        let (now, local_store) = (self.now, self.items.local_store(node));
+        let open = |order: &&CopyOrder| match local_store.fetching.get(&key(order)) {
             Some((_, due)) => *due <= now,
-            None => !shelf.reports.contains_key(&key(order)),
+            None => !local_store.reports.contains_key(&key(order)),
         };
-        let Some(order) = shelf.orders.iter().find(open).cloned() else {
+        let Some(order) = local_store.orders.iter().find(open).cloned() else {
             return;
         };
         let progress = match order.kind {
             OrderKind::Fetch => self.fetch(node, &order),
             OrderKind::Drop => {
                 self.count("copy deleted");
-                let shelf = self.items.shelf(node);
-                shelf.let_go(&order.item, |version| version <= order.version);
-                let later = shelf.stored(&order.item, order.version);
+                let local_store = self.items.local_store(node);
+                local_store.let_go(&order.item, |version| version <= order.version);
+                let later = local_store.stored(&order.item, order.version);
                 later.map_or(OrderProgress::Missing, OrderProgress::Stored)
             }
             OrderKind::Verify => {
-                let stored = self.items.shelf(node).stored(&order.item, order.version);
+                let stored = self
+                    .items
+                    .local_store(node)
+                    .stored(&order.item, order.version);
                 stored.map_or(OrderProgress::Missing, OrderProgress::Stored)
             }
         };
-        self.items.shelf(node).reports.insert(key(&order), progress);
+        self.items
+            .local_store(node)
+            .reports
+            .insert(key(&order), progress);
         self.say_stored(node);
     }
 
     fn fetch(&mut self, node: u64, order: &CopyOrder) -> OrderProgress {
-        if let Some((sum, _)) = self.items.shelf(node).fetching.remove(&key(order)) {
+        if let Some((sum, _)) = self.items.local_store(node).fetching.remove(&key(order)) {
             self.count("slow fetch ended");
             return self.store_fetched(node, order, sum);
         }
@@ -330,7 +340,7 @@ impl World {
             self.count("fetch failed");
             return OrderProgress::Failed("no answer".to_owned());
         }
-        let found = self.items.shelf(from).has(&order.item, order.version);
+        let found = self.items.local_store(from).has(&order.item, order.version);
         let Some(sum) = found.filter(|_| found == order.checksum) else {
             self.count("fetch failed");
             return OrderProgress::Failed("it has other data".to_owned());
@@ -338,7 +348,7 @@ impl World {
         if self.dice.percent(20) {
             let due = self.now.after(tenure_core::Millis(self.dice.below(3_000)));
             self.items
-                .shelf(node)
+                .local_store(node)
                 .fetching
                 .insert(key(order), (sum, due));
             return OrderProgress::Moved(1);
@@ -348,9 +358,9 @@ impl World {
 
     fn store_fetched(&mut self, node: u64, order: &CopyOrder, sum: Checksum) -> OrderProgress {
         self.count("copy fetched");
-        let shelf = self.items.shelf(node);
-        shelf.keep(&order.item, order.version, sum, true);
-        shelf.let_go(&order.item, |version| version < order.version);
+        let local_store = self.items.local_store(node);
+        local_store.keep(&order.item, order.version, sum, true);
+        local_store.let_go(&order.item, |version| version < order.version);
         OrderProgress::Stored(StoredCopy {
             version: order.version,
             checksum: Some(sum),

@@ -7,8 +7,8 @@ use crate::{
     git::{self, Change, Push},
     item,
     link::id_of,
+    local_store::names,
     random,
-    shelf::names,
     stream::{self, CHUNK},
 };
 use axum::body::Body;

@@ -5,7 +5,7 @@ use crate::{
     Error, ErrorKind,
     error::at,
     item::OWN,
-    shelf::{make_directory, names, sync, write_durably},
+    local_store::{make_directory, names, sync, write_durably},
     stream::CHUNK,
 };
 use serde::{Deserialize, Serialize};

@@ -17,19 +17,20 @@ impl World {
         let mut found = Vec::new();
         for item in catalog.all_stored() {
             for (node, state) in &item.copies {
-                let shelf = &self.items.shelves[usize::try_from(node.0).expect("in range") - 1];
+                let local_store =
+                    &self.items.local_stores[usize::try_from(node.0).expect("in range") - 1];
                 let same_disk = catalog
                     .storage_node(*node)
-                    .is_some_and(|it| it.directory() == shelf.directory);
+                    .is_some_and(|it| it.directory() == local_store.directory);
                 let fresh = *state == CopyState::InSync;
-                let has = shelf.has(&item.name, item.version) == item.checksum;
+                let has = local_store.has(&item.name, item.version) == item.checksum;
                 let is_damaged = || {
                     self.items
                         .damaged
                         .contains(&(item.name.clone(), item.version, *node))
                 };
                 if same_disk && fresh && !has && !is_damaged() {
-                    let has = shelf.files.get(&item.name);
+                    let has = local_store.files.get(&item.name);
                     found.push(format!("{node} has {has:?} of {item:?}"));
                 }
             }
@@ -62,10 +63,11 @@ impl World {
     /// nothing tells the leader so, and it may drop a surplus copy elsewhere.
     fn counts_on_unseen_disk(&self, item: &Item) -> bool {
         item.copies.iter().any(|(node, state)| {
-            let shelf = &self.items.shelves[usize::try_from(node.0).expect("in range") - 1];
+            let local_store =
+                &self.items.local_stores[usize::try_from(node.0).expect("in range") - 1];
             let storage_node = self.catalog().and_then(|it| it.storage_node(*node));
-            let is_replaced =
-                storage_node.is_some_and(|it| !it.is_lost() && it.directory() != shelf.directory);
+            let is_replaced = storage_node
+                .is_some_and(|it| !it.is_lost() && it.directory() != local_store.directory);
             *state == CopyState::InSync && is_replaced && self.node(node.0).kept.is_none()
         })
     }
@@ -90,7 +92,7 @@ impl World {
             // A copy on a replaced disk does not count, even if the catalog calls it fresh.
             let has = |node: NodeId| {
                 let index = usize::try_from(node.0).expect("in range") - 1;
-                self.items.shelves[index].has(&item.name, item.version) == item.checksum
+                self.items.local_stores[index].has(&item.name, item.version) == item.checksum
             };
             let fresh =
                 |(node, state): &&(NodeId, CopyState)| *state == CopyState::InSync && has(*node);
@@ -120,12 +122,12 @@ impl World {
             .storage_nodes()
             .map(|it| (it.node(), it.is_lost(), it.is_draining(), it.directory()))
             .collect();
-        let shelves: Vec<_> = self
+        let local_stores: Vec<_> = self
             .items
-            .shelves
+            .local_stores
             .iter()
             .map(|it| format!("{:?}", (it.directory, &it.orders, &it.reports, &it.files)))
             .collect();
-        format!("items {items:#?}\nstores {storage_nodes:?}\nshelves {shelves:#?}\n")
+        format!("items {items:#?}\nstores {storage_nodes:?}\nlocal stores {local_stores:#?}\n")
     }
 }

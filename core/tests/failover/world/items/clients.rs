@@ -47,7 +47,11 @@ impl World {
             if !self.holds(node.0) || self.dice.percent(10) {
                 continue;
             }
-            if !self.items.shelf(node.0).keep(&item, version, sum, false) {
+            if !self
+                .items
+                .local_store(node.0)
+                .keep(&item, version, sum, false)
+            {
                 self.items.used.insert(item, version);
                 return self.count("version taken");
             }
@@ -133,7 +137,7 @@ impl World {
         let (sum, storage_nodes) = (report.checksum, report.storage_nodes.clone());
         let mut named = std::iter::zip(&storage_nodes, &report.directories);
         let met_old_disk =
-            named.any(|(node, it)| ![0, self.items.shelf(node.0).directory].contains(it));
+            named.any(|(node, it)| ![0, self.items.local_store(node.0).directory].contains(it));
         let again = self.dice.percent(10).then(|| report.clone());
         let outcome = self.ask(CopiesCommand::Report(vec![report]));
         let Some(Outcome::Answered { answers, .. }) = outcome else {
@@ -163,7 +167,7 @@ impl World {
         if met_old_disk
             && self
                 .items
-                .shelves
+                .local_stores
                 .iter()
                 .all(|it| it.has(&item, version) != Some(sum))
         {
@@ -171,7 +175,9 @@ impl World {
         }
         for NodeId(node) in storage_nodes {
             if self.dice.percent(80) {
-                self.items.shelf(node).let_go(&item, |it| it < version);
+                self.items
+                    .local_store(node)
+                    .let_go(&item, |it| it < version);
             }
         }
         // The answer was lost: the same report again is harmless.

@@ -6,20 +6,20 @@ use tenure_core::copies::{Checksum, Item};
 
 impl World {
     pub(super) fn maybe_damage(&mut self) {
-        let node = 1 + self.dice.below(self.items.shelves.len() as u64);
+        let node = 1 + self.dice.below(self.items.local_stores.len() as u64);
         let (kind, item) = (self.dice.below(100), name(self.dice.below(ITEMS)));
         let rotten = Checksum::new(&self.items.number().to_be_bytes()).expect("it is short");
-        let shelf = self.items.shelf(node);
-        let before = shelf.files.clone();
+        let local_store = self.items.local_store(node);
+        let before = local_store.files.clone();
         let what = match kind {
             0..5 => {
-                let versions = shelf.files.get_mut(&item).into_iter().flatten();
+                let versions = local_store.files.get_mut(&item).into_iter().flatten();
                 versions.for_each(|(_, sum)| *sum = rotten);
                 "copy rots"
             }
-            5..8 => return shelf.snapshot = before,
+            5..8 => return local_store.snapshot = before,
             8 => {
-                shelf.files = shelf.snapshot.clone();
+                local_store.files = local_store.snapshot.clone();
                 self.forget_orders(node);
                 "disk set back"
             }
@@ -27,7 +27,7 @@ impl World {
         };
         for (item, versions) in before {
             for (version, sum) in versions {
-                if self.items.shelf(node).has(&item, version) != Some(sum) {
+                if self.items.local_store(node).has(&item, version) != Some(sum) {
                     self.items
                         .damaged
                         .insert((item.clone(), version, NodeId(node)));

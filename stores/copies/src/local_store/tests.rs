@@ -28,25 +28,25 @@ proptest! {
     #[test]
     fn a_reader_gets_the_catalogs_version_whatever_losers_and_late_requests_do(events in prop::collection::vec(event(), 1..16)) {
         let (directory, name) = (tempfile::tempdir().unwrap(), ItemName::new("a/b").unwrap());
-        let shelf = Shelf::new(ItemKind::Files, directory.path().to_owned());
-        shelf.mark(Era(0)).unwrap();
+        let local_store = LocalStore::new(ItemKind::Files, directory.path().to_owned());
+        local_store.mark(Era(0)).unwrap();
         let mut catalog = Vec::<(Id, u8)>::new();
         for (write, event) in (0..).zip(events.into_iter().chain([Event::Read])) {
             let (base, replaced) = (catalog.last().copied(), catalog.iter().rev().nth(1).map(|it| it.0));
             match (event, base, replaced) {
                 (Event::Write { data, wins }, ..) => {
-                    shelf.receive(write, &mut [data].as_slice()).unwrap();
+                    local_store.receive(write, &mut [data].as_slice()).unwrap();
                     let write = Write { write, base: base.map(|it| it.0), source: None, version: catalog.len() as u64 + 1 };
-                    let stored = shelf.lock(&name).unwrap().stage(write, None).unwrap();
+                    let stored = local_store.lock(&name).unwrap().stage(write, None).unwrap();
                     catalog.extend(wins.then_some((stored.id, data)));
                 }
-                (Event::Read, Some((id, data)), _) => prop_assert_eq!(shelf.open(&name, id).unwrap().2().unwrap(), [data]),
+                (Event::Read, Some((id, data)), _) => prop_assert_eq!(local_store.open(&name, id).unwrap().2().unwrap(), [data]),
                 (Event::Forget, ..) => {
-                    let item = shelf.lock(&name).unwrap();
+                    let item = local_store.lock(&name).unwrap();
                     item.latest().unwrap().into_iter().for_each(|it| item.turn(it, Stage::Staged).unwrap());
                 }
-                (Event::LateDrop, _, Some(id)) => prop_assert!(shelf.lock(&name).unwrap().drop_up_to(id.version).unwrap().is_some()),
-                (Event::LateCommit, _, Some(id)) => shelf.lock(&name).unwrap().commit(id).unwrap(),
+                (Event::LateDrop, _, Some(id)) => prop_assert!(local_store.lock(&name).unwrap().drop_up_to(id.version).unwrap().is_some()),
+                (Event::LateCommit, _, Some(id)) => local_store.lock(&name).unwrap().commit(id).unwrap(),
                 (Event::Read | Event::LateDrop | Event::LateCommit, ..) => {}
             }
         }
@@ -55,8 +55,8 @@ proptest! {
     #[test]
     fn no_name_leads_out_of_the_directory(text in "([./%a-]|\\.git|\\.tenure){1,8}", is_git: bool) {
         let kind = if is_git { ItemKind::Git } else { ItemKind::Files };
-        let (shelf, name) = (Shelf::new(kind, "/srv".into()), ItemName::new(&text).unwrap());
-        if let Ok(item) = shelf.lock(&name) {
+        let (local_store, name) = (LocalStore::new(kind, "/srv".into()), ItemName::new(&text).unwrap());
+        if let Ok(item) = local_store.lock(&name) {
             let inside = item.root.to_str().unwrap().strip_prefix("/srv/").unwrap();
             prop_assert!(inside.split('/').all(|it| !matches!(it, "" | "." | "..")) && !inside.starts_with(".tenure/"), "{inside}");
         }

@@ -61,7 +61,7 @@ pub(crate) struct Marker {
     pub(crate) era: Era,
 }
 
-pub(crate) struct Shelf {
+pub(crate) struct LocalStore {
     pub(crate) kind: ItemKind,
     pub(crate) directory: PathBuf,
     locked: Mutex<BTreeSet<ItemName>>,
@@ -73,14 +73,14 @@ pub(crate) type Chunks = Box<dyn FnMut() -> Result<Vec<u8>, Error> + Send>;
 
 /// The sole access to one item.
 pub(crate) struct Locked<'a> {
-    shelf: &'a Shelf,
+    local_store: &'a LocalStore,
     pub(crate) name: &'a ItemName,
     /// The repository, or the directory of a file's versions.
     pub(crate) root: PathBuf,
     versions: PathBuf,
 }
 
-impl Shelf {
+impl LocalStore {
     pub(crate) fn new(kind: ItemKind, directory: PathBuf) -> Self {
         Self {
             kind,
@@ -178,7 +178,7 @@ impl Shelf {
         free.unwrap_or_else(PoisonError::into_inner)
             .insert(name.clone());
         Ok(Locked {
-            shelf: self,
+            local_store: self,
             name,
             root,
             versions,
@@ -291,14 +291,14 @@ impl Shelf {
 
 impl Drop for Locked<'_> {
     fn drop(&mut self) {
-        lock(&self.shelf.locked).remove(self.name);
-        self.shelf.unlocked.notify_all();
+        lock(&self.local_store.locked).remove(self.name);
+        self.local_store.unlocked.notify_all();
     }
 }
 
 impl Locked<'_> {
     fn is_git(&self) -> bool {
-        self.shelf.kind == ItemKind::Git
+        self.local_store.kind == ItemKind::Git
     }
 
     fn path(&self, Version { id, stage }: Version) -> PathBuf {
@@ -429,7 +429,7 @@ impl Locked<'_> {
     fn stored(&self, version: Version) -> Result<StoredVersion, Error> {
         let size = self.size(version)?;
         let gone = || ErrorKind::Unavailable.of("its directory has just been replaced");
-        let directory = self.shelf.marker()?.ok_or_else(gone)?.id;
+        let directory = self.local_store.marker()?.ok_or_else(gone)?.id;
         Ok(StoredVersion {
             id: version.id,
             size,
@@ -457,7 +457,7 @@ impl Locked<'_> {
 
     /// Stages an upload. A repository must be at the write's base, and the push must fit its refs.
     pub(crate) fn stage(&self, write: Write, push: Option<&Push>) -> Result<StoredVersion, Error> {
-        let (work, version) = (self.shelf.work(write.write), write.version);
+        let (work, version) = (self.local_store.work(write.write), write.version);
         write.base.map(|it| self.commit(it)).transpose()?;
         if self.latest()?.is_some_and(|it| it.id.version >= version) {
             return Err(
@@ -477,7 +477,7 @@ impl Locked<'_> {
                 let after = before.after(push)?;
                 self.take_objects(&work, base.map(|_| &before), &after)?;
                 Some(
-                    self.shelf
+                    self.local_store
                         .receive(write.write, &mut after.text().as_slice())?,
                 )
             }
@@ -500,7 +500,7 @@ impl Locked<'_> {
         id: Id,
         base: Option<Id>,
     ) -> Result<StoredVersion, Error> {
-        let work = self.shelf.work(write);
+        let work = self.local_store.work(write);
         if self.is_git() && self.latest()?.is_none_or(|it| !it.id.covers(id)) {
             let before = base
                 .map(|it| self.refs(self.current(Some(it))?))
@@ -559,15 +559,15 @@ impl Locked<'_> {
                 .transpose()?;
             git::fsck(&self.root)?;
             git::check_loose_refs(&self.root).or_else(|_| git::pack_refs(&self.root))?;
-            self.shelf
+            self.local_store
                 .receive(write, &mut git::read_refs(&self.root)?.text().as_slice())?
         } else {
             let file = File::open(self.path(best.ok_or_else(absent)?))?;
-            self.shelf
+            self.local_store
                 .receive(write, &mut io::BufReader::with_capacity(CHUNK, file))?
         };
         self.link(
-            &self.shelf.work(write),
+            &self.local_store.work(write),
             Id {
                 version,
                 sum,
@@ -582,8 +582,8 @@ impl Locked<'_> {
         let later = all.last().filter(|it| it.id.version > version);
         if later.is_none() && self.versions.exists() {
             // A crash in the middle of a deletion must leave no half of a repository.
-            let work = self.shelf.work(random()?);
-            let moved = fs::create_dir_all(self.shelf.own("work"))
+            let work = self.local_store.work(random()?);
+            let moved = fs::create_dir_all(self.local_store.own("work"))
                 .and_then(|()| fs::rename(&self.root, &work));
             return delete(if moved.is_ok() { &work } else { &self.root }).map(|()| None);
         }
@@ -595,7 +595,10 @@ impl Locked<'_> {
 
     pub(crate) fn set_aside(&self) -> Result<(), Error> {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let trash = self.shelf.own("trash").join(now.as_nanos().to_string());
+        let trash = self
+            .local_store
+            .own("trash")
+            .join(now.as_nanos().to_string());
         make_directory(&trash)?;
         tracing::warn!(item = %self.name, to = %trash.display(), "a copy is replaced; the old one is kept for a week");
         fs::rename(
@@ -607,7 +610,7 @@ impl Locked<'_> {
 
     /// Deletes the directory of a write. The lock keeps this from a write that is being staged.
     pub(crate) fn end(&self, write: u64) -> Result<(), Error> {
-        delete(&self.shelf.work(write))
+        delete(&self.local_store.work(write))
     }
 }
 
