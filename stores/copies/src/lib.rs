@@ -1,8 +1,8 @@
-//! The agent's drivers `files` and `git`: a storage node that stores items in a directory, and the [`Front`] that reads and
+//! The agent's drivers `files` and `git`: a storage node that stores items in a directory, and the [`Gateway`] that reads and
 //! writes them.
 //!
-//! A write has four steps. The front *uploads* the data to all storage nodes. Each storage node *stages* them durably under the next
-//! version. The front reports them to the catalog, and that log entry decides. Then the storage nodes *commit*. Every later
+//! A write has four steps. The gateway *uploads* the data to all storage nodes. Each storage node *stages* them durably under the next
+//! version. The gateway reports them to the catalog, and that log entry decides. Then the storage nodes *commit*. Every later
 //! request names the catalog's version, so a storage node that missed the last step makes up for it.
 //!
 //! A repository is stored like a file whose content is its list of refs. Its objects only ever grow.
@@ -10,7 +10,7 @@
 //! The order of the steps follows GitHub's Spokes, with Raft in place of its three-phase commit.
 
 mod error;
-mod front;
+mod gateway;
 mod git;
 mod item;
 mod link;
@@ -21,7 +21,7 @@ mod storage_node;
 mod stream;
 
 pub use error::{Error, ErrorKind};
-pub use front::{Adopted, Condition, Front, Written};
+pub use gateway::{Adopted, Condition, Gateway, Written};
 pub use git::serve_ssh;
 pub use item::ItemKind;
 pub use repair::Rebuilt;

@@ -35,7 +35,7 @@ use tenure_core::{Era, copies::ItemName};
 
 /// How long data that nobody seems to need are kept.
 pub(crate) const WEEK: Duration = Duration::from_secs(7 * 86_400);
-/// A front that has died leaves its upload behind.
+/// A gateway that has died leaves its upload behind.
 const WORK_KEPT: Duration = Duration::from_secs(86_400);
 /// The name of a file or of a list of refs, in the directory of a write.
 const DATA: &str = "data";

@@ -1,4 +1,4 @@
-//! A storage node's port. It serves the requests of fronts, and is itself a front for `curl` and `git`.
+//! A storage node's port. It serves the requests of gateways, and is itself a gateway for `curl` and `git`.
 
 use crate::{
     Condition, Error, ErrorKind, ItemKind, blocking,
@@ -199,15 +199,15 @@ impl Port {
         let anonymous_client = || {
             ErrorKind::Denied.of("this cluster needs a credentials file: use https, with the credentials file as certificate and key")
         };
-        let (caller, front) = (
+        let (caller, gateway) = (
             remote.presented().ok_or_else(anonymous_client)?,
-            &self.storage_node.front,
+            &self.storage_node.gateway,
         );
         let key = (caller.principal.clone(), caller.key);
         let known = lock(&self.verdicts).get(&key).cloned();
         let refusal = match known {
             Some((at, None)) if at.elapsed() < VERDICT_FOR => None,
-            known => match timeout(VERDICT_FOR / 2, front.copies.refusal_of(caller)).await {
+            known => match timeout(VERDICT_FOR / 2, gateway.copies.refusal_of(caller)).await {
                 Ok(Ok(refusal)) => {
                     let mut all = lock(&self.verdicts);
                     if (refusal.is_none() || known.is_some())
@@ -220,7 +220,7 @@ impl Port {
                 }
                 Ok(Err(_)) | Err(_) => {
                     let is_peer = caller.vouched
-                        && lock(&front.roster)
+                        && lock(&gateway.roster)
                             .peers
                             .iter()
                             .any(|it| Principal::Node(it.node) == caller.principal);
@@ -248,12 +248,12 @@ impl Port {
         let path = path
             .map_err(|_| ErrorKind::Invalid.of("the path is not UTF-8"))?
             .into_owned();
-        let (path, front) = (
+        let (path, gateway) = (
             path.strip_prefix('/').unwrap_or(&path),
-            &self.storage_node.front,
+            &self.storage_node.gateway,
         );
         if self.storage_node.local_store.kind == ItemKind::Git {
-            return git::serve_http(front, path, request).await;
+            return git::serve_http(gateway, path, request).await;
         }
         let (head, body) = request.into_parts();
         let (name, mut body) = (
@@ -262,17 +262,17 @@ impl Port {
         );
         let (version, mut answer) = match head.method {
             Method::GET | Method::HEAD => {
-                let answer = front.read(&name).await?;
+                let answer = gateway.read(&name).await?;
                 (id_of(&answer)?.version, answer)
             }
             Method::PUT => {
-                let written = front
+                let written = gateway
                     .write(&name, &mut body, None, condition(&head.headers)?)
                     .await?;
                 (written.version, json(&written)?)
             }
             Method::DELETE => {
-                front.remove(&name, condition(&head.headers)?).await?;
+                gateway.remove(&name, condition(&head.headers)?).await?;
                 let mut answer = Response::default();
                 *answer.status_mut() = StatusCode::NO_CONTENT;
                 return Ok(answer);
@@ -432,7 +432,7 @@ impl Port {
                         .and(Err(why))
                 })
             };
-            // A small file is checked before the answer begins, so that the front can still ask another storage node.
+            // A small file is checked before the answer begins, so that the gateway can still ask another storage node.
             Ok((id, size, Bytes::from(next()?), next))
         });
         let (id, size, first, next) = opened.await?;

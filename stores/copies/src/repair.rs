@@ -1,8 +1,8 @@
 //! An operator's commands that put what the disks have into the catalog.
 
 use crate::{
-    Error, ErrorKind, Front, Written,
-    front::{NEEDED_WITHIN, gather},
+    Error, ErrorKind, Gateway, Written,
+    gateway::{NEEDED_WITHIN, gather},
     item::{Id, Sum},
     link::{Ask, Inventory, Peer, Step, StoredVersion},
     lock,
@@ -95,7 +95,7 @@ fn reported(name: &ItemName, id: Id, size: u64, storage_nodes: Vec<NodeId>) -> R
     }
 }
 
-impl Front {
+impl Gateway {
     /// Enters the latest version of each item on the storage nodes' disks into the catalog, and binds their directories to it. It
     /// never sets an item back, and deletes nothing. Returns when the storage nodes serve.
     ///

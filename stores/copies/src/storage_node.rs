@@ -3,7 +3,7 @@
 //! All its work runs on threads of its own, at a lower priority. So bulk data never delay the agent's fences.
 
 use crate::{
-    Error, ErrorKind, Front, ItemKind, blocking, git,
+    Error, ErrorKind, Gateway, ItemKind, blocking, git,
     item::Id,
     link::{Ask, MESSAGE_BYTES_MAX, Peer, Step, StoredVersion, id_of},
     local_store::{LocalStore, Marker, WEEK, make_directory},
@@ -82,7 +82,7 @@ impl Standing {
 /// What the tasks of one storage node share.
 pub(crate) struct StorageServer {
     pub(crate) local_store: LocalStore,
-    pub(crate) front: Front,
+    pub(crate) gateway: Gateway,
     node: NodeName,
     /// Also keeps a look and an operator's word from overtaking each other.
     looking: tokio::sync::Mutex<()>,
@@ -154,7 +154,7 @@ impl Driver for StorageNodeDriver {
             let ended = runtime.block_on(async {
                 let storage_node = Arc::new(StorageServer {
                     local_store,
-                    front: Front::new(client.with_own_connections()?, service),
+                    gateway: Gateway::new(client.with_own_connections()?, service),
                     node,
                     looking: tokio::sync::Mutex::default(),
                     standing: Mutex::new(Standing::Unknown),
@@ -299,7 +299,7 @@ impl StorageServer {
     }
 
     fn health(&self) -> (Health, String) {
-        let service = self.front.copies.service();
+        let service = self.gateway.copies.service();
         match self.standing() {
             Standing::Unknown | Standing::Claimed(_) => (
                 Health::Starting,
@@ -408,7 +408,7 @@ impl StorageServer {
         });
         Ok((
             directory.await?,
-            port::listen(listen, self.front.client.credentials()).await?,
+            port::listen(listen, self.gateway.client.credentials()).await?,
         ))
     }
 
@@ -416,7 +416,7 @@ impl StorageServer {
     async fn catalog(&self) -> Option<(u64, Era)> {
         let status = timeout(
             2 * LOOK_EVERY,
-            self.front.copies.status(Consistency::Linearizable),
+            self.gateway.copies.status(Consistency::Linearizable),
         )
         .await;
         status.ok().and_then(Result::ok).map(|it| {
@@ -424,7 +424,7 @@ impl StorageServer {
                 .storage_nodes
                 .iter()
                 .find(|it| it.name == self.node.as_str());
-            lock(&self.front.roster).own = own.map(|it| it.node);
+            lock(&self.gateway.roster).own = own.map(|it| it.node);
             (own.map_or(0, |it| it.directory), it.header.revision.era())
         })
     }
@@ -433,10 +433,10 @@ impl StorageServer {
     /// directory's items.
     pub(crate) async fn look(self: &Arc<Self>, is_entered: bool) {
         let _alone = self.looking.lock().await;
-        let _stays = timeout(2 * LOOK_EVERY, self.front.refresh(Consistency::ANY_AGE)).await;
+        let _stays = timeout(2 * LOOK_EVERY, self.gateway.refresh(Consistency::ANY_AGE)).await;
         let catalog = self.catalog().await;
         let before = self.standing();
-        let others = self.front.kind();
+        let others = self.gateway.kind();
         let judged = self.in_local_store(move |local_store| {
             if let Some(others) = others.filter(|it| *it != local_store.kind) {
                 return Err(ErrorKind::Invalid.of(format!(
@@ -482,12 +482,12 @@ impl StorageServer {
         });
         let (mut unplaced, own, mut after) = (
             BTreeSet::from_iter(all.await?),
-            lock(&self.front.roster).own,
+            lock(&self.gateway.roster).own,
             None,
         );
         loop {
             let page = self
-                .front
+                .gateway
                 .copies
                 .list(after.as_ref(), 4_096, Consistency::Linearizable)
                 .await?;
@@ -560,7 +560,7 @@ impl StorageServer {
         let id = match Id::of(version, order.checksum) {
             // An order to verify has no checksum, and the commit of this version may not have come.
             None => self
-                .front
+                .gateway
                 .locate(&name)
                 .await?
                 .and_then(|it| it.id)
@@ -589,18 +589,18 @@ impl StorageServer {
     /// Promise 11: fails unless the item is removed, or another storage node has just read a sound copy. The catalog may count
     /// copies that are dead or rotten.
     async fn see_another_copy(&self, name: &ItemName) -> Result<(), Error> {
-        let place = self.front.locate(name).await?;
+        let place = self.gateway.locate(name).await?;
         let Some((id, peers)) = place.and_then(|it| Some((it.id?, it.fresh))) else {
             return Ok(());
         };
         let (own, check) = (
-            lock(&self.front.roster).own,
+            lock(&self.gateway.roster).own,
             Ask::Item(name.clone(), Step::Check(id)),
         );
         for peer in peers.iter().filter(|it| Some(it.node) != own) {
             let checked = timeout(
                 stream::IDLE_MAX,
-                self.front.link.call::<()>(peer, &check, Body::empty()),
+                self.gateway.link.call::<()>(peer, &check, Body::empty()),
             );
             if matches!(checked.await, Ok(Ok(()))) {
                 return Ok(());
@@ -620,7 +620,7 @@ impl StorageServer {
         };
         // The disk is read first. So a write in between cannot make it seem ahead.
         let (known, item) = (
-            self.front.locate(name).await?.and_then(|it| it.id),
+            self.gateway.locate(name).await?.and_then(|it| it.id),
             name.clone(),
         );
         match known.is_some_and(|it| it.version < had.id.version) {
@@ -653,7 +653,7 @@ impl StorageServer {
         name: &ItemName,
         write: crate::link::Write,
     ) -> Result<(), Error> {
-        let peers = lock(&self.front.roster).peers.clone();
+        let peers = lock(&self.gateway.roster).peers.clone();
         let source = peers.iter().find(|it| Some(it.node) == write.source);
         let (ItemKind::Git, Some(base), Some(source), item) =
             (self.local_store.kind, write.base, source, name.clone())
@@ -684,7 +684,7 @@ impl StorageServer {
         // The agent reports progress while an order runs. So the leader would never end a fetch from a source that hangs.
         let ask = |step, body| async move {
             let ask = Ask::Item(name.clone(), step);
-            let answer = timeout(stream::IDLE_MAX, self.front.link.ask(source, &ask, body)).await;
+            let answer = timeout(stream::IDLE_MAX, self.gateway.link.ask(source, &ask, body)).await;
             answer.map_err(|_| {
                 ErrorKind::Unavailable.of(format!("storage node {} does not answer", source.name))
             })?

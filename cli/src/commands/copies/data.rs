@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 use tenure_client::ops::OpsErrorKind;
-use tenure_copies::{Condition, Error, ErrorKind, Front, ItemKind, Written};
+use tenure_copies::{Condition, Error, ErrorKind, Gateway, ItemKind, Written};
 use tenure_core::{NodeName, ServiceName, copies::ItemName, wording::join};
 
 /// A transfer that ends sooner shows no bar.
@@ -142,7 +142,7 @@ impl From<Error> for CommandError {
     }
 }
 
-async fn open(service: Option<ServiceName>, context: &Context) -> Result<Front, CommandError> {
+async fn open(service: Option<ServiceName>, context: &Context) -> Result<Gateway, CommandError> {
     let ops = context.ops().await?;
     // Reads go on without a quorum, so this must need none.
     let service = ops
@@ -152,12 +152,12 @@ async fn open(service: Option<ServiceName>, context: &Context) -> Result<Front, 
         .await?
         .service()
         .clone();
-    Ok(Front::open(ops.client(), service).await?)
+    Ok(Gateway::open(ops.client(), service).await?)
 }
 
 /// The item that an operator means. Other storage nodes than Tenure's own take any name.
-fn named(front: &Front, item: ItemName) -> Result<ItemName, Error> {
-    match front.kind() {
+fn named(gateway: &Gateway, item: ItemName) -> Result<ItemName, Error> {
+    match gateway.kind() {
         Some(ItemKind::Git) => ItemKind::Git.name(item.as_str()),
         Some(ItemKind::Files) | None => Ok(item),
     }
@@ -191,9 +191,9 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
             get(&open(of.service, context).await?, &item, &file, context).await
         }
         DataCommand::Remove { item, of, expected } => {
-            let front = open(of.service, context).await?;
-            let item = named(&front, item)?;
-            front
+            let gateway = open(of.service, context).await?;
+            let item = named(&gateway, item)?;
+            gateway
                 .remove(&item, expected.map_or(Condition::Any, Condition::Version))
                 .await?;
             context.say(&format!("{item} is removed"))
@@ -210,10 +210,10 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
             of,
             accept_loss,
         } => {
-            let front = open(of.service, context).await?;
+            let gateway = open(of.service, context).await?;
             stored(
-                &front
-                    .accept(&named(&front, item)?, from.as_str(), accept_loss)
+                &gateway
+                    .accept(&named(&gateway, item)?, from.as_str(), accept_loss)
                     .await?,
                 context,
             )
@@ -223,8 +223,8 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
             let v2 = variable("GIT_PROTOCOL")
                 .split(':')
                 .any(|it| it == "version=2");
-            let front = open(Some(service), context).await?;
-            tenure_copies::serve_ssh(&front, &variable("SSH_ORIGINAL_COMMAND"), v2).await?;
+            let gateway = open(Some(service), context).await?;
+            tenure_copies::serve_ssh(&gateway, &variable("SSH_ORIGINAL_COMMAND"), v2).await?;
             Ok(Exit::Ok)
         }
     }
@@ -242,7 +242,7 @@ fn stored(it: &Written, context: &Context) -> Result<Exit, CommandError> {
 }
 
 async fn put(
-    front: &Front,
+    gateway: &Gateway,
     item: &str,
     path: &Path,
     condition: Condition,
@@ -261,7 +261,7 @@ async fn put(
         Arc::<AtomicU64>::default(),
         Bar::new(context.out.json || size == 0),
     );
-    let mut put = std::pin::pin!(front.put(item, data, condition, sent.clone()));
+    let mut put = std::pin::pin!(gateway.put(item, data, condition, sent.clone()));
     let written = loop {
         match tokio::time::timeout(DRAW_EVERY, &mut put).await {
             Ok(written) => break written,
@@ -277,7 +277,7 @@ async fn put(
 }
 
 async fn get(
-    front: &Front,
+    gateway: &Gateway,
     item: &str,
     path: &Path,
     context: &Context,
@@ -291,8 +291,12 @@ async fn get(
         }
     };
     let (got, is_confirmed) = match is_stdout {
-        true => front.get(item, &mut tokio::io::stdout(), progress).await?,
-        false => front.get_file(item, path, progress).await?,
+        true => {
+            gateway
+                .get(item, &mut tokio::io::stdout(), progress)
+                .await?
+        }
+        false => gateway.get_file(item, path, progress).await?,
     };
     if !is_confirmed {
         remark(
@@ -313,8 +317,13 @@ async fn get(
     Ok(Exit::Ok)
 }
 
-async fn adopt(front: &Front, directory: &Path, context: &Context) -> Result<Exit, CommandError> {
-    let ((total, outcomes), mut bar) = (front.adopt(directory).await?, Bar::new(context.out.json));
+async fn adopt(
+    gateway: &Gateway,
+    directory: &Path,
+    context: &Context,
+) -> Result<Exit, CommandError> {
+    let ((total, outcomes), mut bar) =
+        (gateway.adopt(directory).await?, Bar::new(context.out.json));
     let (mut outcomes, mut stored, mut known, mut left) =
         (std::pin::pin!(outcomes), 0, 0, Vec::new());
     while let Some(it) = outcomes.next().await {
@@ -349,11 +358,11 @@ async fn adopt(front: &Front, directory: &Path, context: &Context) -> Result<Exi
 }
 
 async fn rebuild(
-    front: &Front,
+    gateway: &Gateway,
     without_absent: bool,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let it = front.rebuild(without_absent).await?;
+    let it = gateway.rebuild(without_absent).await?;
     let some = |items: &[ItemName], what: &str| {
         let more = if items.len() > 20 {
             ", and more (--json has all)"

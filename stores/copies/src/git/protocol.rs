@@ -1,13 +1,13 @@
 //! What `git` expects of a server, over smart HTTP and over SSH (gitprotocol-pack(5), gitprotocol-http(5)).
 //!
-//! A storage node's `git upload-pack` answers clones and fetches. The front itself answers a push.
+//! A storage node's `git upload-pack` answers clones and fetches. The gateway itself answers a push.
 
 use super::{
     Mode,
     refs::{Change, Push, Refs, ZERO},
 };
 use crate::{
-    Condition, Error, ErrorKind, Front, ItemKind, blocking,
+    Condition, Error, ErrorKind, Gateway, ItemKind, blocking,
     link::{MESSAGE_BYTES_MAX, Step},
     stream::{self, IDLE_MAX, Reader},
 };
@@ -30,8 +30,8 @@ fn line(text: &str) -> String {
 }
 
 /// The first answer to a push. A repository that does not exist yet has no refs.
-async fn advertise(front: &Front, name: &ItemName) -> Result<String, Error> {
-    let refs = match front.read(name).await {
+async fn advertise(gateway: &Gateway, name: &ItemName) -> Result<String, Error> {
+    let refs = match gateway.read(name).await {
         Ok(answer) => Refs::parse(&stream::whole(answer.into_body(), MESSAGE_BYTES_MAX).await?)?,
         Err(why) if why.cause == ErrorKind::Absent => Refs::default(),
         Err(why) => return Err(why),
@@ -80,7 +80,7 @@ fn commands(input: &mut dyn Read) -> Result<Vec<Change>, Error> {
 }
 
 /// Carries out a push, and returns the report for git.
-async fn receive(front: &Front, name: &ItemName, input: Body) -> Result<String, Error> {
+async fn receive(gateway: &Gateway, name: &ItemName, input: Body) -> Result<String, Error> {
     let mut input = Reader::new(input);
     let (changes, input) = blocking(move || Ok((commands(&mut input), input))).await?;
     let changes = match changes {
@@ -100,7 +100,7 @@ async fn receive(front: &Front, name: &ItemName, input: Body) -> Result<String, 
         changes,
         head: None,
     };
-    let written = front
+    let written = gateway
         .write(name, &mut pack, Some(&push), Condition::Any)
         .await;
     // Git reads the report only after it has sent its whole pack.
@@ -132,7 +132,7 @@ async fn wants(body: Body, is_gzip: bool) -> Result<Bytes, Error> {
 
 /// Answers one request of smart HTTP. `path` is decoded, and has no leading slash.
 pub(crate) async fn serve_http(
-    front: &Front,
+    gateway: &Gateway,
     path: &str,
     request: Request<Body>,
 ) -> Result<Response<Body>, Error> {
@@ -163,16 +163,19 @@ pub(crate) async fn serve_http(
     let (kind, answer) = match (head.method == Method::GET, service) {
         (true, RECEIVE) => (
             "advertisement",
-            Body::from(greeting + &advertise(front, &name).await?),
+            Body::from(greeting + &advertise(gateway, &name).await?),
         ),
-        (false, RECEIVE) => ("result", Body::from(receive(front, &name, body).await?)),
+        (false, RECEIVE) => ("result", Body::from(receive(gateway, &name, body).await?)),
         (true, _) => {
             let step = |at| Step::UploadPack {
                 at,
                 mode: Mode::Advertise,
                 v2,
             };
-            let refs = front.ask_fresh(&name, step, Body::empty).await?.into_body();
+            let refs = gateway
+                .ask_fresh(&name, step, Body::empty)
+                .await?
+                .into_body();
             let greeting =
                 once(async move { Ok(Bytes::from(if v2 { String::new() } else { greeting })) });
             (
@@ -189,7 +192,7 @@ pub(crate) async fn serve_http(
             });
             (
                 "result",
-                front
+                gateway
                     .ask_fresh(&name, step, || wants.clone().into())
                     .await?
                     .into_body(),
@@ -208,7 +211,7 @@ pub(crate) async fn serve_http(
 ///
 /// # Errors
 /// [`ErrorKind::Invalid`] for any command but a fetch or a push. Git itself shows why a push was refused.
-pub async fn serve_ssh(front: &Front, command: &str, v2: bool) -> Result<(), Error> {
+pub async fn serve_ssh(gateway: &Gateway, command: &str, v2: bool) -> Result<(), Error> {
     let Some((service @ (UPLOAD | RECEIVE), path)) = command.split_once(' ') else {
         return Err(ErrorKind::Invalid.of(format!(
             "{command:?} is not allowed: this credentials file serves git clone, fetch and push"
@@ -219,17 +222,17 @@ pub async fn serve_ssh(front: &Front, command: &str, v2: bool) -> Result<(), Err
         .and_then(|it| it.strip_suffix('\''))
         .unwrap_or(path);
     let path = path.replace(r"'\''", "'").replace(r"'\!'", "!");
-    let name = front.name(ItemKind::Git, path.trim_matches('/'))?;
+    let name = gateway.name(ItemKind::Git, path.trim_matches('/'))?;
     let mut output = tokio::io::stdout();
     if service == RECEIVE {
         output
-            .write_all(advertise(front, &name).await?.as_bytes())
+            .write_all(advertise(gateway, &name).await?.as_bytes())
             .await?;
         output.flush().await?;
         let (pipe, input) = stream::pipe();
         send_stdin(pipe);
         output
-            .write_all(receive(front, &name, input).await?.as_bytes())
+            .write_all(receive(gateway, &name, input).await?.as_bytes())
             .await?;
         return Ok(output.flush().await?);
     }
@@ -245,7 +248,7 @@ pub async fn serve_ssh(front: &Front, command: &str, v2: bool) -> Result<(), Err
         mode: Mode::Session,
         v2,
     };
-    let mut answer = front
+    let mut answer = gateway
         .ask_fresh(&name, step, input)
         .await?
         .into_body()

@@ -1,4 +1,4 @@
-//! Reads and writes items across their storage nodes. Each storage node has a front for its callers, and so has the command line.
+//! Reads and writes items across their storage nodes. Each storage node has a gateway for its callers, and so has the command line.
 
 mod local;
 
@@ -51,7 +51,7 @@ const UNCONFIRMED: &str = "tenure-unconfirmed";
 
 /// The items of one service. Clones share their connections.
 #[derive(Clone)]
-pub struct Front {
+pub struct Gateway {
     pub(crate) client: Client,
     pub(crate) copies: Copies,
     pub(crate) link: Arc<Link>,
@@ -106,7 +106,7 @@ pub(crate) struct Place {
 
 type Answers<T> = JoinSet<(Peer, Result<T, Error>)>;
 
-impl Front {
+impl Gateway {
     pub(crate) fn new(client: Client, service: ServiceName) -> Self {
         Self {
             copies: client.copies(service),
@@ -122,8 +122,11 @@ impl Front {
     /// # Errors
     /// No server answers, or the service keeps no copies. A retry is safe.
     pub async fn open(client: &Client, service: ServiceName) -> Result<Self, Error> {
-        let front = Self::new(client.clone(), service);
-        front.refresh(Consistency::ANY_AGE).await.map(|()| front)
+        let gateway = Self::new(client.clone(), service);
+        gateway
+            .refresh(Consistency::ANY_AGE)
+            .await
+            .map(|()| gateway)
     }
 
     pub(crate) async fn refresh(&self, consistency: Consistency) -> Result<(), Error> {

@@ -1,6 +1,6 @@
 //! Moves files and repositories between this machine and the storage nodes.
 
-use super::{Condition, Front, NEEDED_WITHIN, Written};
+use super::{Condition, Gateway, NEEDED_WITHIN, Written};
 use crate::{
     Error, ErrorKind, ItemKind, blocking,
     error::at,
@@ -37,7 +37,7 @@ pub struct Adopted {
     pub outcome: Result<Option<Written>, Error>,
 }
 
-impl Front {
+impl Gateway {
     /// Stores all that `data` has as a file. `sent` counts the bytes.
     ///
     /// # Errors
@@ -193,7 +193,7 @@ impl Front {
         }
     }
 
-    /// Like [`Front::get`], into a file. A regular file is replaced only by the whole item. If a transfer breaks, another storage node
+    /// Like [`Gateway::get`], into a file. A regular file is replaced only by the whole item. If a transfer breaks, another storage node
     /// is asked.
     ///
     /// # Errors
