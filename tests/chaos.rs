@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenure_client::{Client, Consistency, Error, Options as ClientOptions};
 use tenure_core::{LogIndex, NodeName, State};
 use testkit::chaos::schedule::{Done, Schedule, heal};
-use testkit::chaos::{Counts, Work, verdict};
+use testkit::chaos::{Counts, Work, oracle};
 use testkit::cluster::{Cluster, Keeping, Options, SETTLE_BOUND, until};
 use testkit::power_loss::chance::Chance;
 use testkit::seeded::Seeded;
@@ -65,7 +65,7 @@ async fn nothing_acknowledged_is_lost_and_nothing_is_applied_twice() {
         .await
         .expect("equal servers");
     let mut broken = shared.violations();
-    broken.extend(verdict::broken(
+    broken.extend(oracle::broken(
         &everything(&cluster, digest.applied).await,
         &mut accounts,
     ));
@@ -100,10 +100,10 @@ async fn everything(cluster: &Cluster, applied: u64) -> State {
     let client = cluster.connect(options).await.expect("a client");
     let listed = client
         .discovery()
-        .list(&verdict::everything(), Consistency::Linearizable)
+        .list(&oracle::everything(), Consistency::Linearizable)
         .await;
     let listed = listed.expect("a list of everything");
-    verdict::state(listed.records, listed.header.revision, LogIndex(applied))
+    oracle::state(listed.records, listed.header.revision, LogIndex(applied))
 }
 
 /// Prints the figures. A run in which nothing happened proves nothing.

@@ -8,8 +8,8 @@ mod faults;
 mod files;
 mod git;
 mod operators;
+mod oracle;
 mod traffic;
-mod verdict;
 
 use testkit::cluster::Options;
 use testkit::deployment::storage_nodes::{Deployment, FILES, Wanted};
@@ -51,7 +51,7 @@ async fn set_up(wanted: Wanted) -> (Deployment, Traffic) {
 async fn judge(deployment: Deployment, traffic: Traffic) {
     let acknowledged = traffic.stop().await;
     deployment.whole(FILES).await;
-    verdict::all_is_there(&deployment, &acknowledged).await;
+    oracle::all_is_there(&deployment, &acknowledged).await;
     deployment.stop().await;
 }
 

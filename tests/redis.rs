@@ -3,6 +3,7 @@
 
 mod deployment;
 mod fenced;
+mod health;
 mod operators;
 mod power;
 mod proxied;
@@ -11,4 +12,3 @@ mod returns;
 mod stuck;
 mod switching;
 mod twice;
-mod verdicts;

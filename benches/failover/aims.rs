@@ -60,7 +60,7 @@ pub const MARIADB: &[Aim] = &[
 
 /// The results of one aim.
 #[derive(Debug, Serialize)]
-pub struct Verdict {
+pub struct Outcome {
     pub aim: String,
     wanted: String,
     /// One result for each system.
@@ -81,7 +81,7 @@ impl Aim {
         &self,
         systems: &[String],
         samples: impl Fn(&str, Fault, Metric) -> &'a [f64],
-    ) -> Verdict {
+    ) -> Outcome {
         let Self(faults, metric, limit) = *self;
         let seen = systems.iter().map(|system| {
             let all = faults.iter().flat_map(|it| samples(system, *it, metric));
@@ -91,7 +91,7 @@ impl Aim {
             [one] => one.name(),
             _ => "all faults",
         };
-        Verdict {
+        Outcome {
             aim: format!("{which}: {}", metric.name()),
             wanted: limit.text(),
             seen: seen.collect(),
@@ -132,7 +132,7 @@ impl Limit {
     }
 }
 
-impl Verdict {
+impl Outcome {
     /// A row of the table of aims.
     pub fn cells(&self) -> Vec<String> {
         let mut cells = vec![self.aim.clone(), self.wanted.clone()];

@@ -233,9 +233,9 @@ impl Observed {
                 self.max(metric, at.0 as f64);
             }
         }
-        if let Some(verdict) = receipt.returned.as_ref().map(|it| it.rejoin) {
+        if let Some(outcome) = receipt.returned.as_ref().map(|it| it.rejoin) {
             self.notes
-                .insert(format!("the old primary returned as {verdict}"));
+                .insert(format!("the old primary returned as {outcome}"));
         }
     }
 

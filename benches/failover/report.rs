@@ -8,7 +8,7 @@ use serde::Serialize;
 use tenure_benches::conditions::Machine;
 use tenure_benches::summary::{median, quantile, readable, table};
 
-use crate::aims::{Aim, Verdict};
+use crate::aims::{Aim, Outcome};
 use crate::metric::Metric;
 use crate::options::Fault;
 
@@ -17,7 +17,7 @@ use crate::options::Fault;
 pub struct Report {
     conditions: Conditions,
     rows: Vec<Row>,
-    aims: Vec<Verdict>,
+    aims: Vec<Outcome>,
     /// Each note, with the number of its occurrences.
     notes: BTreeMap<String, u32>,
 }
@@ -184,7 +184,7 @@ impl Report {
             }
         }
         let head = [vec!["aim".to_owned(), "wanted".to_owned()], systems].concat();
-        let aims: Vec<_> = self.aims.iter().map(Verdict::cells).collect();
+        let aims: Vec<_> = self.aims.iter().map(Outcome::cells).collect();
         text.push('\n');
         text.push_str(&table(&head, &aims));
         for (note, times) in &self.notes {
@@ -307,7 +307,7 @@ mod tests {
     }
 
     /// Judges Tenure's samples, and returns its result for the aim whose name contains `name`.
-    fn verdict(
+    fn outcome(
         aims: &[Aim],
         samples: &[(Fault, Metric, f64)],
         name: &str,
@@ -317,8 +317,8 @@ mod tests {
             report.add("tenure", fault, metric, value);
         }
         report.judge(aims);
-        let verdict = report.aims.iter().find(|it| it.aim.contains(name));
-        let seen = &verdict.expect("there is such an aim").seen;
+        let outcome = report.aims.iter().find(|it| it.aim.contains(name));
+        let seen = &outcome.expect("there is such an aim").seen;
         assert_eq!(seen[0].met, None, "Sentinel has no samples");
         (seen[1].met, seen[1].figure.clone())
     }
@@ -327,7 +327,7 @@ mod tests {
     fn one_slow_round_misses_the_aim() {
         let met = |aims, times: [f64; 3]| {
             let samples = times.map(|ms| (Fault::Kill, Metric::Served, ms));
-            verdict(aims, &samples, "kill: signal to the first").0
+            outcome(aims, &samples, "kill: signal to the first").0
         };
         assert_eq!(met(REDIS, [20.0, 30.0, 249.0]), Some(true));
         assert_eq!(met(REDIS, [20.0, 30.0, 250.0]), Some(false));
@@ -342,9 +342,9 @@ mod tests {
             (Fault::Cut, Metric::Lost, 1.0),
         ];
         for aims in [REDIS, MARIADB] {
-            let (met, figure) = verdict(aims, &samples, "writes lost");
+            let (met, figure) = outcome(aims, &samples, "writes lost");
             assert_eq!((met, figure.as_str()), (Some(false), "1 in 2 faults"));
-            assert_eq!(verdict(aims, &samples[..1], "writes lost").0, Some(true));
+            assert_eq!(outcome(aims, &samples[..1], "writes lost").0, Some(true));
         }
     }
 

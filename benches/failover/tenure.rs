@@ -117,13 +117,13 @@ impl<S: Measured> Tenure<S> {
             .explain(&self.deployment.service())
             .await;
         let facts = explained.map_err(|error| error.to_string())?.1.facts;
-        let (mut verdict, mut leases) = (None, Vec::new());
+        let (mut outcome, mut leases) = (None, Vec::new());
         if Fact::lease_is_shrinking(&facts) {
             return Err("a longer lease still runs".to_owned());
         }
         for fact in facts {
             if let Fact::Objective { met, .. } = fact {
-                verdict = Some(if met { "met" } else { "NOT met" });
+                outcome = Some(if met { "met" } else { "NOT met" });
             } else if let Fact::Lease { lease, limit, .. } = fact {
                 if matches!(limit, LeaseLimit::Measuring { .. }) {
                     return Err(format!("{limit:?}"));
@@ -132,7 +132,7 @@ impl<S: Measured> Tenure<S> {
             }
         }
         leases.dedup();
-        Ok(verdict.map(|verdict| format!("objective {verdict}: {}", leases.join("; "))))
+        Ok(outcome.map(|outcome| format!("objective {outcome}: {}", leases.join("; "))))
     }
 
     /// The epoch of the service, and the term of the servers.

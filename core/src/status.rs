@@ -1,4 +1,4 @@
-//! The verdict: what is wrong with a cluster, as findings with a severity that monitoring understands.
+//! The health: what is wrong with a cluster, as findings with a severity that monitoring understands.
 //!
 //! | evidence | judged by |
 //! |---|---|
@@ -146,7 +146,7 @@ pub enum Problem {
     Access(AccessProblem),
     /// No quorum has confirmed the state of the server that answers.
     NoQuorum,
-    /// The leader's controller has not contributed to the verdict.
+    /// The leader's controller has not contributed to the health.
     Incomplete,
     /// The caller has no right to read the reason of this finding.
     Withheld,

@@ -123,7 +123,7 @@ fn takes_over(mut world: World, of: &[u64]) -> bool {
 }
 
 /// Promise 3, under `never`. Each case: `write_acks`, in sync, syncing, heard from, and the
-/// verdict.
+/// health.
 #[test]
 fn apply_counts_the_instances_that_answered() {
     type Case = (u32, &'static [u64], &'static [u64], &'static [u64], bool);

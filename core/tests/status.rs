@@ -1,4 +1,4 @@
-//! The findings on servers, and on what operators have decided. `failover/scenarios/verdicts.rs` has those on services.
+//! The findings on servers, and on what operators have decided. `failover/scenarios/health.rs` has those on services.
 
 use crate::fixture::*;
 use tenure_core::{DiskUsage, Finding, Lifecycle, Millis, ServerId, Severity};

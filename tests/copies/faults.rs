@@ -14,7 +14,7 @@ use testkit::power_loss::chance::Chance;
 use testkit::seeded::Seeded;
 use tokio::sync::RwLock;
 
-use super::verdict;
+use super::oracle;
 
 const ITEMS: usize = 4;
 const NODES: usize = 5;
@@ -144,8 +144,8 @@ async fn judge(
     least: usize,
 ) -> Result<(), String> {
     for item in (0..ITEMS).map(|it| format!("item-{it}")) {
-        let files = verdict::contents(deployment, &item).await;
-        let (version, repositories) = verdict::fresh(deployment, GIT, &item).await;
+        let files = oracle::contents(deployment, &item).await;
+        let (version, repositories) = oracle::fresh(deployment, GIT, &item).await;
         if files.len().min(repositories.len()) < least {
             return Err(format!(
                 "{item} has {} and {} fresh copies",

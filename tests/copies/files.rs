@@ -6,7 +6,7 @@ use testkit::deployment::storage_nodes::{Deployment, FILES, Wanted};
 use testkit::small_disk::SmallDisk;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{start, start_with_production_timing, verdict};
+use super::{oracle, start, start_with_production_timing};
 
 async fn bad_requests_change_nothing(deployment: &Deployment, big: &[u8]) {
     let at = deployment.stores[0].port(FILES);
@@ -90,7 +90,7 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
     deployment.whole(FILES).await;
     let big = std::fs::read(deployment.dir().join("big")).expect("it was made");
     assert!(
-        verdict::contents(&deployment, "a/big")
+        oracle::contents(&deployment, "a/big")
             .await
             .iter()
             .all(|it| it.1.as_ref() == Some(&big))
@@ -220,7 +220,7 @@ async fn no_reader_gets_a_rotten_copy_and_an_operator_can_take_the_last_one() {
     // Nobody orders a verification.
     deployment
         .wait("the rotten copies are replaced", async || {
-            let all = verdict::contents(&deployment, "small").await;
+            let all = oracle::contents(&deployment, "small").await;
             (all.len() == 3 && all.iter().all(|it| it.1.as_deref() == Some(b"small\n")))
                 .then_some(())
                 .ok_or(format!("{all:?}"))

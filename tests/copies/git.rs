@@ -3,7 +3,7 @@
 use testkit::deployment::storage_nodes::{Deployment, GIT, Wanted};
 use testkit::tools::in_repository;
 
-use super::{start, start_with_production_timing, verdict};
+use super::{oracle, start, start_with_production_timing};
 
 const THREE: Wanted = Wanted {
     services: &[GIT],
@@ -47,7 +47,7 @@ async fn git_works_over_http_and_bad_pushes_change_nothing() {
         )
         .await;
     let disks = async || {
-        for (_, directory) in verdict::fresh(&deployment, GIT, "team/app").await.1 {
+        for (_, directory) in oracle::fresh(&deployment, GIT, "team/app").await.1 {
             let directory = directory.expect("a fresh copy is on its disk");
             assert_eq!(deployment.shell(&format!("git -C {directory:?} fsck --no-dangling --no-progress; git ls-remote {directory:?}"), 0).await, refs);
         }
@@ -222,14 +222,14 @@ async fn this_repository_outlives_a_storage_node_and_rot() {
         )
         .await;
     deployment.whole(GIT).await;
-    let storage_nodes = verdict::fresh(&deployment, GIT, "tenure").await.1;
+    let storage_nodes = oracle::fresh(&deployment, GIT, "tenure").await.1;
     let (dead, rotten) = (storage_nodes[0].0, storage_nodes[1].0);
     assert_eq!(deployment.stores[rotten].rot(GIT, "tenure"), 1);
     deployment.stores[dead].process.kill().expect("it ran");
     std::fs::remove_dir_all(&deployment.stores[dead].disk).expect("it can be removed");
     deployment
         .wait("three sound copies", async || {
-            let (mut sound, now) = (0, verdict::fresh(&deployment, GIT, "tenure").await.1);
+            let (mut sound, now) = (0, oracle::fresh(&deployment, GIT, "tenure").await.1);
             for directory in now.iter().filter_map(|it| it.1.as_ref()) {
                 sound += usize::from(
                     deployment

@@ -155,6 +155,6 @@ async fn a_corrupt_copy_is_found_and_replaced() {
     tenure(&deployment, &["copies", "verify"], 0).await;
     let shown = tenure(&deployment, &["copies", "list", item.as_str(), "--json"], 0).await;
     assert_eq!(json(&shown)["items"][0]["counted"], 3, "{}", told(&shown));
-    super::verdict::all_is_there(&deployment, &acknowledged).await;
+    super::oracle::all_is_there(&deployment, &acknowledged).await;
     deployment.stop().await;
 }

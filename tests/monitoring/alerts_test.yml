@@ -119,7 +119,7 @@ tests:
           - { labels: '{alertname="TenureServiceDown", service="db"}', value: 1 }
           - { labels: '{alertname="TenureServiceBlocked", service="db", reason="not_proven"}', value: 1 }
 
-  - name: the verdict lacks evidence, and a disk fills up
+  - name: the health lacks evidence, and a disk fills up
     interval: 15s
     input_series:
       - { series: 'tenure_service_status{service="db"}', values: 3x8 }

@@ -1,4 +1,4 @@
-//! An old primary returns with diverged transactions. Its agent gives a verdict, saves the tail,
+//! An old primary returns with diverged transactions. Its agent gives an outcome, saves the tail,
 //! and resyncs without an operator.
 
 use std::path::Path;
@@ -69,8 +69,8 @@ async fn returns_with_its_own(plan: Plan) {
         deployment.start_store(primary);
         let said = deployment.returned(next).await;
         println!("{said}");
-        let (verdict, _) = said.split_once(": ").expect("a verdict");
-        assert!(matches!(verdict, "diverged" | "ahead"), "{said}");
+        let (outcome, _) = said.split_once(": ").expect("an outcome");
+        assert!(matches!(outcome, "diverged" | "ahead"), "{said}");
         let saved = deployment.saved(primary);
         let found = saved
             .iter()
@@ -97,10 +97,10 @@ async fn returns_with_its_own(plan: Plan) {
     deployment.stop().await;
 }
 
-/// The agent reaches its verdict before the copy, and restarts before the copy ends.
+/// The agent reaches its outcome before the copy, and restarts before the copy ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
-async fn a_verdict_outlives_an_agent_that_is_restarted_while_data_are_copied() {
+async fn a_outcome_outlives_an_agent_that_is_restarted_while_data_are_copied() {
     let mut deployment = Deployment::start().await;
     let mut load = deployment.busy().await;
     load.rest().await;
@@ -132,8 +132,8 @@ async fn a_verdict_outlives_an_agent_that_is_restarted_while_data_are_copied() {
     deployment.start_agent(primary).await;
     let said = deployment.returned(next).await;
     println!("{said}");
-    let (verdict, _) = said.split_once(": ").expect("a verdict");
-    assert!(matches!(verdict, "diverged" | "ahead"), "{said}");
+    let (outcome, _) = said.split_once(": ").expect("an outcome");
+    assert!(matches!(outcome, "diverged" | "ahead"), "{said}");
     let saved = deployment.saved(primary);
     let is_named = |path: &std::path::PathBuf| said.contains(&path.display().to_string());
     assert!(saved.iter().any(is_named), "{said}: {saved:?}");

@@ -20,7 +20,7 @@ pub const NO_GAP_MS: f64 = 500.0;
 const WRITE: Set = Set::replicated(100);
 const PACE: Duration = Duration::from_millis(2);
 
-/// A writer on the hub that follows the primary, and the oracle that compares the verdict with it.
+/// A writer on the hub that follows the primary, and the oracle that compares the health with it.
 pub struct Traffic(Writers, Option<Oracle>);
 
 impl Traffic {

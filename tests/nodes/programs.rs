@@ -129,7 +129,7 @@ impl Programs for Cluster {
         let service = name(service);
         let check = async || {
             let seen = operator::resolve(self.client(), &service).await?;
-            let verdict = self
+            let outcome = self
                 .client()
                 .ops()
                 .primary(&service)
@@ -153,12 +153,12 @@ impl Programs for Cluster {
                 .nodes
                 .iter()
                 .find(|it| Some(it.member()) == assignment.primary);
-            let is_settled = verdict.status <= Severity::Warning
+            let is_settled = outcome.status <= Severity::Warning
                 && seen.instances.iter().filter(is_ready).count() == instances;
             let found = primary
                 .filter(|_| is_settled)
                 .map(|it| (it.name.to_string(), assignment.epoch.0));
-            found.ok_or_else(|| format!("{:?}", verdict.findings))
+            found.ok_or_else(|| format!("{:?}", outcome.findings))
         };
         match WAIT.until("a settled service", check).await {
             Ok(found) => found,

@@ -251,7 +251,7 @@ async fn trial(network: Network) {
     };
     let (mut chance, mut faults) = (Chance::new(seed), 0);
     for (step, fault) in (0..steps).zip(FAULTS.iter().cycle()) {
-        // The verdict says that it serves. So a program must be running.
+        // The outcome says that it serves. So a program must be running.
         let epoch = trial.heal().await;
         let holder = trial.request(epoch).await;
         let second = FAULTS[usize::try_from(chance.below(19)).expect("small")];

@@ -1,4 +1,4 @@
-//! The oracle of promise 10 for real stores. Writers are the prober: they share no code with the verdict.
+//! The oracle of promise 10 for real stores. Writers are the prober: they share no code with the health.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -9,12 +9,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// How often the oracle compares the verdict with the writers.
+/// How often the oracle compares the health with the writers.
 const EVERY: Duration = Duration::from_millis(500);
 /// How long the two may disagree.
 const SETTLES_WITHIN: Duration = Duration::from_secs(5);
 
-/// Compares the leader's verdict on a service with what its writers see. Dropping it panics if they have disagreed.
+/// Compares the leader's health of a service with what its writers see. Dropping it panics if they have disagreed.
 #[derive(Debug)]
 pub struct Oracle {
     wrong: Arc<Mutex<Option<String>>>,
@@ -59,14 +59,14 @@ async fn first_disagreement(
         let before = *acknowledged.borrow();
         sleep(EVERY).await;
         let works = *acknowledged.borrow() > before;
-        // Without a leader there is no verdict, and every surface says so.
+        // Without a leader there is no health, and every surface says so.
         let found = timeout(EVERY, client.admin().findings(service)).await;
         let found = found.ok().and_then(Result::ok);
         match (works, found.as_ref().map(Severity::worst)) {
             (true, Some(Severity::Critical)) | (false, Some(Severity::Ok | Severity::Warning)) => {
                 if agreed.elapsed() > SETTLES_WITHIN {
                     let writes = if works { "succeed" } else { "fail" };
-                    return format!("writes {writes}, but the verdict is {found:?}");
+                    return format!("writes {writes}, but the health is {found:?}");
                 }
             }
             _ => agreed = Instant::now(),

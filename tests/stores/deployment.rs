@@ -133,7 +133,7 @@ pub trait Kind: Store + Sized {
     const WRITERS: usize = 1;
     /// The time limit of each wait.
     const WAIT: Wait = Wait::DEFAULT;
-    /// The verdicts that an old primary may get after a switchover.
+    /// The outcomes that an old primary may get after a switchover.
     const AFTER_SWITCHOVER: &[&str] = &["identical", "behind"];
     /// Whether a switchover closes the connections of paused writers. Other stores refuse their writes.
     const CLOSES_AT_SWITCHOVER: bool = false;
@@ -529,14 +529,14 @@ impl<S: Kind> Deployment<S> {
         self.until("a blocker", blocker).await
     }
 
-    /// Waits until the verdict on the service has this severity. Returns its findings as sentences.
+    /// Waits until the outcome on the service has this severity. Returns its findings as sentences.
     pub async fn judged(&self, wanted: Severity) -> String {
         let judged = async || {
             let found = self.client.admin().findings(&self.service).await.ok()?;
             let sentences = found.iter().map(|it| format!("{}\n", it.what)).collect();
             (Severity::worst(&found) == wanted).then_some(sentences)
         };
-        self.until(&format!("the verdict {wanted}"), judged).await
+        self.until(&format!("the outcome {wanted}"), judged).await
     }
 
     /// Waits until a replica could take over. The in-sync set does not show that: a new or restarted member counts

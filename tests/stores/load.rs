@@ -23,7 +23,7 @@ const PACE: Duration = Duration::from_millis(1);
 pub struct Load<S>(Writers, PhantomData<S>, Option<Oracle>);
 
 impl<S: Kind> Load<S> {
-    /// Starts writers that follow the primary, and an oracle that compares the verdict with them.
+    /// Starts writers that follow the primary, and an oracle that compares the outcome with them.
     pub async fn start(client: &Client, service: &ServiceName) -> Self {
         let follower = Follower::of(client, service).await.expect("follows");
         let mut load = Self::of(follower);

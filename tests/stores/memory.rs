@@ -285,12 +285,12 @@ fn obey(store: &mut Running, action: Action, source: Option<Vec<(String, u64)>>)
             (store.writable, store.paused) = (false, false);
             store.follows = Some(address(&primary));
             return ActionResult::Follows(source.map(|source| {
-                let (verdict, note) = match source.starts_with(&store.data) {
+                let (outcome, note) = match source.starts_with(&store.data) {
                     true => (Rejoin::Behind, "it has no extra writes"),
                     false => (Rejoin::Diverged, "its extra writes are dropped"),
                 };
                 store.data = source;
-                (verdict, Note::new(note).expect("short"))
+                (outcome, Note::new(note).expect("short"))
             }));
         }
         Action::Resume => {

@@ -1,7 +1,7 @@
 //! Routine operator actions, chosen by a seed, against real stores under load.
 //!
 //! After each action, every replica must be in sync again. The primary may move only if the action justifies it.
-//! At the end, no acknowledged write may be missing. The oracle of the load compares the verdict all the time.
+//! At the end, no acknowledged write may be missing. The oracle of the load compares the outcome all the time.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -40,9 +40,9 @@ enum Any<A> {
     Switchover,
     /// The primary's process is killed and started.
     KillPrimary,
-    /// Both replicas are frozen, until the verdict says that writes fail.
+    /// Both replicas are frozen, until the outcome says that writes fail.
     FreezeReplicas,
-    /// The primary is killed during a pause, and the pause ends once the verdict says that writes fail.
+    /// The primary is killed during a pause, and the pause ends once the outcome says that writes fail.
     KillWhilePaused,
     /// One wrong argument. The cluster must refuse it.
     Slip(Slip),

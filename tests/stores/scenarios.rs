@@ -74,9 +74,9 @@ pub async fn a_switchover_under_load_fails_no_write<S: Kind>(mut deployment: Dep
         let said = deployment.rejoined(&receipt).await;
         let timeline = deployment.receipt(receipt.epoch).await.account.timeline;
         assert!(timeline.contains_key(&Phase::Confirmed), "{timeline:?}");
-        let (verdict, rest) = said.split_once(": ").expect("a verdict");
+        let (outcome, rest) = said.split_once(": ").expect("an outcome");
         assert_eq!(rest, "it has no extra writes");
-        assert!(S::AFTER_SWITCHOVER.contains(&verdict), "{said}");
+        assert!(S::AFTER_SWITCHOVER.contains(&outcome), "{said}");
     }
     assert!(S::CLOSES_AT_SWITCHOVER || load.unknown_since(begun) == 0);
     let mut unreplicated = load.seen().into_iter().flat_map(|it| it.unreplicated);

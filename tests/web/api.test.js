@@ -83,7 +83,7 @@ test('answers and errors are those of --json', async () => {
   assert.ok(json.reason.code && json.advice);
 });
 
-test('gRPC, the command line and HTTP give one verdict', async () => {
+test('gRPC, the command line and HTTP give one health', async () => {
   const codes = ({ findings }) => findings.map((it) => it.what.code);
   const [http, command] = [(await kit.request(`${base}/v1/status`)).json, await dev.ask('status')];
   // Only Redis has agents in the example.

@@ -48,7 +48,7 @@ test('each role has its own rights', async () => {
   assert.deepEqual(paused.map((it) => it.actor), ['user operator from 127.0.0.1 (web)']);
 });
 
-test('a caller who may not read receipts gets the verdict without them', async () => {
+test('a caller who may not read receipts gets the health without them', async () => {
   await admin('resume', '--cluster');
   const { primary } = await kit.until('a failover would work', async () => (await admin('explain', 'redis-server')).blocker?.kind === 'nothing' && admin('primary', 'redis-server'));
   process.kill(dev.pidOf('store', primary.node), 'SIGKILL');

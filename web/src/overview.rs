@@ -1,4 +1,4 @@
-//! The overview: the verdict, forecasts and receipts that the web UI shows. No watch carries these. So one task polls them
+//! The overview: the health, forecasts and receipts that the web UI shows. No watch carries these. So one task polls them
 //! for all open pages of a caller.
 
 use crate::rows::{Audience, Row, Rows};

@@ -133,7 +133,7 @@ fn limit(given: Option<NonZeroU32>, default: u32) -> u32 {
 #[rustfmt::skip]
 fn operations(api: &mut Api) {
     use Lane::{Change, Read};
-    api.add(Read, "status", "The verdict: each primary, the servers and every problem", |ops, Nothing {}| async move { ops.status().await });
+    api.add(Read, "status", "The health: each primary, the servers and every problem", |ops, Nothing {}| async move { ops.status().await });
     api.add(Read, "primary/{service}", "The primary of a service", |ops, it: OfService| async move { ops.primary(&it.service).await });
     api.add(Read, "explain/{service}", "What the leader does about a service, or why it does nothing", |ops, it: OfService| async move { ops.explain(&it.service).await });
     api.add(Read, "what-if/node/lost/{node}", "What the leader would decide if a node were lost now", |ops, it: OfNode| async move { ops.what_if_lost(&it.node.0).await });

@@ -122,7 +122,7 @@ export const Commands = ({ lines }) => html`
     <div class="card">${lines.filter(Boolean).map(([what, line]) => html`<${Command} key=${what} what=${what} line=${line} />`)}</div>
   <//>`;
 
-// The findings of the verdict. The worst come first.
+// The findings of the health. The worst come first.
 export const findings = () => status()?.findings ?? [];
 
 // Returns a function from the name of a service or node to its findings.
@@ -169,11 +169,11 @@ export function standing(name) {
   const primary = now?.primary?.node;
   const replicas = now?.in_sync.filter((it) => it !== primary) ?? [];
   const isMoving = !isUnknown && (!overview || (!overview.confirmed && Date.now() - overview.since_ms < 2000));
-  const verdict = say.worst(findings().filter((it) => it.subject.code === 'service' && it.subject.values === name));
+  const health = say.worst(findings().filter((it) => it.subject.code === 'service' && it.subject.values === name));
   const isBlind = !status() || get('failed', 'status') || findings().some((it) => ['incomplete', 'no_quorum'].includes(it.what.code));
   const state = !primary ? ['critical', 'no primary'] : isUnknown || isBlind ? ['neutral', 'state unknown']
-    : isMoving ? ['moving', 'taking over'] : verdict === 'critical' ? ['critical', 'does not serve']
-    : verdict === 'unknown' ? ['unknown', 'not known to serve'] : ['ok', 'serves'];
+    : isMoving ? ['moving', 'taking over'] : health === 'critical' ? ['critical', 'does not serve']
+    : health === 'unknown' ? ['unknown', 'not known to serve'] : ['ok', 'serves'];
   return { now, overview, primary, replicas, state, forecast: state[0] === 'ok' ? overview.forecast : null };
 }
 

@@ -46,7 +46,7 @@ pub const RULES: &[&str] = &[
     "controller/service/observed.rs",
     "controller/service/start.rs",
     "controller/service/switchover.rs",
-    "controller/service/verdict.rs",
+    "controller/service/assessment.rs",
     "controller/service/view.rs",
     "lease.rs",
     "planner/failover.rs",

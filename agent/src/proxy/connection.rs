@@ -81,7 +81,7 @@ impl Counters {
         })
     }
 
-    /// The warning for the verdict. The agent's own test write may succeed while the proxy serves nobody.
+    /// The warning for the health. The agent's own test write may succeed while the proxy serves nobody.
     pub(crate) fn warning(&self) -> Option<String> {
         let stalled = crate::lock(&self.stalled);
         let (_, why) = stalled.as_ref().filter(|it| it.0.elapsed() < WARNS_FOR)?;

@@ -53,7 +53,7 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The first line is the leader's decision. The findings of `tenure status` on this service follow, and then one fact
-a line. The exit code is the verdict on this service: 0 OK, 1 warning, 2 it does not serve, 3 unknown.
+a line. The exit code is the health of this service: 0 OK, 1 warning, 2 it does not serve, 3 unknown.
 
 Example:
   tenure explain redis-server")]

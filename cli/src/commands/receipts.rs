@@ -95,7 +95,7 @@ pub(super) fn body(view: &ReceiptView) -> String {
                 "{}{}: {}",
                 named.node,
                 at.unwrap_or_default(),
-                account.verdict(one)
+                account.outcome_of(one)
             )
         });
     lines.extend(labelled("candidates", considered));

@@ -95,9 +95,9 @@ pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, C
             }
         }
     };
-    let verdict = if view.passed { "passed" } else { "failed" };
+    let outcome = if view.passed { "passed" } else { "failed" };
     context.out.show(&view, || {
-        format!("{}\nthe rehearsal has {verdict}", lines(&view.summary))
+        format!("{}\nthe rehearsal has {outcome}", lines(&view.summary))
     })?;
     Ok(Exit::ok_if(view.passed))
 }

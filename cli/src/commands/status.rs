@@ -1,4 +1,4 @@
-//! `status`: prints the leader's verdict. Monitoring reads its exit code.
+//! `status`: prints the leader's health. Monitoring reads its exit code.
 
 use super::Context;
 use crate::{

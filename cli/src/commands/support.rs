@@ -54,7 +54,7 @@ const SHOWN: [&str; 21] = [
 /// Where to write.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The archive has the cluster's verdict, records, receipts and history, and this machine's checks, configuration
+The archive has the cluster's health, records, receipts and history, and this machine's checks, configuration
 and journal. It has no password, key or join token, and none of your data. It does have names and addresses.
 It works without a quorum, and without any server. Run it as root on each machine that had the trouble.
 

@@ -6,7 +6,7 @@ mod queries;
 mod types;
 
 pub use operate::{FailoverOptions, MovedPrimary};
-pub(crate) use queries::VERDICT_WITHIN;
+pub(crate) use queries::HEALTH_WITHIN;
 pub use types::{
     ClusterStatus, PrimaryStatus, RaftRole, RaftStatus, ServerDigest, ServerState, Target,
 };

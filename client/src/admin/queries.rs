@@ -17,20 +17,20 @@ use tenure_core::{
 };
 use tenure_proto::v1;
 
-/// For a verdict, the leader waits for servers that do not answer, and for those that lag.
-pub(crate) const VERDICT_WITHIN: Duration = Duration::from_secs(4);
+/// For a health report, the leader waits for servers that do not answer, and for those that lag.
+pub(crate) const HEALTH_WITHIN: Duration = Duration::from_secs(4);
 /// A server that runs has answered by then, although it waits a second for those that do not.
 const ASK_ALL_AFTER: Duration = Duration::from_millis(1_500);
 
 impl Admin {
-    /// Returns the leader's verdict: the servers, each primary and all problems. With [`Consistency::ANY_AGE`], any
+    /// Returns the leader's health: the servers, each primary and all problems. With [`Consistency::ANY_AGE`], any
     /// server answers. A finding then says what its answer lacks.
     ///
     /// # Errors
     /// [`Error::Deadline`], [`Error::Unreachable`], or [`Error::Refused`] with `TooStale`. A retry is safe.
     pub async fn status(&self, consistency: Consistency) -> Result<ClusterStatus, Error> {
         let mut plan = read_plan(&self.shared, consistency);
-        plan.attempt = plan.attempt.max(VERDICT_WITHIN);
+        plan.attempt = plan.attempt.max(HEALTH_WITHIN);
         if consistency == Consistency::Linearizable {
             plan.route = Route::Leader;
         }
@@ -59,7 +59,7 @@ impl Admin {
         })
     }
 
-    /// Returns the part of that verdict that is about one service, the worst finding first. The leader asks no other
+    /// Returns the part of that health that is about one service, the worst finding first. The leader asks no other
     /// server for it.
     ///
     /// # Errors

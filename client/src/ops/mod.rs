@@ -40,7 +40,7 @@ pub use status::{DigestView, FindingView, ServerView, StatusView, WithHealth};
 pub use stopping::StopView;
 pub use upgrade::{VersionView, VersionsView};
 
-use crate::{Client, Consistency, Error, Refusal, Target, access::Entry, admin::VERDICT_WITHIN};
+use crate::{Client, Consistency, Error, Refusal, Target, access::Entry, admin::HEALTH_WITHIN};
 use std::time::Duration;
 use tenure_core::{
     Endpoint, Epoch, Filter, HistoryEntry, NodeRecord, NodeRef, Phase, Problem, Record, RecordKind,
@@ -83,7 +83,7 @@ impl Ops {
     }
 
     /// Reads records and the history from any server, also without a quorum. They may be of any age. The leader's
-    /// evidence is left out, so no verdict on a primary is OK.
+    /// evidence is left out, so no health of a primary is OK.
     #[must_use]
     pub fn stale(self) -> Self {
         let consistency = Consistency::ANY_AGE;
@@ -149,14 +149,14 @@ impl Ops {
         Ok(state)
     }
 
-    /// The leader's verdict on the cluster. If no leader answers, another server does, and a finding says so.
+    /// The leader's health of the cluster. If no leader answers, another server does, and a finding says so.
     pub async fn status(&self) -> Result<StatusView, Error> {
         let admin = self.client.admin();
         // A server that is cut off would report a lost quorum while the others have one. So look for a leader first.
         let confirmed = timeout(LEADER_WITHIN, self.state(&[RecordKind::Settings], &[])).await;
         if matches!(confirmed, Ok(Ok(_)))
             && let Ok(Ok(status)) =
-                timeout(VERDICT_WITHIN, admin.status(Consistency::Linearizable)).await
+                timeout(HEALTH_WITHIN, admin.status(Consistency::Linearizable)).await
         {
             return Ok(status.into());
         }
@@ -189,7 +189,7 @@ impl Ops {
             return Ok(WithHealth::new(now, vec![blind]));
         }
         let mut findings = self.client.admin().findings(service).await?;
-        // Otherwise a failover between the two reads would give a dead primary the verdict on its successor.
+        // Otherwise a failover between the two reads would give a dead primary the health of its successor.
         let after = self.assignment(service).await?;
         if after.epoch != now.epoch {
             findings.insert(0, Problem::Incomplete.of(service.into(), Severity::Unknown));

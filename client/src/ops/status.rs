@@ -1,4 +1,4 @@
-//! The views of the verdict, and of the servers.
+//! The views of the health, and of the servers.
 #![allow(
     missing_docs,
     reason = "a field has a comment where its name does not say all"
@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{Finding, Problem, Severity, Subject, wording::Worded};
 
-/// The leader's verdict on the cluster.
+/// The leader's health of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct StatusView {
@@ -30,7 +30,7 @@ pub struct StatusView {
     pub instances: u64,
 }
 
-/// An answer about one service, with the leader's verdict on that service.
+/// An answer about one service, with the leader's health of that service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "Judged{T}")]
 #[non_exhaustive]
@@ -119,7 +119,7 @@ impl From<ClusterStatus> for StatusView {
 }
 
 impl StatusView {
-    /// The part of the verdict that is about the servers.
+    /// The part of the health that is about the servers.
     #[must_use]
     pub fn of_servers(mut self) -> Self {
         self.findings

@@ -139,7 +139,7 @@ pub struct Observation {
     pub position: Position,
     /// As primary: how long a real write has made no progress. 0 while writes make progress.
     pub stalled: Millis,
-    /// As primary: the result of the latest test write. Without one, the verdict on the service is unknown.
+    /// As primary: the result of the latest test write. Without one, the health of the service is unknown.
     pub writes: Writes,
     /// A remark, such as the error that makes the instance fail.
     pub note: Note,

@@ -1,4 +1,4 @@
-//! The verdict on one service, from the heartbeats that the leader hears now (promise 10).
+//! The health of one service, from the heartbeats that the leader hears now (promise 10).
 //!
 //! | severity | the service |
 //! |---|---|
@@ -14,7 +14,7 @@ use crate::{
     status::count,
 };
 
-/// A verdict names this many instances with trouble, and counts the rest.
+/// A health report names this many instances with trouble, and counts the rest.
 const NAMED_MAX: usize = 10;
 /// A storage node's disk is low when less than this part of it is free.
 const LOW_PART: u64 = 20;
@@ -32,7 +32,7 @@ impl<'a> Heard<'a> {
         let service = ctx.state.services().get(name)?;
         let status = |node| {
             let known = cluster.members.member(ctx.member(node)?)?;
-            // The lease of a peer is long, so that a pause of its agent moves no load. The verdict must not wait for it.
+            // The lease of a peer is long, so that a pause of its agent moves no load. The health must not wait for it.
             let (lease, heartbeat) = ctx.tempo(known.is_fast);
             let fresh = if known.is_fast {
                 lease.0

@@ -132,7 +132,7 @@ impl LeaderState {
         if self
             .era_proposed_at
             .is_none_or(|at| ctx.now.since(at) >= RETRY_AFTER)
-            && let Some(command) = witnesses.verdict(ctx, lease.confirmed_at())
+            && let Some(command) = witnesses.decision(ctx, lease.confirmed_at())
         {
             self.era_proposed_at = Some(ctx.now);
             self.effects.propose(Proposal::Recovery, command);

@@ -13,7 +13,7 @@
 //! | `service` | one service's leases, membership, failover and switchover | `cluster` |
 //! | `copies` | one service's repairs, moves and verification | `cluster` |
 //! | `reports` | which reports of instances are on their way into the log | `cluster` |
-//! | `findings` | nothing; it gives the verdict on a service | `cluster` |
+//! | `findings` | nothing; it gives the health of a service | `cluster` |
 //! | `effects` | all outputs, and the proposals without an outcome | |
 
 mod cluster;
@@ -195,7 +195,7 @@ impl Controller {
         }))
     }
 
-    /// The verdict on a service of any kind: whether it serves now, and whether it would survive the next fault.
+    /// The health of a service of any kind: whether it serves now, and whether it would survive the next fault.
     /// None when this server does not lead, or when the service does not exist.
     #[must_use]
     pub fn findings(

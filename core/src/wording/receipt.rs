@@ -77,7 +77,7 @@ impl Display for Evidence {
 impl Account {
     /// Says that a candidate was chosen, or why it was passed over.
     #[must_use]
-    pub fn verdict(&self, candidate: &Considered) -> String {
+    pub fn outcome_of(&self, candidate: &Considered) -> String {
         match &candidate.passed_over {
             Some(why) => why.to_string(),
             None if self.completeness == Completeness::Equal => "chosen: it caught up".to_owned(),

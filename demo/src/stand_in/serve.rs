@@ -147,10 +147,10 @@ impl Connection {
         }
         let values = state.values.iter().filter(|_| state.at != replica);
         let values: Vec<String> = values.map(|(key, it)| format!("\r\n{key} {it}")).collect();
-        let (at, verdict) = (&state.at, state.compare(&replica));
+        let (at, outcome) = (&state.at, state.compare(&replica));
         let (word, offset, count) = (at.word(), at.offset, values.len());
         Ok(format!(
-            "+{word} {offset} {verdict} {count}{}",
+            "+{word} {offset} {outcome} {count}{}",
             values.concat()
         ))
     }
@@ -221,7 +221,7 @@ async fn pull_from(shared: &Shared, primary: &str, turn: u64, own: &str) -> io::
             return Err(senseless(&answer));
         };
         let words: Vec<&str> = head.split(' ').collect();
-        let [history, offset, verdict, count] = words[..] else {
+        let [history, offset, outcome, count] = words[..] else {
             return Err(senseless(&head));
         };
         let next = Track::read(history, offset).map_err(io::Error::other)?;
@@ -236,7 +236,7 @@ async fn pull_from(shared: &Shared, primary: &str, turn: u64, own: &str) -> io::
                 return false;
             }
             if std::mem::replace(&mut state.was_primary, false) {
-                state.rejoin = Some(verdict.to_owned());
+                state.rejoin = Some(outcome.to_owned());
             }
             if state.at != next {
                 (state.values, state.at) = (values, next);

@@ -215,8 +215,8 @@ mod tests {
             offset,
         };
         let before = [(4, "behind"), (5, "identical"), (6, "ahead")];
-        for (offset, verdict) in before {
-            assert_eq!(primary.compare(&at(&first, offset)), verdict);
+        for (offset, outcome) in before {
+            assert_eq!(primary.compare(&at(&first, offset)), outcome);
         }
         assert_eq!(primary.set("k", "v"), Ok(6));
         assert_eq!(primary.compare(&at(&first, 6)), "diverged");

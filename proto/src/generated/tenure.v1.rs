@@ -3191,7 +3191,7 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("tenure.v1.Admin", "Execute"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the verdict: the leader, the servers, each primary and all problems. Only the leader answers. With a local
+        /// Returns the health: the leader, the servers, each primary and all problems. Only the leader answers. With a local
         /// consistency, any server does; it adds the finding `incomplete` or `no_quorum`.
         pub async fn status(
             &mut self,
@@ -3563,7 +3563,7 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ExecuteRequest>,
         ) -> std::result::Result<tonic::Response<super::ExecuteResponse>, tonic::Status>;
-        /// Returns the verdict: the leader, the servers, each primary and all problems. Only the leader answers. With a local
+        /// Returns the health: the leader, the servers, each primary and all problems. Only the leader answers. With a local
         /// consistency, any server does; it adds the finding `incomplete` or `no_quorum`.
         async fn status(
             &self,

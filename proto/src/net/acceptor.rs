@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The first byte of a TLS connection. No HTTP request begins with it.
 const TLS: u8 = 0x16;
 
-/// The verdict on a connection after its handshake.
+/// The outcome on a connection after its handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
     /// The connection has no limit of time or bytes.

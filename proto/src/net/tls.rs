@@ -167,7 +167,7 @@ impl Security {
         to: String,
         wire: Box<dyn Wire>,
     ) -> io::Result<Box<dyn Wire>> {
-        let (stream, verdict) = match self {
+        let (stream, outcome) = match self {
             Self::Plain => return Ok(wire),
             Self::Mutual(tls_identity, expect) => {
                 let ready = tls_identity.ready();
@@ -176,14 +176,14 @@ impl Security {
                 }
                 let stream = handshake(ready.client.clone(), wire).await?;
                 let other = ready.examine(stream.get_ref().1);
-                let verdict = other.as_ref().map(|it| expect(it));
-                if let Some(Err(why)) = verdict
+                let outcome = other.as_ref().map(|it| expect(it));
+                if let Some(Err(why)) = outcome
                     .as_ref()
                     .filter(|_| other.is_some_and(|it| !it.vouched))
                 {
                     ready.foreign().insert(to, (Instant::now(), why.clone()));
                 }
-                (stream, verdict)
+                (stream, outcome)
             }
             Self::Pinned(pin) => {
                 let stream =
@@ -197,9 +197,9 @@ impl Security {
                 )
             }
         };
-        let verdict = verdict
+        let outcome = outcome
             .unwrap_or_else(|| Err("its certificate is not a Tenure certificate".to_owned()));
-        verdict.map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))?;
+        outcome.map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))?;
         Ok(Box::new(stream))
     }
 }

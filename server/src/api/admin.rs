@@ -23,7 +23,7 @@ pub(super) struct Service {
     consensus: Consensus,
     control: Control,
     reads: Reads,
-    verdicts: std::sync::Arc<HealthRounds>,
+    health_rounds: std::sync::Arc<HealthRounds>,
 }
 
 impl Service {
@@ -31,10 +31,10 @@ impl Service {
         consensus: Consensus,
         control: Control,
         reads: Reads,
-        verdicts: std::sync::Arc<HealthRounds>,
+        health_rounds: std::sync::Arc<HealthRounds>,
     ) -> Self {
         Self {
-            verdicts,
+            health_rounds,
             consensus,
             control,
             reads,
@@ -78,8 +78,8 @@ impl v1::admin_server::Admin for Service {
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
         let author = parse::author(&request, "")?;
-        let verdict = self.verdicts.answer(&author, request.into_inner());
-        verdict.await.map(Response::new)
+        let health = self.health_rounds.answer(&author, request.into_inner());
+        health.await.map(Response::new)
     }
 
     async fn plan(

@@ -233,11 +233,14 @@ impl v1::copies_server::Copies for Service {
         let (who, key) = Principal::parse(&request.principal)
             .zip(key)
             .ok_or_else(|| refusal::invalid("principal or key: give those of a certificate"))?;
-        let verdict = self.consensus.reader().read(|state| {
+        let decision = self.consensus.reader().read(|state| {
             state.identify(&who, &key, now)?;
             state.may(&who, ask, now)
         });
-        let refusal = verdict.err().map(|why| why.to_string()).unwrap_or_default();
+        let refusal = decision
+            .err()
+            .map(|why| why.to_string())
+            .unwrap_or_default();
         Ok(Response::new(v1::AdmitResponse { refusal }))
     }
 

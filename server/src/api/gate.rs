@@ -88,15 +88,15 @@ impl Gate {
         let Some(who) = caller.presented() else {
             return Err(refuse(Subject::Caller, Denied::Anonymous));
         };
-        let mut verdict = self.judge(caller, who, ask);
-        if verdict == Err(Denied::UnknownKey) && Box::pin(self.readmit(who)).await? {
-            verdict = self.judge(caller, who, ask);
+        let mut decision = self.judge(caller, who, ask);
+        if decision == Err(Denied::UnknownKey) && Box::pin(self.readmit(who)).await? {
+            decision = self.judge(caller, who, ask);
         }
-        if verdict.as_ref().is_err_and(is_unknown) && self.may_be_behind(who) {
+        if decision.as_ref().is_err_and(is_unknown) && self.may_be_behind(who) {
             let caught_up = Box::pin(timeout(CATCH_UP_WITHIN, self.reads.read(None, |_| ()))).await;
-            verdict = self.judge(caller, who, ask);
+            decision = self.judge(caller, who, ask);
             let is_certain = matches!(caught_up, Ok(Ok(_))) && !self.is_unbound_server(who);
-            if verdict.as_ref().is_err_and(is_unknown) && !is_certain {
+            if decision.as_ref().is_err_and(is_unknown) && !is_certain {
                 // Clients must still find their primary (promise 7 in ARCHITECTURE.md).
                 // So a key that the CA signed may read. The connection keeps the limits of an anonymous client.
                 if who.vouched && ask == Some(Ask::Read) {
@@ -107,7 +107,7 @@ impl Gate {
                 ));
             }
         }
-        let Err(why) = verdict else { return Ok(()) };
+        let Err(why) = decision else { return Ok(()) };
         if why == Denied::UnknownKey
             && let Some(remote) = caller
                 .remote

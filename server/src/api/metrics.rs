@@ -43,7 +43,7 @@ pub(super) fn route(
     consensus: &Consensus,
     reads: &Reads,
     control: &Control,
-    verdicts: &Arc<HealthRounds>,
+    health_rounds: &Arc<HealthRounds>,
     hub: &Arc<HeartbeatHub>,
 ) -> MethodRouter {
     tokio::spawn(count_leaders(consensus.clone()));
@@ -52,7 +52,7 @@ pub(super) fn route(
         consensus: consensus.clone(),
         reads: reads.clone(),
         hub: hub.clone(),
-        view: leader::View::new(consensus.clone(), control.clone(), verdicts.clone()),
+        view: leader::View::new(consensus.clone(), control.clone(), health_rounds.clone()),
     }));
     let gate = Gate::new(consensus.clone(), reads.clone());
     get(move |request: Request| async move {

@@ -57,12 +57,12 @@ pub async fn routes(
         reads: reads.clone(),
     });
     let listings = listings::ListingCache::new(consensus.clone(), reads.clone());
-    let verdicts = Arc::new(admin::HealthRounds::new(
+    let health_rounds = Arc::new(admin::HealthRounds::new(
         consensus.clone(),
         control.clone(),
         reads.clone(),
     ));
-    let scrape = metrics::route(&consensus, &reads, &control, &verdicts, &hub);
+    let scrape = metrics::route(&consensus, &reads, &control, &health_rounds, &hub);
     let count = axum::middleware::from_fn_with_state(consensus.meters().clone(), metrics::count);
     let discovery = Arc::new(discovery::Service::new(consensus.clone(), reads.clone()));
     let copies = copies::Service::new(
@@ -76,7 +76,7 @@ pub async fn routes(
         consensus.clone(),
         control,
         reads.clone(),
-        verdicts,
+        health_rounds,
     ));
     let calls = CallsServer::new(calls::Service {
         consensus: consensus.clone(),

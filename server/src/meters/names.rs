@@ -182,7 +182,7 @@ pub(crate) const SPACE: Metric = Metric(
 pub(crate) const STATUS: Metric = Metric(
     "status",
     &[],
-    "The verdict of `tenure status`, as its exit code: 0 OK, 1 warning, 2 critical, 3 unknown.",
+    "The health of `tenure status`, as its exit code: 0 OK, 1 warning, 2 critical, 3 unknown.",
 );
 pub(crate) const SERVICE_STATUS: Metric = Metric(
     "service_status",
@@ -192,7 +192,7 @@ pub(crate) const SERVICE_STATUS: Metric = Metric(
 pub(crate) const FINDINGS: Metric = Metric(
     "findings",
     &["level", "subject", "code"],
-    "The findings of that verdict.",
+    "The findings of that health.",
 );
 pub(crate) const PEER_LAG: Metric = Metric(
     "raft_peer_lag_entries",

@@ -41,15 +41,15 @@ use tokio_util::sync::CancellationToken;
 const CALLERS_MAX: usize = 512;
 /// How long a caller may be silent before its first request, and in the middle of a file.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// How long the servers' verdict on a caller is used. A revoked key works for this long.
-const VERDICT_FOR: Duration = Duration::from_secs(2);
-const VERDICTS_MAX: usize = 4_096;
+/// How long the servers' decision on a caller is used. A revoked key works for this long.
+const DECISION_FOR: Duration = Duration::from_secs(2);
+const HEALTH_MAX: usize = 4_096;
 const BIND_WITHIN: Duration = Duration::from_secs(30);
 
 struct Port {
     storage_node: Arc<StorageServer>,
     callers: Semaphore,
-    verdicts: Mutex<BTreeMap<(Principal, Fingerprint), KeyCheck>>,
+    health: Mutex<BTreeMap<(Principal, Fingerprint), KeyCheck>>,
 }
 
 /// When the servers were last asked about a key, and their refusal. None if they admit it.
@@ -93,11 +93,11 @@ pub(crate) async fn listen(
 }
 
 pub(crate) async fn serve(storage_node: Arc<StorageServer>, mut incoming: Incoming) {
-    let (callers, verdicts) = (Semaphore::new(CALLERS_MAX), Mutex::default());
+    let (callers, health) = (Semaphore::new(CALLERS_MAX), Mutex::default());
     let port = Arc::new(Port {
         storage_node,
         callers,
-        verdicts,
+        health,
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
     // With a timer, hyper closes a connection that sends no further request for 30 s.
@@ -204,15 +204,15 @@ impl Port {
             &self.storage_node.gateway,
         );
         let key = (caller.principal.clone(), caller.key);
-        let known = lock(&self.verdicts).get(&key).cloned();
+        let known = lock(&self.health).get(&key).cloned();
         let refusal = match known {
-            Some((at, None)) if at.elapsed() < VERDICT_FOR => None,
-            known => match timeout(VERDICT_FOR / 2, gateway.copies.refusal_of(caller)).await {
+            Some((at, None)) if at.elapsed() < DECISION_FOR => None,
+            known => match timeout(DECISION_FOR / 2, gateway.copies.refusal_of(caller)).await {
                 Ok(Ok(refusal)) => {
-                    let mut all = lock(&self.verdicts);
+                    let mut all = lock(&self.health);
                     if (refusal.is_none() || known.is_some())
                         && all.insert(key, (Instant::now(), refusal.clone())).is_none()
-                        && all.len() > VERDICTS_MAX
+                        && all.len() > HEALTH_MAX
                     {
                         all.pop_first();
                     }

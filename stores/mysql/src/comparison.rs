@@ -40,7 +40,7 @@ pub(crate) fn compare(dialect: Dialect, own: &DataSet, theirs: &DataSet) -> Opti
                 }
             };
             let apart = fork.is_empty() && !own.gtids.is_empty();
-            let found = (!apart).then(|| verdict(own, theirs, fork))?;
+            let found = (!apart).then(|| compare_sets(own, theirs, fork))?;
             Some(match logged.is_empty() {
                 true => found,
                 false => Comparison {
@@ -63,7 +63,7 @@ fn by_sets(own: &DataSet, theirs: &DataSet) -> Comparison {
     let fork = own.gtids.without(&alone);
     Comparison {
         own: alone,
-        ..verdict(own, theirs, fork)
+        ..compare_sets(own, theirs, fork)
     }
 }
 
@@ -114,7 +114,7 @@ fn has_strays(own: &DataSet, theirs: &DataSet) -> bool {
     })
 }
 
-fn verdict(own: &DataSet, theirs: &DataSet, fork: Gtids) -> Comparison {
+fn compare_sets(own: &DataSet, theirs: &DataSet, fork: Gtids) -> Comparison {
     let more = |it: &DataSet| it.gtids.count() > fork.count();
     let rejoin = match (more(own), more(theirs)) {
         (false, false) => Rejoin::Identical,

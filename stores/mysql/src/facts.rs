@@ -68,7 +68,7 @@ pub(crate) struct Notes {
 
     /// GTIDs that this process had some seconds ago.
     pub(crate) had: String,
-    pub(crate) verdict: PendingRejoin,
+    pub(crate) rejoin: PendingRejoin,
     pub(crate) former: super::release::Former,
 }
 

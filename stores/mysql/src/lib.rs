@@ -207,8 +207,7 @@ impl ReconciledStore for Mysql {
         self.saving.forget();
         self.keeping.forget();
         self.journal.close();
-        self.journal
-            .note(|notes| notes.verdict = Default::default());
+        self.journal.note(|notes| notes.rejoin = Default::default());
         if matches!(goal, StoreGoal::Primary { .. }) {
             self.checks.promoted_at = Some(Instant::now());
             self.supervisor.probe().turn(Some(*epoch));

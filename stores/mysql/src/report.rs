@@ -431,8 +431,8 @@ impl Mysql {
 
     fn health(&mut self, facts: &Facts) -> Observation {
         let (own, replica) = (&facts.own, facts.replica());
-        let (verdict, failing, difference) = (
-            self.supervisor.probe().verdict(),
+        let (probe_status, failing, difference) = (
+            self.supervisor.probe().status(),
             self.why_failing(facts),
             self.difference(facts),
         );
@@ -444,7 +444,7 @@ impl Mysql {
             .filter(|_| failing.is_none())
             .map(|it| it.0.to_string());
         let troubles = [
-            verdict.why,
+            probe_status.why,
             difference.clone(),
             replica.and_then(unlinked),
             failed,
@@ -488,8 +488,8 @@ impl Mysql {
             health,
             role,
             position: facts.position(),
-            stalled: verdict.stalled,
-            writes: verdict.writes,
+            stalled: probe_status.stalled,
+            writes: probe_status.writes,
             note: Note::truncated(&troubles.join("; ")),
             attributes: attributes(facts),
             facts: instance_facts(facts, &warnings),

@@ -180,7 +180,7 @@ impl Mysql {
                     ),
                 );
                 self.journal
-                    .note(|notes| notes.verdict.note(result, facts.was_primary()));
+                    .note(|notes| notes.rejoin.note(result, facts.was_primary()));
                 let state = BinlogState::read(own.values.text("written"))
                     .unwrap_or_default()
                     .up_to(fork);
@@ -233,7 +233,7 @@ impl Mysql {
         }
         self.recovery.end();
         self.journal.note(|notes| {
-            (notes.role, notes.verdict) = (Some(Role::Primary(office)), Default::default());
+            (notes.role, notes.rejoin) = (Some(Role::Primary(office)), Default::default());
             // Its data are the reference from now on.
             (notes.lacks_for_good, notes.is_copy_unverified) = (None, false);
         });
@@ -398,7 +398,7 @@ impl Mysql {
         let (own, dialect) = (&facts.own, facts.own.dialect);
         let applies = own.replica().is_some_and(|it| it.applies);
         self.journal
-            .note(|notes| notes.verdict.note(compared.clone(), facts.was_primary()));
+            .note(|notes| notes.rejoin.note(compared.clone(), facts.was_primary()));
         self.become_replica(own, !applies);
         self.forget_other_source(epoch, primary);
         (
@@ -647,7 +647,7 @@ impl Mysql {
         self.journal.note(|notes| {
             result
                 .into_iter()
-                .for_each(|it| notes.verdict.note(it, true));
+                .for_each(|it| notes.rejoin.note(it, true));
             (notes.role, notes.is_copy_unverified) = (Some(Role::Replica), true);
             notes.copy_began_at = theirs.status.replication.done.to_string();
             notes.next_run();

@@ -88,7 +88,7 @@ pub(crate) struct Notes {
     /// Without its offset, which changes with every write.
     pub(crate) received: Received,
     pub(crate) fork: Option<Fork>,
-    pub(crate) verdict: PendingRejoin,
+    pub(crate) rejoin: PendingRejoin,
     /// [`Status::rejected`] for the present data. `CONFIG RESETSTAT` and a restart reset Redis's own count.
     pub(crate) rejected: u64,
     pub(crate) former: super::release::Former,

@@ -217,7 +217,7 @@ impl ReconciledStore for Redis {
                     .as_ref()
                     .map(|it| it.followed(*epoch, primary));
                 self.journal.note(|notes| {
-                    notes.verdict = Default::default();
+                    notes.rejoin = Default::default();
                     if !notes.follows(*epoch, primary) {
                         notes.followed = followed;
                     }

@@ -144,7 +144,7 @@ fn as_replica(
         return match () {
             () if own.has_spare_login() => Next::Step(Step::CloseLogin),
             () if !is_coming_up || attaches == 0 || !has_time => {
-                Next::Reached(facts.notes.verdict.result())
+                Next::Reached(facts.notes.rejoin.result())
             }
             () if attempt.since_step < READ_AT_ONCE_FOR => Next::Wait(Duration::ZERO),
             () => Next::Wait(READ_EVERY),

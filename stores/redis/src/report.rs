@@ -239,12 +239,12 @@ impl Redis {
 
     /// The observation without its facts and attributes. `remarks` do not make the instance degraded.
     fn health(&mut self, facts: &Facts, remarks: Vec<String>) -> Observation {
-        let (own, verdict) = (&facts.own, self.supervisor.probe().verdict());
+        let (own, probe_status) = (&facts.own, self.supervisor.probe().status());
         let upstream = own.replication.upstream.as_ref();
         let is_syncing = upstream.is_some_and(|it| it.syncing);
         let is_waiting = upstream.is_some_and(|it| self.resync.waits_for(it));
         let troubles = [
-            verdict.why,
+            probe_status.why,
             own.persistence
                 .failing
                 .then(|| "its latest save to disk failed".to_owned()),
@@ -277,8 +277,8 @@ impl Redis {
             health,
             role: facts.role(),
             position: facts.position(),
-            stalled: verdict.stalled,
-            writes: verdict.writes,
+            stalled: probe_status.stalled,
+            writes: probe_status.writes,
             note: Note::truncated(&[troubles, remarks].concat().join("; ")),
             ..Observation::nothing()
         }

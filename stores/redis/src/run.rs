@@ -163,7 +163,7 @@ impl Redis {
                 self.supervisor.quiesced_until = None;
                 self.journal.note(|notes| {
                     notes.followed = Some(theirs.followed(*epoch, primary));
-                    notes.verdict.note(compared.clone(), facts.was_primary());
+                    notes.rejoin.note(compared.clone(), facts.was_primary());
                 });
             }
             Step::CloseLogin => {

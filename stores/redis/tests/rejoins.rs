@@ -65,7 +65,7 @@ impl Pair {
     async fn follows(&mut self) -> (Rejoin, String) {
         match self.follow().await {
             Ok(ActionResult::Follows(Some((rejoin, note)))) => (rejoin, note.to_string()),
-            other => panic!("expected a verdict, found {other:?}"),
+            other => panic!("expected a health report, found {other:?}"),
         }
     }
 }

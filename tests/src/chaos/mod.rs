@@ -10,9 +10,9 @@
 pub mod chains;
 pub mod epochs;
 pub mod nodes;
+pub mod oracle;
 pub mod repeats;
 pub mod schedule;
-pub mod verdict;
 mod work;
 
 pub use work::{Accounts, Counts, Shared, Work};

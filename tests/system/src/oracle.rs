@@ -1,4 +1,4 @@
-//! The oracle of promise 10: the verdict that a client gets must agree with the writes that the stores acknowledge.
+//! The oracle of promise 10: the health that a client gets must agree with the writes that the stores acknowledge.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,10 +11,10 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::library::{Told, client};
 use crate::nodes::{self, Stores};
 
-/// How often the oracle asks for the verdict, and how long it waits for it.
+/// How often the oracle asks for the health, and how long it waits for it.
 const EVERY: Duration = Duration::from_millis(400);
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// How long verdict and stores may disagree.
+/// How long health and stores may disagree.
 const SETTLES_WITHIN: Duration = Duration::from_secs(5);
 
 /// Compares until the clients are told to stop.
@@ -41,7 +41,7 @@ pub async fn compare(stores: Stores, told: Arc<Told>) -> turmoil::Result {
             agreed = Instant::now();
         } else if agreed.elapsed() > SETTLES_WITHIN {
             return Err(
-                format!("writes are acknowledged: {works}, but the verdict is {status:?}").into(),
+                format!("writes are acknowledged: {works}, but the health is {status:?}").into(),
             );
         }
     }

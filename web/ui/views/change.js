@@ -65,7 +65,7 @@ function Receipt({ it, epochs }) {
       <${Timeline} receipt=${it} />
     <//>
     <${Section} title="Why ${it.to}">
-      <${Table} columns=${['Candidate', 'Position', 'Verdict']} rows=${it.considered} empty="An operator named this node."
+      <${Table} columns=${['Candidate', 'Position', 'Health']} rows=${it.considered} empty="An operator named this node."
         cells=${(one) => [
           html`<b>${node(one.node)}</b>`,
           one.position.state === 'known' && html`<span title="history ${one.position.history}">${say.number(one.position.offset)}</span>`,

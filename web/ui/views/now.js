@@ -1,4 +1,4 @@
-// Now: one verdict, then what needs attention, what moved, and whether the next failure would be survived.
+// Now: one health, then what needs attention, what moved, and whether the next failure would be survived.
 import { html } from '../vendor/preact.js';
 import { balance, pauseOrResume } from '../actions.js';
 import { all, get, isStale, status, useRead } from '../live.js';
@@ -7,7 +7,7 @@ import { filtered, findings, findingsBy, node, pauses, readiness, service, stand
 import * as say from '../words.js';
 import { quorum } from './servers.js';
 
-function verdict(found, services) {
+function health(found, services) {
   const down = services.filter((it) => it.kind === 'primary' && it.state[0] === 'critical');
   const moving = services.find((it) => it.kind === 'primary' && it.state[0] === 'moving');
   const moved = found.filter((it) => it.what.code === 'failed_over');
@@ -93,7 +93,7 @@ export function Now() {
   services.sort((a, b) => say.rank(a.level) - say.rank(b.level) || say.byName(a.name, b.name));
   const shown = filtered(services, (it) => `${it.name} ${it.primary ?? ''} ${it.kind} ${it.level}`);
   const others = shown.filter((it) => it.kind !== 'primary');
-  const [level, headline] = verdict(found, services);
+  const [level, headline] = health(found, services);
   const servers = quorum();
   // During an outage, "Nothing lost" about an earlier change would mislead. So the headline omits that change.
   const isOver = level === 'ok' || level === 'warning';

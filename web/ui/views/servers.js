@@ -30,10 +30,10 @@ function Digests() {
     setDigests({});
     read('/v1/raft/digest').then((data) => setDigests({ data }), (error) => setDigests({ error }));
   };
-  const verdict = ([level, text]) => html`<p class="notice ${level}" role="status"><${Mark} level=${level}>${text}<//></p>`;
+  const health = ([level, text]) => html`<p class="notice ${level}" role="status"><${Mark} level=${level}>${text}<//></p>`;
   return html`
     <${Section} title="Do their states agree?" aside=${deployment.caller.may_act && html`<button onClick=${compare}>Compare now</button>`}>
-      ${digests ? html`<${Answer} of=${digests}>${(list) => verdict(agreement(list))}<//>` : html`<p class="empty">An operator can compare them. Each server reads its whole state for this.</p>`}
+      ${digests ? html`<${Answer} of=${digests}>${(list) => health(agreement(list))}<//>` : html`<p class="empty">An operator can compare them. Each server reads its whole state for this.</p>`}
     <//>`;
 }
 

@@ -11,13 +11,13 @@ mod prefetch;
 mod probe;
 mod readiness;
 mod recovery;
+mod rejoin;
 mod secret;
 mod settings;
 mod state_file;
 mod supervisor;
 mod tail_saver;
 mod tls;
-mod verdict;
 
 pub(crate) use address::connect;
 pub use address::{Address, endpoint_of, host_and_port, unconnected};
@@ -31,13 +31,13 @@ pub(crate) use prefetch::prefetch_addresses;
 pub use probe::{CONFIRMED_WITHIN, Probe, ProbeOutcome, ProbeStatus, ProbeWriter, Wait};
 pub use readiness::{MARK, Readiness};
 pub use recovery::RestartRecovery;
+pub use rejoin::{PendingRejoin, RejoinResult};
 pub use secret::{Secret, StoreLogin, read_secret};
 pub use settings::{OnDiverged, ProcessSettings, StoreSetting, Treatment, settings_table};
 pub(super) use state_file::StateFile;
 pub use supervisor::Supervisor;
 pub use tail_saver::TailSaver;
 pub use tls::{Pem, Tls, TlsCheck, TlsSettings, days_left};
-pub use verdict::{PendingRejoin, RejoinResult};
 
 /// Why a primary without the replicas that its writes need is not released. It would take writes beside its successor.
 pub const DESERTED: &str = "it lacks the replicas that its writes need, so another instance may be primary by now: start \

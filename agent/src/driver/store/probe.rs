@@ -25,7 +25,7 @@ const OVERDUE_AFTER: Duration = Duration::from_millis(250);
 /// cannot ask a store that hangs.
 const SEEN_FOR: Duration = Duration::from_secs(2);
 
-/// A write that is not confirmed within this time counts as failing in the verdict. It need not be a stall.
+/// A write that is not confirmed within this time counts as failing in the status. It need not be a stall.
 pub const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The result of the latest write.
@@ -156,8 +156,8 @@ impl Progress {
         self.waits = Some((wait, Instant::now()));
     }
 
-    /// The verdict for writes that are overdue after `patience`. `write` is the store's word for a write.
-    fn verdict(&self, patience: Duration, write: &str) -> ProbeStatus {
+    /// The status for writes that are overdue after `patience`. `write` is the store's word for a write.
+    fn status(&self, patience: Duration, write: &str) -> ProbeStatus {
         let waited = self.sent.map_or(Duration::ZERO, |sent| sent.elapsed());
         let overdue = waited > patience;
         let stalled = self.since.elapsed();
@@ -304,11 +304,11 @@ impl Probe {
     }
 
     /// Whether writes are stalled now, for how long, and why.
-    pub fn verdict(&self) -> ProbeStatus {
+    pub fn status(&self) -> ProbeStatus {
         if self.mode.borrow().is_none() {
             return ProbeStatus::default();
         }
-        lock(&self.progress).verdict(self.patience, self.write)
+        lock(&self.progress).status(self.patience, self.write)
     }
 }
 
@@ -444,7 +444,7 @@ mod tests {
         progress.sent = Some(progress.since);
         progress.note_wait(waiting(Duration::MAX).0);
         progress.note_wait(waiting(Duration::from_secs(30)).0);
-        let status = progress.verdict(Duration::from_millis(250), "a write");
+        let status = progress.status(Duration::from_millis(250), "a write");
         assert_eq!(status.stalled, Millis(0));
     }
 
@@ -456,7 +456,7 @@ mod tests {
             progress.since = began.unwrap();
             progress.sent = began;
             progress.waits = Some(waiting(excused));
-            progress.verdict(Duration::from_millis(250), "a write")
+            progress.status(Duration::from_millis(250), "a write")
         };
         assert_eq!(status(Duration::MAX, 30).stalled, Millis(0));
         assert_eq!(status(Duration::from_secs(10), 9).stalled, Millis(0));

@@ -190,7 +190,7 @@ impl Supervisor {
     /// Reports an instance that does not answer. The run and the position are the last known ones.
     pub fn unanswered(&mut self, run: u64, presence: Presence, why: &str) -> Observation {
         let stalled = match self.writable {
-            true => self.probe().verdict().stalled,
+            true => self.probe().status().stalled,
             false => Millis(0),
         };
         Observation {

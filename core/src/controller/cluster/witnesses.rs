@@ -79,7 +79,7 @@ impl Witnesses {
     ///
     /// A deposed leader hears of later terms too. So a testimony counts only if a quorum has confirmed this leader since,
     /// at `confirmed`. And a single node must not be able to stop the failovers of all services.
-    pub fn verdict(&self, ctx: Context<'_>, confirmed: Moment) -> Option<Command> {
+    pub fn decision(&self, ctx: Context<'_>, confirmed: Moment) -> Option<Command> {
         let succeeds = ctx.state.era();
         let (mut above, mut witnesses, mut is_used) = (succeeds, 0_usize, false);
         for (testimony, _) in self.all.values().filter(|it| it.1 < confirmed) {

@@ -1,6 +1,6 @@
 //! Directives: what each instance of a service should be. Nothing here changes any state.
 
-use super::{ServiceState, Stage, View, restraint, verdict};
+use super::{ServiceState, Stage, View, assessment, restraint};
 use crate::{
     Cause, DesiredRole, Directive, Epoch, InstanceRole, LossPolicy, Member, Millis, NodeId,
     Pledger, Presence, Roster, ServiceName, decision::SwitchoverStep,
@@ -53,7 +53,11 @@ impl ServiceState {
         let is_outdated = is_idle && restraint::later_epoch(view).is_err();
         // A lease for an instance that has left would only make its successor wait.
         let has_ended = view.primary_says(|facts| facts.ended);
-        if contested || is_outdated || has_ended || verdict::must_not_resume(view, &self.observed) {
+        if contested
+            || is_outdated
+            || has_ended
+            || assessment::must_not_resume(view, &self.observed)
+        {
             return standby;
         }
         Directive {

@@ -1,11 +1,12 @@
 //! Answers `explain` and `what-if` with the same functions that make real decisions. Nothing here changes any state.
 
 use super::{
-    RETRY_AFTER, ServiceState, Stage, View, candidates,
+    RETRY_AFTER, ServiceState, Stage, View,
+    assessment::{self, Assessment},
+    candidates,
     failover::{Failover, choose_automatically},
     observed::Observed,
     restraint, roll_call, serving, start,
-    verdict::{self, Assessment},
 };
 use crate::controller::{Explanation, Forecast, ServiceForecast, cluster::TAKEOVER};
 use crate::decision::{Activity, Blocker, Fact, PassedOver, Pledge, SwitchoverStep};
@@ -130,8 +131,8 @@ impl ServiceState {
             return Err(Blocker::NoPrimary { service });
         };
         let blocked = self.blocked.as_ref().map(|(blocker, _)| blocker.clone());
-        match verdict::judge(view, &self.observed) {
-            Assessment::Failed(verdict::Failed { cause, .. }) => {
+        match assessment::judge(view, &self.observed) {
+            Assessment::Failed(assessment::Failed { cause, .. }) => {
                 restraint::limit_after(view, &self.observed, cause)?;
                 blocked.map_or(Ok(Activity::FailoverDue { cause }), Err)
             }

@@ -2,10 +2,9 @@
 //! the choice, and the commit.
 
 use super::{
-    View, candidates,
+    View, assessment, candidates,
     change::{Change, Promotion},
     observed::Observed,
-    verdict,
 };
 use crate::controller::{TICK, effects::Effects};
 use crate::decision::{Blocker, Evidence};
@@ -62,7 +61,7 @@ impl Failover {
         if self.fence.is_none() {
             self.fence = self.fence_proof(view, observed);
             if matches!(self.fence, Some(FenceProof::LeaseOver { .. })) {
-                verdict::stops_with_its_lease(view)?;
+                assessment::stops_with_its_lease(view)?;
             }
         }
         let Some(fence) = self.fence else {
@@ -169,8 +168,8 @@ impl Failover {
         observed: &Observed,
         best: NodeId,
     ) -> Result<(), Blocker> {
-        let lacks = |status| verdict::lacks_after_restart(view, observed, status);
-        let restarted = verdict::may_go_on(view, observed);
+        let lacks = |status| assessment::lacks_after_restart(view, observed, status);
+        let restarted = assessment::may_go_on(view, observed);
         if !restarted.is_some_and(|status| view.policy.loss.allows(lacks(status))) {
             return Ok(());
         }

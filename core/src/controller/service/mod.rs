@@ -12,6 +12,7 @@
 //!
 //! Every change of stage is in this file. [`start`] decides whether a change of primary begins.
 
+mod assessment;
 mod candidates;
 mod change;
 mod directive;
@@ -25,7 +26,6 @@ mod roll_call;
 mod serving;
 mod start;
 mod switchover;
-mod verdict;
 mod view;
 
 pub(super) use view::View;
@@ -36,6 +36,7 @@ use crate::{
     Created, DesiredRole, Directive, Done, Member, Millis, Moment, NodeId, Outcome, Position,
     RejectCode, ServiceName,
 };
+use assessment::Assessment;
 use change::{Change, Unconfirmed};
 use failover::Failover;
 use membership::Membership;
@@ -43,7 +44,6 @@ use observed::Observed;
 use roll_call::RollCall;
 use std::collections::BTreeMap;
 use switchover::Switchover;
-use verdict::Assessment;
 
 /// Delay before the leader retries after a blocker.
 pub(super) const RETRY_AFTER: Millis = Millis(500);
@@ -186,7 +186,7 @@ impl ServiceState {
     fn watch_primary(&mut self, view: &View<'_>, effects: &mut Effects) -> Result<Stage, Blocker> {
         self.observed.note_idle(view);
         let may_retry = view.now >= self.retry_at;
-        match verdict::judge(view, &self.observed) {
+        match assessment::judge(view, &self.observed) {
             Assessment::Failed(failed) if may_retry => {
                 let (is_held, aborted_at) = (self.blocked.is_some(), self.aborted_at);
                 return start::on_failure(

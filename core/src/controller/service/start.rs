@@ -1,13 +1,14 @@
 //! Decides whether a change of primary begins: after a failure, for a drain, or at an operator's request.
 
 use super::{
-    Stage, View, candidates,
+    Stage, View,
+    assessment::{self, Failed},
+    candidates,
     change::{Change, OpenRequest, Promotion},
     failover::{Failover, choose_automatically},
     observed::Observed,
     restraint,
     switchover::Switchover,
-    verdict::{self, Failed},
 };
 use crate::controller::{OperatorRequest, effects::Effects};
 use crate::decision::{Blocker, Evidence, Notice, ProofGap};
@@ -32,7 +33,7 @@ pub(super) fn on_failure(
         return Ok(Stage::Steady);
     };
     let cause = failed.cause;
-    if let Some(status) = verdict::may_go_on(view, observed) {
+    if let Some(status) = assessment::may_go_on(view, observed) {
         let other = restraint::check_after(view, observed, cause).and_then(|()| {
             choose_automatically(view, candidates::input(view, observed, None, true))
         });
@@ -112,7 +113,7 @@ fn go_on(
     effects: &mut Effects,
 ) -> Result<Stage, Blocker> {
     restraint::log_is_current(view)?;
-    let lacks = verdict::lacks_after_restart(view, observed, status);
+    let lacks = assessment::lacks_after_restart(view, observed, status);
     if !view.policy.stateless && !view.policy.loss.allows(lacks) {
         return Err(Blocker::NotProven {
             service: view.name.clone(),

@@ -1,6 +1,7 @@
 //! Each half of the protocol by itself, message by message.
 
 mod adoption;
+mod assessments;
 mod controller;
 mod copies;
 mod doubts;
@@ -24,4 +25,3 @@ mod sessions;
 mod storage_nodes;
 mod successors;
 mod switching;
-mod verdicts;

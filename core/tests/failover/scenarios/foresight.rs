@@ -31,10 +31,10 @@ fn the_forecast_matches_the_real_failover() {
 }
 
 #[test]
-fn the_verdict_follows_a_service_from_well_to_down() {
+fn the_health_follows_a_service_from_well_to_down() {
     let mut world = world(123);
-    let says = |world: &World, line: &str| world.verdict().iter().any(|it| it == line);
-    assert_eq!(world.verdict(), [""; 0]);
+    let says = |world: &World, line: &str| world.health().iter().any(|it| it == line);
+    assert_eq!(world.health(), [""; 0]);
     world.power_off(1);
     world.run_until(Millis(5_000), |world| world.moved_to(2));
     world.run(Millis(100));

@@ -1,5 +1,6 @@
 //! One scenario for each crash, freeze, network cut and action of an operator.
 
+mod assessments;
 mod control;
 mod evidence;
 mod forbids;
@@ -14,7 +15,6 @@ mod returns;
 mod rules;
 mod stateless;
 mod storm;
-mod verdicts;
 mod years;
 
 use super::world::{Setup, World};

@@ -20,7 +20,7 @@ fn begun(nodes: u64, policy: PrimaryPolicy) -> World {
 #[test]
 fn it_starts_by_itself_and_moves_like_any_other_service() {
     let mut world = begun(3, PrimaryPolicy::stateless());
-    assert_eq!((world.cause(), world.verdict()), (Cause::First, vec![]));
+    assert_eq!((world.cause(), world.health()), (Cause::First, vec![]));
     let timeline = world.receipt().account.timeline;
     assert!(timeline.contains_key(&tenure_core::Phase::Confirmed));
     let first = world.primary();

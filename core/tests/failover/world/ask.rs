@@ -92,7 +92,7 @@ impl World {
     }
 
     /// The severity and the code of each finding, as the leader puts them together.
-    pub fn verdict(&self) -> Vec<String> {
+    pub fn health(&self) -> Vec<String> {
         let leader = self.leader().expect("a leader");
         let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
         let own = self.findings_of(0).expect("it leads");

@@ -175,11 +175,11 @@ impl World {
         if !self.noting {
             return;
         }
-        let verdict = match outcome {
+        let outcome = match outcome {
             Outcome::Done(_) | Outcome::Answered { .. } => String::new(),
             Outcome::Rejected(reject) => format!("REJECTED {reject} "),
         };
-        let what = format!("{verdict}{command:?}");
+        let what = format!("{outcome}{command:?}");
         self.note(&what.chars().take(400).collect::<String>());
     }
 

@@ -1,4 +1,4 @@
-//! The oracle of promise 10. A prober looks at the stores themselves, and shares no code with the verdict. Every
+//! The oracle of promise 10. A prober looks at the stores themselves, and shares no code with the health. Every
 //! world runs it, so no test has to ask for it.
 
 use super::{Place, World};
@@ -9,7 +9,7 @@ use tenure_core::{
     PrimaryPolicy, Problem, Severity, decision::Evidence,
 };
 
-/// How often the prober compares the verdict with the stores.
+/// How often the prober compares the health with the stores.
 const EVERY: Millis = Millis(100);
 
 /// A write that a primary has taken. A client that waits for no replica counts it as done.
@@ -27,7 +27,7 @@ pub struct Prober {
     next: Moment,
     /// A disagreement that has lasted too long. The world panics with it.
     pub(super) wrong: Option<String>,
-    /// Since when the verdict on a service has disagreed with the prober.
+    /// Since when the health of a service has disagreed with the prober.
     disagrees: BTreeMap<usize, Moment>,
     /// The writes of each service since its latest promotion.
     pub(super) taken: BTreeMap<usize, Vec<Taken>>,
@@ -38,7 +38,7 @@ pub struct Prober {
 }
 
 impl World {
-    /// How long news may take to reach the verdict. A silent node is noticed only when its lease has ended.
+    /// How long news may take to reach the health. A silent node is noticed only when its lease has ended.
     fn settles_within(&self) -> Millis {
         Millis((2 * self.longest_lease.0).max(2_000) + 2_000)
     }
@@ -47,7 +47,7 @@ impl World {
         self.state.services()[&self.services[service]].policy
     }
 
-    /// Compares each verdict with the prober, if that is due.
+    /// Compares each health with the prober, if that is due.
     pub(super) fn probe(&mut self) {
         if self.now < self.prober.next {
             return;
@@ -183,7 +183,7 @@ impl World {
         }
     }
 
-    /// Whether the verdict says that the first service serves, and would survive the loss of its primary.
+    /// Whether the health says that the first service serves, and would survive the loss of its primary.
     fn is_said_to_survive(&self) -> bool {
         let is_harmless = |it: &Finding| {
             it.severity == Severity::Warning
@@ -193,14 +193,14 @@ impl World {
             .is_some_and(|all| all.iter().all(is_harmless))
     }
 
-    /// The leader's verdict on a service. None without a leader that has a quorum.
+    /// The leader's health of a service. None without a leader that has a quorum.
     pub fn findings_of(&self, service: usize) -> Option<Vec<Finding>> {
         let leader = self.leader().filter(|it| self.has_quorum(*it))?;
         let (now, controller) = (self.server_clock(leader), &self.server(leader).controller);
         controller.findings(now, self.wall(), &self.state, &self.services[service])
     }
 
-    /// Lets a copy of this world settle. If the verdict then says that the first service would survive the loss of its
+    /// Lets a copy of this world settle. If the health then says that the first service would survive the loss of its
     /// primary, that node is switched off.
     pub fn check_forecast(&mut self) {
         let mut copy = self.clone();
@@ -227,7 +227,7 @@ impl World {
         let serves = |it: &World| it.epoch() > epoch && it.works(0) == Some(true);
         let survived = copy.comes(Millis(15_000), serves);
         self.count("forecast tried");
-        // Before it notices the loss, the leader may let a broken replica try again. The verdict had named that replica.
+        // Before it notices the loss, the leader may let a broken replica try again. The health had named that replica.
         let has_tried_again =
             copy.epoch() == epoch && !copy.assignment().syncing.is_subset(&syncing);
         if !survived && !has_tried_again {

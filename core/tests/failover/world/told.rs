@@ -159,7 +159,7 @@ impl World {
             account
                 .considered
                 .iter()
-                .map(|it| format!("n{}: {}", it.node, account.verdict(it))),
+                .map(|it| format!("n{}: {}", it.node, account.outcome_of(it))),
         );
         let steps = account
             .timeline

@@ -1,4 +1,4 @@
-//! Gathers the evidence for the verdict of `Admin.Status`. The core judges it.
+//! Gathers the evidence for the health of `Admin.Status`. The core judges it.
 
 use crate::api::{parse, read::Reads, refusal};
 use crate::consensus::{Consensus, PeerStatus};
@@ -41,7 +41,7 @@ pub(in crate::api) struct HealthRounds {
 struct Latest {
     began: Option<Instant>,
     /// None if its caller went away, or if it failed.
-    verdict: Option<HealthReport>,
+    health: Option<HealthReport>,
 }
 
 #[derive(Clone)]
@@ -135,22 +135,22 @@ impl HealthRounds {
         })
     }
 
-    /// The verdict of a round that began after `arrived`.
+    /// The health of a round that began after `arrived`.
     async fn shared(&self, view: View, arrived: Instant) -> Result<HealthReport, Status> {
         let mut latest = self.latest.lock().await;
         if let Some(began) = latest.began {
-            if let Some(verdict) = latest
-                .verdict
+            if let Some(health) = latest
+                .health
                 .as_ref()
                 .filter(|it| began >= arrived && it.view == view)
             {
-                return Ok(verdict.clone());
+                return Ok(health.clone());
             }
             sleep_until(began + ROUND_EVERY).await;
         }
         // The start counts before the round ends. Otherwise a caller who cancels each call would escape the pause.
-        (latest.began, latest.verdict) = (Some(Instant::now()), None);
-        Ok(latest.verdict.insert(self.round(view).await?).clone())
+        (latest.began, latest.health) = (Some(Instant::now()), None);
+        Ok(latest.health.insert(self.round(view).await?).clone())
     }
 
     async fn round(&self, view: View) -> Result<HealthReport, Status> {

@@ -47,16 +47,20 @@ pub(super) struct View {
 struct Asker {
     consensus: Consensus,
     control: Control,
-    verdicts: Arc<HealthRounds>,
+    health_rounds: Arc<HealthRounds>,
 }
 
 impl View {
-    pub(super) fn new(consensus: Consensus, control: Control, verdicts: Arc<HealthRounds>) -> View {
+    pub(super) fn new(
+        consensus: Consensus,
+        control: Control,
+        health_rounds: Arc<HealthRounds>,
+    ) -> View {
         View {
             asker: Asker {
                 consensus,
                 control,
-                verdicts,
+                health_rounds,
             },
             asking: None,
             latest: None,
@@ -93,12 +97,12 @@ impl View {
 impl Asker {
     async fn answers(self, term: u64) -> Option<Answers> {
         let began = Instant::now();
-        // The verdict waits for servers that hang. So it comes first, and the rest is not older than it must be.
-        let findings = self.verdicts.findings().await.ok()?;
+        // The health waits for servers that hang. So it comes first, and the rest is not older than it must be.
+        let findings = self.health_rounds.findings().await.ok()?;
         let asked = Instant::now();
         let (mut page, took) = (self.ask().await.ok()?, asked.elapsed());
         let services = self.consensus.reader().read(|it| it.services().clone());
-        write_verdict(&mut page, services.keys(), &findings);
+        write_health(&mut page, services.keys(), &findings);
         Some(Answers {
             page,
             term,
@@ -154,7 +158,7 @@ impl Asker {
     }
 }
 
-fn write_verdict<'a>(
+fn write_health<'a>(
     page: &mut Page,
     services: impl Iterator<Item = &'a ServiceName>,
     findings: &[Finding],

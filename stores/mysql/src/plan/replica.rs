@@ -121,7 +121,7 @@ fn linking(facts: &Facts, replica: &Replica, attempt: &Attempt<Step>) -> Next<St
             Next::Step(Step::RestartReceiver)
         }
         () if !replica.receives() && has_time && !is_untouched => Next::Wait(READ_EVERY),
-        () => Next::Reached(facts.notes.verdict.result()),
+        () => Next::Reached(facts.notes.rejoin.result()),
     }
 }
 
@@ -279,7 +279,7 @@ impl Choice<'_> {
     fn attach(&self, rejoin: Rejoin) -> Next<Step> {
         // The receiver has stopped again at once. The next observation shows why.
         if self.attempt.count(|it| matches!(it, Step::Attach { .. })) > 0 {
-            return Next::Reached(self.facts.notes.verdict.result());
+            return Next::Reached(self.facts.notes.rejoin.result());
         }
         let (epoch, primary) = (self.epoch, self.primary.clone());
         Next::Step(Step::Attach {

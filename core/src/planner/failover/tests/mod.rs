@@ -220,7 +220,7 @@ fn replicas_at_the_chosen_position_stay_in_sync() {
 
 /// The receipt says why each candidate was passed over, in the order of preference.
 #[test]
-fn every_candidate_gets_a_verdict() {
+fn every_candidate_gets_an_outcome() {
     let told = changed(|it| {
         it.loss = LossPolicy::Available;
         it.candidates.extend([5, 6, 7, 8].map(candidate));

@@ -1,4 +1,4 @@
-//! The verdict names what Redis itself says, and is OK again once the cause is gone (promise 10).
+//! The health names what Redis itself says, and is OK again once the cause is gone (promise 10).
 
 use tenure_core::Severity::{self, Critical, Warning};
 use tenure_core::{Cause, Epoch};

@@ -36,8 +36,8 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Assessment {
     let Some(primary) = view.assignment.primary else {
         return Assessment::Fine;
     };
-    if let Some(verdict) = rebooted(view, primary) {
-        return verdict;
+    if let Some(assessment) = rebooted(view, primary) {
+        return assessment;
     }
     let Some(known) = view.primary().filter(|known| known.is_heard(view.ctx)) else {
         return ended(view, primary).unwrap_or_else(|| silent(view, observed, primary));

@@ -34,11 +34,11 @@ mod tests {
     use super::*;
 
     fn reported(comparisons: &[(Rejoin, bool)]) -> Option<Rejoin> {
-        let mut verdict = PendingRejoin::default();
+        let mut pending = PendingRejoin::default();
         for (rejoin, was_primary) in comparisons {
-            verdict.note((*rejoin, String::new()), *was_primary);
+            pending.note((*rejoin, String::new()), *was_primary);
         }
-        let ActionResult::Follows(first) = verdict.result() else {
+        let ActionResult::Follows(first) = pending.result() else {
             panic!("the result of another action");
         };
         first.map(|(rejoin, _)| rejoin)

@@ -1,4 +1,4 @@
-//! The verdict says only what the leader hears now, and nothing is destroyed on a guess (promises 10 and 11). The
+//! The assessment says only what the leader hears now, and nothing is destroyed on a guess (promises 10 and 11). The
 //! prober checks the severity in every world. These tests check what the findings say.
 
 use super::{begun, done, world};
@@ -12,9 +12,9 @@ use tenure_core::{
 #[track_caller]
 fn comes_to_say(world: &mut World, line: &str) {
     let says = world.comes(Millis(5_000), |world| {
-        world.verdict().iter().any(|it| it == line)
+        world.health().iter().any(|it| it == line)
     });
-    assert!(says, "{line}: {:?}", world.verdict());
+    assert!(says, "{line}: {:?}", world.health());
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn peers_count_only_while_they_report_and_take_load() {
     let mut world =
         World::new(&setup.with("web", Policy::default_for(ServiceKind::Peers), &[1, 2]));
     world.run(Millis(3_000));
-    assert_eq!(world.verdict(), [""; 0]);
+    assert_eq!(world.health(), [""; 0]);
     world.store_mut(1).health = Health::Failing;
     comes_to_say(&mut world, "WARNING instance_unhealthy");
     world.kill_agent(2);
@@ -153,7 +153,7 @@ fn grants_take_another_way_to_a_node_that_does_not_hear_the_leader() {
     let leader = Place::Server(world.leader().expect("a leader"));
     (1..=3).for_each(|node| world.net.cut(leader, Place::Node(node)));
     world.run(Millis(25_000));
-    assert_eq!((world.epoch(), world.verdict()), (1, Vec::new()));
+    assert_eq!((world.epoch(), world.health()), (1, Vec::new()));
     world.power_off(1);
     world.run_until(Millis(2_000), |it| it.works(0) == Some(true));
 }
@@ -243,7 +243,7 @@ fn writes_that_come_back_amend_a_receipt_that_was_acknowledged() {
             .contains("came back")
     );
     world.must(acknowledge);
-    world.run_until(Millis(3_000), |world| world.verdict().is_empty());
+    world.run_until(Millis(3_000), |world| world.health().is_empty());
     done(world);
 }
 
