@@ -203,7 +203,7 @@ pub enum Problem {
     /// The leader has pinned a node down, because it was away too long.
     Ineligible(NodeName),
     /// All servers and agents support this feature level, and the cluster does not use it yet.
-    Unsealed(u32),
+    NotFinalized(u32),
     /// An operator has paused automation.
     Paused {
         until: Option<Timestamp>,

@@ -3,9 +3,9 @@
 //! Nothing here reads a clock. Certificates are valid from 1970 to 9999, and are verified at a fixed date.
 
 mod certificate;
+mod encrypted;
 mod file;
 mod key;
-mod sealed;
 mod signer;
 #[cfg(test)]
 mod tests;
@@ -14,9 +14,9 @@ mod token;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 pub use certificate::Presented;
+pub use encrypted::{decrypt, encrypt};
 pub use file::CredentialsFile;
 pub use key::{PrivateKey, PublicKey, fingerprint};
-pub use sealed::{seal, unseal};
 pub use signer::Signer;
 pub use token::JoinToken;
 

@@ -8,7 +8,7 @@ use std::{fs, io};
 use futures::future::join_all;
 use tenure_core::access::Fingerprint;
 use tenure_core::{Endpoint, Note, Restore, ServerStatus, State, Timestamp, Topology};
-use tenure_proto::identity::{PrivateKey, unseal};
+use tenure_proto::identity::{PrivateKey, decrypt};
 use tenure_proto::{net::Security, secret};
 use tenure_storage::{Backup, DirectoryOwner, Label, types::ServerAddr};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -209,7 +209,7 @@ fn find_keys(
 ) -> io::Result<Vec<PrivateKey>> {
     let pem = match (&source.file, &source.passphrase, label.keys.is_empty()) {
         (Some(file), _, _) if file.exists() => secret::read(file)?,
-        (_, Some(passphrase), false) => unseal(&label.keys, passphrase)?,
+        (_, Some(passphrase), false) => decrypt(&label.keys, passphrase)?,
         (_, None, false) => {
             return Err(io::Error::other(
                 "the CA's key in this backup is encrypted: give --passphrase-file",

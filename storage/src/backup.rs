@@ -50,7 +50,7 @@ impl Label {
         snapshot: SnapshotData,
     ) -> impl Stream<Item = Result<Bytes, SnapshotError>> + Send + Unpin + use<> {
         let frame = |chunk: &[u8]| [&(chunk.len() as u32).to_le_bytes(), chunk].concat();
-        let label = chunk::encode(Kind::Meta, 0, &crate::format::seal(self));
+        let label = chunk::encode(Kind::Meta, 0, &crate::format::encode(self));
         let head = [&MAGIC[..], &VERSION.to_le_bytes(), &frame(&label)].concat();
         let frames = snapshot
             .chunks()

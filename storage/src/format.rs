@@ -93,7 +93,7 @@ impl FormatError {
 /// nesting could not be decoded.
 #[must_use]
 pub fn encode_command(envelope: &Envelope) -> Bytes {
-    seal(envelope).into()
+    encode(envelope).into()
 }
 
 /// Reads the payload of a log entry.
@@ -105,7 +105,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<Envelope, FormatError> {
 }
 
 /// Encodes a value after its version byte.
-pub(crate) fn seal(value: &impl Encode<()>) -> Vec<u8> {
+pub(crate) fn encode(value: &impl Encode<()>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
     bytes.push(VERSION);
     minicbor::encode(value, &mut bytes).expect("a vector grows as needed");
@@ -129,7 +129,7 @@ pub(crate) fn open<'b, T: Encode<()> + Decode<'b, ()>>(bytes: &'b [u8]) -> Resul
         }
     })?;
     // minicbor skips unknown fields and accepts sets in any order. Encoding the value again reveals both.
-    if seal(&value) == bytes {
+    if encode(&value) == bytes {
         Ok(value)
     } else {
         Err(FormatError::UnknownFields)

@@ -86,11 +86,11 @@ async fn an_upgrade_and_its_way_back_refuse_no_write_and_move_no_primary() {
             replace(&mut deployment, machine, program).await;
         }
     }
-    let seal = "tenure cluster may-stop --wait
-        until tenure cluster seal; do sleep 0.05; done
+    let finalize = "tenure cluster may-stop --wait
+        until tenure cluster finalize; do sleep 0.05; done
         tenure status --wait; tenure cluster versions; tenure primary cache --json > ~/primary
         more; kill $WRITER; wait $WRITER || true";
-    deployment.paste([1], seal).await;
+    deployment.paste([1], finalize).await;
 
     let primary: Value = serde_json::from_str(&deployment.read(1, "primary")).expect("JSON");
     assert_eq!(primary["epoch"], 1);

@@ -50,7 +50,7 @@ test('actions take effect', async () => {
   await dev.settled();
   assert.equal((await act('/v1/switchover/{service}', { to: 'db-3' })).primary, 'db-3');
   await act('/v1/ack/{service}', {});
-  assert.deepEqual([await act('/v1/balance/step', {}), await act('/v1/seal', {})], [null, null]);
+  assert.deepEqual([await act('/v1/balance/step', {}), await act('/v1/finalize', {})], [null, null]);
   await act('/v1/pause', { cluster: true, reason: 'a' });
   await act('/v1/pause', { service: 'git-server', for: '1h', reason: '--cluster' });
   await act('/v1/resume', { cluster: true });

@@ -161,8 +161,8 @@ fn operations(api: &mut Api) {
         |ops, it: Rehearse| async move { ops.rehearse(&it.service, it.failover).await });
     api.add(Change, "balance/step", "Carry out the next switchover that spreads the primaries; null if none is left",
         |ops, Nothing {}| async move { ops.balance_step().await });
-    api.add(Change, "seal", "End an upgrade, and with it the way back; null if there is nothing to seal",
-        |ops, Nothing {}| async move { ops.seal().await });
+    api.add(Change, "finalize", "End an upgrade, and with it the way back; null if there is nothing to finalize",
+        |ops, Nothing {}| async move { ops.finalize().await });
     api.add(Change, "ack/{service}", "Acknowledge a failover, which allows the next automatic one", |ops, it: Ack| async move { ops.acknowledge(&it.service, it.epoch).await });
     api.add(Change, "pause", "Pause automation for a service, a node or the cluster", pause);
     api.add(Change, "resume", "End a pause", |ops, it: Resume| async move { ops.resume(&scope(it.service, it.node, it.cluster)?, it.expected).await });

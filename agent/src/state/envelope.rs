@@ -18,14 +18,14 @@ pub(super) struct Kind {
 
 /// A complete record, or an empty slot.
 #[derive(Debug)]
-pub(super) enum Unsealed<T> {
+pub(super) enum Decoded<T> {
     Complete(T),
     /// Nothing was ever written there.
     Blank,
 }
 
 /// The bytes of a record.
-pub(super) fn seal(kind: Kind, body: &impl Serialize) -> Result<Vec<u8>, String> {
+pub(super) fn encode(kind: Kind, body: &impl Serialize) -> Result<Vec<u8>, String> {
     let body = serde_json::to_vec(body).map_err(|why| why.to_string())?;
     let length = u32::try_from(body.len()).map_err(|why| why.to_string())?;
     let mut bytes = Vec::with_capacity(HEAD + body.len());
@@ -38,13 +38,13 @@ pub(super) fn seal(kind: Kind, body: &impl Serialize) -> Result<Vec<u8>, String>
 }
 
 /// Reads the record at the beginning of the bytes. Ignores the bytes after it.
-pub(super) fn unseal<T: DeserializeOwned>(
+pub(super) fn decode<T: DeserializeOwned>(
     path: &Path,
     kind: Kind,
     bytes: &[u8],
-) -> Result<Unsealed<T>, StateError> {
+) -> Result<Decoded<T>, StateError> {
     if bytes.iter().all(|byte| *byte == 0) {
-        return Ok(Unsealed::Blank);
+        return Ok(Decoded::Blank);
     }
     let damaged = |why: String| StateError::Damaged {
         path: path.to_owned(),
@@ -91,5 +91,5 @@ pub(super) fn unseal<T: DeserializeOwned>(
     }
     let read = serde_json::from_slice(body);
     let read = read.map_err(|why| damaged(format!("its body cannot be read: {why}")))?;
-    Ok(Unsealed::Complete(read))
+    Ok(Decoded::Complete(read))
 }

@@ -16,7 +16,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use tenure_core::agent::{PersistentService, PersistentState};
 use tenure_core::{NodeId, ServiceName};
 
-use super::envelope::{self, Kind, Unsealed};
+use super::envelope::{self, Decoded, Kind};
 use super::record::{PLEDGERS_MAX, ROSTER_MEMBERS_MAX, Record};
 use super::{Directory, StateError};
 
@@ -93,7 +93,7 @@ impl StateFile {
 
     fn record(&self, kept: &PersistentState) -> Result<Vec<u8>, StateError> {
         let stored = Record::of(kept, self.sequence, &self.boot, self.node);
-        let bytes = envelope::seal(KIND, &stored);
+        let bytes = envelope::encode(KIND, &stored);
         let bytes = bytes.map_err(|why| StateError::disk("write", &self.path, why))?;
         let length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         if length > self.place {
@@ -168,14 +168,14 @@ fn latest(path: &Path, bytes: &[u8]) -> Result<Option<Record>, StateError> {
     let (one, other) = bytes.split_at(bytes.len() / 2);
     let mut latest: Option<Record> = None;
     for place in [one, other] {
-        match envelope::unseal::<Record>(path, KIND, place) {
-            Ok(Unsealed::Complete(stored)) => {
+        match envelope::decode::<Record>(path, KIND, place) {
+            Ok(Decoded::Complete(stored)) => {
                 let is_later = |known: &Record| known.sequence > stored.sequence;
                 if !latest.as_ref().is_some_and(is_later) {
                     latest = Some(stored);
                 }
             }
-            Ok(Unsealed::Blank) => {}
+            Ok(Decoded::Blank) => {}
             Err(error @ StateError::UnknownVersion { .. }) => return Err(error),
             Err(why) => {
                 tracing::warn!(%why, "one of the two records of the agent's state is damaged");

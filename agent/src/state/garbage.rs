@@ -9,7 +9,7 @@ use tenure_core::{
 };
 use tenure_garble::{fewer_cases, frugally, garbled};
 
-use super::envelope::{self, Kind, Unsealed};
+use super::envelope::{self, Decoded, Kind};
 use super::record::Record;
 use super::{Directory, Identity, StateError, StateFile};
 
@@ -160,7 +160,7 @@ proptest! {
     #[test]
     fn a_record_that_fits_its_checksum_is_read_or_refused(body in garbled(kept().prop_map(|kept| {
         let stored = Record::of(&kept, 7, "boot", NodeId(3));
-        envelope::seal(KIND, &stored).expect("the setup works")[18..].to_vec()
+        envelope::encode(KIND, &stored).expect("the setup works")[18..].to_vec()
     }).boxed())) {
         let mut bytes = KIND.magic.to_vec();
         bytes.extend(KIND.version.to_le_bytes());
@@ -168,19 +168,19 @@ proptest! {
         bytes.extend(crc32c::crc32c(&body).to_le_bytes());
         bytes.extend(&body);
         let read = frugally(bytes.len(), || {
-            envelope::unseal::<Record>("kept".as_ref(), KIND, &bytes)
+            envelope::decode::<Record>("kept".as_ref(), KIND, &bytes)
         });
         match read {
-            Ok(Unsealed::Complete(stored)) => {
+            Ok(Decoded::Complete(stored)) => {
                 let kept = stored.into_state();
-                let again = envelope::seal(KIND, &Record::of(&kept, 7, "boot", NodeId(3))).expect("the setup works");
-                let read = envelope::unseal::<Record>("kept".as_ref(), KIND, &again);
-                let Ok(Unsealed::Complete(stored)) = read else {
+                let again = envelope::encode(KIND, &Record::of(&kept, 7, "boot", NodeId(3))).expect("the setup works");
+                let read = envelope::decode::<Record>("kept".as_ref(), KIND, &again);
+                let Ok(Decoded::Complete(stored)) = read else {
                     panic!("{read:?}");
                 };
                 prop_assert_eq!(stored.into_state(), kept);
             }
-            Ok(Unsealed::Blank) => prop_assert!(bytes.iter().all(|byte| *byte == 0)),
+            Ok(Decoded::Blank) => prop_assert!(bytes.iter().all(|byte| *byte == 0)),
             Err(StateError::Damaged { .. }) => {}
             Err(other) => panic!("{other}"),
         }

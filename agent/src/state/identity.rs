@@ -6,7 +6,7 @@ use std::fs;
 use serde::{Deserialize, Serialize};
 use tenure_core::{Incarnation, Member, Millis, NodeId};
 
-use super::envelope::{self, Kind, Unsealed};
+use super::envelope::{self, Decoded, Kind};
 use super::{Directory, StateError};
 
 const FILE: &str = "identity";
@@ -52,9 +52,9 @@ impl Identity {
         let Some(bytes) = directory.read(FILE)? else {
             return Ok(None);
         };
-        let identity: Self = match envelope::unseal(&path, KIND, &bytes)? {
-            Unsealed::Complete(identity) => identity,
-            Unsealed::Blank => {
+        let identity: Self = match envelope::decode(&path, KIND, &bytes)? {
+            Decoded::Complete(identity) => identity,
+            Decoded::Blank => {
                 let why = "it is empty".to_owned();
                 return Err(StateError::Damaged { path, why });
             }
@@ -79,9 +79,9 @@ impl Identity {
     /// The node's id in the directory `state_dir`, also while an agent runs. None if no identity can be read there.
     pub(crate) fn id_in(state_dir: &std::path::Path) -> Option<NodeId> {
         let path = state_dir.join(FILE);
-        match envelope::unseal::<Self>(&path, KIND, &fs::read(&path).ok()?) {
-            Ok(Unsealed::Complete(identity)) => Some(identity.id),
-            Ok(Unsealed::Blank) | Err(_) => None,
+        match envelope::decode::<Self>(&path, KIND, &fs::read(&path).ok()?) {
+            Ok(Decoded::Complete(identity)) => Some(identity.id),
+            Ok(Decoded::Blank) | Err(_) => None,
         }
     }
 
@@ -90,8 +90,8 @@ impl Identity {
     /// # Errors
     /// [`StateError::Disk`]. A retry is safe.
     pub(crate) fn write(&self, directory: &Directory) -> Result<(), StateError> {
-        let sealed = envelope::seal(KIND, self);
-        let bytes = sealed.map_err(|why| StateError::disk("write", &directory.file(FILE), why))?;
+        let encoded = envelope::encode(KIND, self);
+        let bytes = encoded.map_err(|why| StateError::disk("write", &directory.file(FILE), why))?;
         directory.replace(FILE, &bytes)
     }
 }
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn golden_identity_of_format_version_1() {
-        let bytes = envelope::seal(KIND, &identity()).unwrap();
+        let bytes = envelope::encode(KIND, &identity()).unwrap();
         let expected = b"TENUREAI\x01\x00Q\x00\x00\x00p\"\x9b\xf0\
             {\"cluster\":\"prod-1\",\"node\":\"db-1\",\"id\":3,\"incarnation\":2,\
             \"boot\":\"b\",\"lease\":1000}";

@@ -134,7 +134,7 @@ pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, 
     }
     let backup = Backup::read(&args.file).map_err(CommandError::fatal)?;
     if let Some(passphrase) = passphrase.filter(|_| !backup.label.keys.is_empty()) {
-        tenure_server::unseal(&backup.label.keys, &passphrase).map_err(CommandError::fatal)?;
+        tenure_server::decrypt(&backup.label.keys, &passphrase).map_err(CommandError::fatal)?;
     }
     let contents = Contents::of(&backup);
     context.out.show(&contents, || {

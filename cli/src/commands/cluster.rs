@@ -70,8 +70,8 @@ This raises the cluster's feature level. Afterwards no server of a lower level c
 server does not answer, or a server or an agent is older than the others.
 
 Example:
-  tenure cluster seal")]
-    Seal,
+  tenure cluster finalize")]
+    Finalize,
     /// Print every change as it happens
     Watch(watch::WatchArgs),
     /// Translate the configuration of another system into Tenure's files
@@ -121,9 +121,9 @@ pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Ex
         ClusterCommand::MayStop(args) => may_stop::run(args, context).await,
         ClusterCommand::Balance(args) => balance::run(args, context).await,
         ClusterCommand::Versions => versions(context).await,
-        ClusterCommand::Seal => match context.ops().await?.seal().await? {
+        ClusterCommand::Finalize => match context.ops().await?.finalize().await? {
             Some(done) => context.done(&done),
-            None => context.say("nothing to seal: the cluster uses the highest feature level that its versions have"),
+            None => context.say("nothing to finalize: the cluster uses the highest feature level that its versions have"),
         },
         ClusterCommand::Watch(args) => watch::run(args, context).await,
         ClusterCommand::Import(command) => import::run(&command, context).await,

@@ -1,4 +1,4 @@
-//! Which versions run, and the seal that ends an upgrade.
+//! Which versions run, and the finalize that ends an upgrade.
 #![allow(
     missing_docs,
     reason = "a field has a comment where its name does not say all"
@@ -60,7 +60,7 @@ impl Ops {
     /// None if the cluster has that level already. Repeating the call is safe.
     ///
     /// [`Error::Refused`] while a server does not answer, or one process supports less than another.
-    pub async fn seal(&self) -> Result<Option<DoneView>, Error> {
+    pub async fn finalize(&self) -> Result<Option<DoneView>, Error> {
         let now = self.versions().await?;
         let Some(to) = now.supported else {
             return Err(declined(
@@ -84,7 +84,7 @@ impl Ops {
             return Ok(None);
         }
         let what = format!(
-            "sealed: the cluster uses feature level {to}, and older versions cannot run any more"
+            "finalized: the cluster uses feature level {to}, and older versions cannot run any more"
         );
         self.execute(what, Command::RaiseFeatureLevel { from, to })
             .await

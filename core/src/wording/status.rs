@@ -79,9 +79,9 @@ impl fmt::Display for Problem {
                 f,
                 "was away too long, and gets no role; check it, then run `tenure node unpin {node}`"
             ),
-            Self::Unsealed(level) => write!(
+            Self::NotFinalized(level) => write!(
                 f,
-                "is upgraded to feature level {level}, but can still go back; when all is well, run `tenure cluster seal`"
+                "is upgraded to feature level {level}, but can still go back; when all is well, run `tenure cluster finalize`"
             ),
             Self::NoPrimary => write!(f, "has no primary"),
             Self::WritesFail { node, why } => {

@@ -33,7 +33,7 @@ pub(super) async fn file(
             .iter()
             .map(|it| it.key.pem())
             .collect();
-        keys = work::blocking(move || identity::seal(pem.as_bytes(), &passphrase)).await??;
+        keys = work::blocking(move || identity::encrypt(pem.as_bytes(), &passphrase)).await??;
     }
     let age = u64::try_from(reads.age().as_millis()).ok();
     let label = Label {

@@ -259,7 +259,7 @@ impl Peers {
         self.check_known(from, Some(directory_id))?;
         let (reached, vouched) = (identity.reached.as_ref(), identity.vouched.as_ref());
         self.rollback.admits(from, directory_id, reached, vouched)?;
-        // Without this, an old server would get votes after a seal, and lead.
+        // Without this, an old server would get votes after a finalize, and lead.
         self.check_level(from, identity.feature_level)?;
         lock(&self.seen).insert(from, directory_id);
         Ok(from)

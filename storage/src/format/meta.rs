@@ -3,7 +3,7 @@
 use minicbor::{Decode, Encode};
 use tenure_core::Revision;
 
-use super::{FormatError, open, seal};
+use super::{FormatError, encode, open};
 use crate::types::{LogId, SnapshotMeta, StoredMembership};
 
 /// The description of an image or a snapshot.
@@ -41,7 +41,7 @@ impl Meta {
     /// Encodes the meta, with a version byte.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        seal(self)
+        encode(self)
     }
 
     /// Decodes a stored meta.
@@ -67,7 +67,7 @@ impl Pending {
     /// Encodes the pending checkpoint, with a version byte.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        seal(self)
+        encode(self)
     }
 
     /// Decodes a stored pending checkpoint.

@@ -5,32 +5,32 @@ use std::sync::Arc;
 use tenure_core::access::{AccessKey, AccessRecord};
 use tenure_core::{Key, Record};
 
-use super::{FormatError, open, seal};
+use super::{FormatError, encode, open};
 
 /// The value of a row, without its key.
 #[must_use]
 pub fn encode_record(record: &Record) -> Vec<u8> {
     match record {
-        Record::Settings(record) => seal(&**record),
-        Record::Server(record) => seal(&**record),
-        Record::Node(record) => seal(&**record),
-        Record::Service(record) => seal(&**record),
-        Record::Assignment(record) => seal(&**record),
-        Record::Instance(record) => seal(&**record),
-        Record::Pin(record) => seal(&**record),
-        Record::History(record) => seal(&**record),
-        Record::Delivery(record) => seal(&**record),
-        Record::Client(record) => seal(&**record),
-        Record::Automation(record) => seal(&**record),
-        Record::Pause(record) => seal(&**record),
-        Record::Receipt(record) => seal(&**record),
-        Record::StorageNode(record) => seal(&**record),
-        Record::Floor(record) => seal(&**record),
-        Record::Rebalance(record) => seal(&**record),
-        Record::Item(record) => seal(&**record),
-        Record::Access(AccessRecord::Cas(record)) => seal(&**record),
-        Record::Access(AccessRecord::Identity(record)) => seal(&**record),
-        Record::Access(AccessRecord::Invite(record)) => seal(&**record),
+        Record::Settings(record) => encode(&**record),
+        Record::Server(record) => encode(&**record),
+        Record::Node(record) => encode(&**record),
+        Record::Service(record) => encode(&**record),
+        Record::Assignment(record) => encode(&**record),
+        Record::Instance(record) => encode(&**record),
+        Record::Pin(record) => encode(&**record),
+        Record::History(record) => encode(&**record),
+        Record::Delivery(record) => encode(&**record),
+        Record::Client(record) => encode(&**record),
+        Record::Automation(record) => encode(&**record),
+        Record::Pause(record) => encode(&**record),
+        Record::Receipt(record) => encode(&**record),
+        Record::StorageNode(record) => encode(&**record),
+        Record::Floor(record) => encode(&**record),
+        Record::Rebalance(record) => encode(&**record),
+        Record::Item(record) => encode(&**record),
+        Record::Access(AccessRecord::Cas(record)) => encode(&**record),
+        Record::Access(AccessRecord::Identity(record)) => encode(&**record),
+        Record::Access(AccessRecord::Invite(record)) => encode(&**record),
     }
 }
 

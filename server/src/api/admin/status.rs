@@ -263,7 +263,7 @@ impl HealthRounds {
         findings.extend(self.consensus.reader().read(|state| {
             let level = self.consensus.common_level(state)?;
             (level > state.settings().feature_level)
-                .then(|| Problem::Unsealed(level).of(Subject::Cluster, Severity::Warning))
+                .then(|| Problem::NotFinalized(level).of(Subject::Cluster, Severity::Warning))
         }));
         // This question comes last, because it fails if the server has stopped leading meanwhile.
         let (_, heard) = self.control.hearing().await?;

@@ -31,7 +31,7 @@ fn key(passphrase: &str, salt: &[u8]) -> io::Result<(LessSafeKey, Nonce)> {
 ///
 /// # Errors
 /// The system has no random numbers.
-pub fn seal(secret: &[u8], passphrase: &str) -> io::Result<Vec<u8>> {
+pub fn encrypt(secret: &[u8], passphrase: &str) -> io::Result<Vec<u8>> {
     let (mut salt, mut bytes) = ([0; SALT_BYTES], secret.to_vec());
     fill_random(&mut salt)?;
     let (key, nonce) = key(passphrase, &salt)?;
@@ -40,13 +40,13 @@ pub fn seal(secret: &[u8], passphrase: &str) -> io::Result<Vec<u8>> {
     Ok([&salt[..], &bytes].concat())
 }
 
-/// Decrypts what [`seal`] has returned.
+/// Decrypts what [`encrypt`] has returned.
 ///
 /// # Errors
 /// The passphrase is wrong, or the bytes are damaged.
-pub fn unseal(sealed: &[u8], passphrase: &str) -> io::Result<Vec<u8>> {
+pub fn decrypt(encrypted: &[u8], passphrase: &str) -> io::Result<Vec<u8>> {
     let wrong = || invalid("the passphrase is wrong");
-    let (salt, bytes) = sealed.split_at_checked(SALT_BYTES).ok_or_else(wrong)?;
+    let (salt, bytes) = encrypted.split_at_checked(SALT_BYTES).ok_or_else(wrong)?;
     let ((key, nonce), mut bytes) = (key(passphrase, salt)?, bytes.to_vec());
     let secret = key.open_in_place(nonce, Aad::empty(), &mut bytes);
     Ok(secret.map_err(|_| wrong())?.to_vec())
