@@ -1,6 +1,6 @@
 //! The parts that only a secure server has: its keys, its connected callers, and its record of refusals.
 //!
-//! `api/gate.rs` judges requests with these parts, and `api/access/reconcile.rs` keeps them current.
+//! `api/authorizer.rs` judges requests with these parts, and `api/access/reconcile.rs` keeps them current.
 
 mod audit;
 mod keyring;

@@ -17,7 +17,7 @@ pub(crate) struct Caller {
     pub(crate) permit: Option<Permit>,
     /// The caller's secure connection. None in an open cluster.
     pub(crate) remote: Option<Arc<Remote>>,
-    /// The caller's display name. The gate sets it after accepting the caller's key.
+    /// The caller's display name. The authorizer sets it after accepting the caller's key.
     pub(crate) name: Arc<OnceLock<String>>,
     /// Whether `anonymous_may_see` makes this caller a reader.
     pub(crate) is_anonymous: bool,
@@ -40,7 +40,7 @@ impl Caller {
         request.extensions().get().cloned().unwrap_or_default()
     }
 
-    /// The claims of the caller's certificate. Do not trust them before the gate has checked them.
+    /// The claims of the caller's certificate. Do not trust them before the authorizer has checked them.
     pub(crate) fn presented(&self) -> Option<&Presented> {
         match &self.named {
             Some(named) => Some(&named.0),

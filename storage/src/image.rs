@@ -25,8 +25,8 @@ mod checkpoint;
 mod db;
 mod entries;
 mod error;
-mod gate;
 mod load;
+mod lock;
 mod mark;
 pub(crate) mod part;
 mod probe;
@@ -39,7 +39,7 @@ pub use checkpoint::Changes;
 pub(crate) use db::set_aside;
 pub(crate) use entries::{Entries, push};
 pub use error::ImageError;
-pub(crate) use gate::ReadGuard;
+pub(crate) use lock::ReadGuard;
 pub use probe::{ImageProbe, probe_image};
 pub(crate) use stage::Stage;
 
@@ -47,7 +47,7 @@ use crate::format::Meta;
 use crate::lock;
 use checkpoint::CheckpointStep;
 use db::Db;
-use gate::Gate;
+use lock::ImageLock;
 
 const META: &str = "meta";
 const OWNER: &str = "owner";
@@ -58,7 +58,7 @@ const ROWS: &str = "rows-";
 pub struct Image {
     db: Db,
     /// Keeps readers of the rows and the writer apart.
-    pub(crate) gate: Gate,
+    pub(crate) lock: ImageLock,
     meta: Mutex<Option<Meta>>,
     writer: Mutex<Writer>,
     #[cfg(test)]
@@ -113,7 +113,7 @@ impl Image {
         let trees = tree_numbers(&db);
         let current = meta.as_ref().map(|meta| meta.tree);
         let image = Self {
-            gate: Gate::default(),
+            lock: ImageLock::default(),
             writer: Mutex::new(Writer {
                 poisoned: None,
                 next_tree: trees.last().map_or(1, |last| last + 1),
@@ -158,7 +158,7 @@ impl Image {
     /// # Errors
     /// After any error the image is closed: every later call answers [`ImageError::Poisoned`].
     pub fn checkpoint(&self, collect: impl FnOnce() -> Changes) -> Result<Meta, ImageError> {
-        let _writing = self.gate.write();
+        let _writing = self.lock.write();
         self.written(|writer| {
             writer.sweep(&self.db)?;
             let old = self.meta();

@@ -148,7 +148,7 @@ impl ImageSnapshot {
     /// Freezes the rows, unless a newer checkpoint is being written at this moment. That one then supersedes
     /// this snapshot.
     pub(crate) fn current(image: &Arc<Image>) -> Option<Self> {
-        let pin = image.gate.try_pin();
+        let pin = image.lock.try_pin();
         let meta = image.meta()?;
         Some(Self {
             image: image.clone(),
@@ -163,7 +163,7 @@ impl ImageSnapshot {
 
     /// Passes all chunks to `accept` until it returns false.
     fn send(self, mut accept: impl FnMut(Bytes) -> bool) -> Result<(), SnapshotError> {
-        let _pin = self.pin.unwrap_or_else(|| self.image.gate.pin());
+        let _pin = self.pin.unwrap_or_else(|| self.image.lock.pin());
         let current = self.image.meta().map_or(0, |meta| meta.checkpoint);
         if current != self.meta.checkpoint {
             return Err(ImageError::Superseded {

@@ -216,7 +216,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// Makes the image durable with everything that is applied now.
 pub(crate) async fn checkpoint(shared: Arc<Shared>) -> Result<crate::format::Meta, ImageError> {
-    shared.image.gate.is_free().await;
+    shared.image.lock.is_free().await;
     let mut logged = false;
     while !files::enough_are_free(shared.image.path()) {
         if !logged {

@@ -282,7 +282,7 @@ async fn outcome(channel: tonic::transport::Channel, method: &str) -> char {
     assert_ne!(
         status.code(),
         Code::Unimplemented,
-        "the gate has no rule for {method}"
+        "the authorizer has no rule for {method}"
     );
     if status.code() == Code::PermissionDenied {
         '-'

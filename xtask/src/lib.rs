@@ -1,15 +1,15 @@
-//! The gate of Tenure and its longer checks; see CONTRIBUTING.md for when to use which.
+//! CI of Tenure and its longer checks; see CONTRIBUTING.md for when to use which.
 #![allow(
     clippy::print_stdout,
     reason = "a command-line tool: its output is what it is for"
 )]
 
 pub mod benches;
+pub mod ci;
 pub mod clients;
 pub mod debian;
 pub mod features;
 pub mod fuzz;
-pub mod gate;
 pub mod long;
 pub mod mutants;
 pub mod packages;

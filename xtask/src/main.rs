@@ -9,14 +9,14 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use xtask::stage::Failure;
 use xtask::tools::{self, Need};
-use xtask::{benches, clients, features, fuzz, gate, long, mutants, planted, simulate, system};
+use xtask::{benches, ci, clients, features, fuzz, long, mutants, planted, simulate, system};
 
 /// Builds, tests and measures Tenure. CONTRIBUTING.md says when to run what.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
 enum Task {
     /// Run what must pass before a commit: format, lints, `cargo test` and the smoke tier. Add --full for every test.
-    Test(gate::Gate),
+    Test(ci::Ci),
     /// Install the programs that a check needs.
     Install {
         /// The check.
@@ -83,7 +83,7 @@ fn main() -> ExitCode {
 
 fn run(task: Task) -> Result<(), Failure> {
     match task {
-        Task::Test(gate) => gate.run(),
+        Task::Test(ci) => ci.run(),
         Task::Install { need } => tools::install(need),
         Task::Simulate(simulate) => simulate.run(),
         Task::Stress(Stress::System(system)) => system.run(),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use toml::{Table, Value};
 use xtask::stage::root;
-use xtask::{gate, source};
+use xtask::{ci, source};
 
 /// Each directory, and the directories that it may depend on, also for builds and tests. A test that needs
 /// more belongs in `tests`.
@@ -213,7 +213,7 @@ fn every_crate_depends_on_what_its_row_allows_and_on_nothing_else_of_ours() {
 
 /// A crate in neither list would have tests that nothing runs.
 #[test]
-fn each_crate_is_tested_by_plain_cargo_test_or_by_the_gate() {
+fn each_crate_is_tested_by_plain_cargo_test_or_by_the_ci() {
     let workspace = read_toml(&root().join("Cargo.toml"));
     let usual = workspace["workspace"]["default-members"].as_array();
     let usual = usual.expect("the workspace lists its default members");
@@ -221,7 +221,7 @@ fn each_crate_is_tested_by_plain_cargo_test_or_by_the_gate() {
         directory, package, ..
     } in manifests()
     {
-        let is_tool = gate::TOOLS.contains(&package.as_str());
+        let is_tool = ci::TOOLS.contains(&package.as_str());
         let is_default = usual.contains(&Value::from(directory.as_str()));
         assert!(is_tool || is_default, "add {directory} to default-members");
     }

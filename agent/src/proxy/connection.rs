@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::flow::{Flow, Release};
-use super::gate::{BEFORE_PAUSE, Gate};
 use super::listener::{Listener, Socket, keep_alive, reset};
+use super::output_commit::{BEFORE_PAUSE, OutputCommit};
 use super::refusal::{RefusalDelay, is_refusal};
 use super::routes::Routes;
 use crate::config::ProxyConfig;
@@ -118,15 +118,15 @@ pub(super) struct Proxy {
     counters: Arc<Counters>,
     refusal_delay: RefusalDelay,
     barriers: BTreeMap<&'static str, Barriers>,
-    /// The gate that new connections use, and its primary.
-    gate: Mutex<Option<(Endpoint, Arc<Gate>)>>,
+    /// The output commit that new connections use, and its primary.
+    output_commit: Mutex<Option<(Endpoint, Arc<OutputCommit>)>>,
 }
 
 /// The instance's side of one connection.
 struct Upstream {
     target: Endpoint,
     stream: TcpStream,
-    gate: Option<Arc<Gate>>,
+    output_commit: Option<Arc<OutputCommit>>,
 }
 
 impl Proxy {
@@ -142,7 +142,7 @@ impl Proxy {
             counters,
             refusal_delay: RefusalDelay::default(),
             barriers,
-            gate: Mutex::new(None),
+            output_commit: Mutex::new(None),
         })
     }
 
@@ -181,7 +181,7 @@ impl Proxy {
         let Ok(Upstream {
             target,
             mut stream,
-            gate,
+            output_commit,
         }) = connected
         else {
             let why = obstacle.as_deref().unwrap_or("no instance answers");
@@ -190,11 +190,11 @@ impl Proxy {
         };
         let ended = tokio::select! {
             biased;
-            () = self.dropped(&target, gate.is_some()) => {
+            () = self.dropped(&target, output_commit.is_some()) => {
                 self.counters.cut.fetch_add(1, Relaxed);
                 None
             }
-            copied = self.copy(client, &mut stream, gate.as_deref()) => copied.ok(),
+            copied = self.copy(client, &mut stream, output_commit.as_deref()) => copied.ok(),
         };
         if ended.is_none() {
             reset(stream.as_fd());
@@ -249,8 +249,8 @@ impl Proxy {
         driver: Option<&str>,
         obstacle: &mut Option<String>,
     ) -> Result<Upstream, String> {
-        let gate = match driver {
-            Some(driver) => Some(self.passed_gate(target, driver, obstacle).await?),
+        let output_commit = match driver {
+            Some(driver) => Some(self.passed_output_commit(target, driver, obstacle).await?),
             None => None,
         };
         let stream = crate::driver::connect(target, Instant::now() + CONNECT_WITHIN).await?;
@@ -259,42 +259,42 @@ impl Proxy {
         Ok(Upstream {
             target,
             stream,
-            gate,
+            output_commit,
         })
     }
 
     /// Waits until a barrier shows that the primary can confirm answers.
-    async fn passed_gate(
+    async fn passed_output_commit(
         &self,
         target: &Endpoint,
         driver: &str,
         obstacle: &mut Option<String>,
-    ) -> Result<Arc<Gate>, String> {
+    ) -> Result<Arc<OutputCommit>, String> {
         let barriers = self.barriers.get(driver).ok_or_else(|| {
             format!("its answers need barriers, and this program lacks the driver {driver}: add it, or set durable = false")
         })?;
         loop {
-            let gate = {
-                let mut latest = crate::lock(&self.gate);
-                latest.take_if(|(at, gate)| at != target || gate.is_closed());
-                let new = || Arc::new(Gate::new(|| barriers(target), self.routes.clone()));
+            let output_commit = {
+                let mut latest = crate::lock(&self.output_commit);
+                latest.take_if(|(at, output_commit)| at != target || output_commit.is_closed());
+                let new = || Arc::new(OutputCommit::new(|| barriers(target), self.routes.clone()));
                 latest
                     .get_or_insert_with(|| (target.clone(), new()))
                     .1
                     .clone()
             };
-            let (mut passing, began) = (std::pin::pin!(gate.pass()), Instant::now());
+            let (mut passing, began) = (std::pin::pin!(output_commit.pass()), Instant::now());
             loop {
                 if began.elapsed() >= STALLED_AFTER {
-                    self.counters.note_stall(gate.trouble());
+                    self.counters.note_stall(output_commit.trouble());
                 }
                 match timeout(AGAIN_AFTER, &mut passing).await {
                     Ok(Some(())) => {
                         *crate::lock(&self.counters.stalled) = None;
-                        return Ok(gate.clone());
+                        return Ok(output_commit.clone());
                     }
                     Ok(None) => break,
-                    Err(_) => *obstacle = Some(format!("{target}: {}", gate.trouble())),
+                    Err(_) => *obstacle = Some(format!("{target}: {}", output_commit.trouble())),
                 }
             }
         }
@@ -313,12 +313,12 @@ impl Proxy {
         &self,
         client: &mut dyn Socket,
         instance: &mut TcpStream,
-        gate: Option<&Gate>,
+        output_commit: Option<&OutputCommit>,
     ) -> io::Result<()> {
         let (mut answers, mut requests) = (Flow::default(), Flow::default());
         let refusal_delay = |answer: &[u8]| {
             let until = self.refusal_held_until(answer);
-            (until.is_some() || gate.is_some()).then(|| self.held(until, gate))
+            (until.is_some() || output_commit.is_some()).then(|| self.held(until, output_commit))
         };
         let stop = |_: &[u8]| {
             let wait = || -> Release<'_> {
@@ -327,7 +327,9 @@ impl Proxy {
                     Ok(())
                 })
             };
-            gate.is_some_and(Gate::expects_pause).then(wait)
+            output_commit
+                .is_some_and(OutputCommit::expects_pause)
+                .then(wait)
         };
         // The instance has closed, but an idle client may never notice. It would keep its place among the connections.
         let mut abandoned = std::pin::pin!(async { sleep(self.config.wait).await });
@@ -349,18 +351,22 @@ impl Proxy {
         self.refusal_delay.until(epoch, Instant::now())
     }
 
-    fn held<'a>(&'a self, until: Option<Instant>, gate: Option<&'a Gate>) -> Release<'a> {
+    fn held<'a>(
+        &'a self,
+        until: Option<Instant>,
+        output_commit: Option<&'a OutputCommit>,
+    ) -> Release<'a> {
         Box::pin(async move {
             if let Some(until) = until {
                 sleep_until(until).await;
             }
-            let Some(gate) = gate else {
+            let Some(output_commit) = output_commit else {
                 return Ok(());
             };
-            let why = match timeout(self.config.wait, gate.pass()).await {
+            let why = match timeout(self.config.wait, output_commit.pass()).await {
                 Ok(Some(())) => return Ok(()),
                 Ok(None) => "the primary was restarted or replaced".to_owned(),
-                Err(_) => gate.trouble(),
+                Err(_) => output_commit.trouble(),
             };
             let why = format!("an answer is not confirmed: {why}");
             self.counters.note_failure(&self.counters.unconfirmed, &why);

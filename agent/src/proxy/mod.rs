@@ -6,8 +6,8 @@
 mod connection;
 mod flow;
 mod follow;
-mod gate;
 mod listener;
+mod output_commit;
 mod refusal;
 mod routes;
 #[cfg(test)]

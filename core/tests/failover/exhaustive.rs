@@ -103,7 +103,7 @@ struct Scope {
 }
 
 /// One pause is about a heartbeat long. The other outlasts every lease.
-const IN_THE_GATE: Scope = Scope {
+const IN_CI: Scope = Scope {
     length: 2,
     spans: &[70, 1_900],
     worlds: 2,
@@ -112,7 +112,7 @@ const IN_THE_GATE: Scope = Scope {
 /// Outside the full tier, the scope also has a pause of about one lease.
 fn scope() -> Scope {
     match number("TENURE_EXHAUSTIVE") {
-        None => IN_THE_GATE,
+        None => IN_CI,
         Some(length) => Scope {
             length: usize::try_from(length).expect("in range"),
             spans: &[70, 900, 2_600],

@@ -138,7 +138,7 @@ impl AsyncRead for Connection {
         }
         let before = into.filled().len();
         self.wire(cx)?;
-        // A valid large request may arrive before the gate lifts the limits. So pause the read instead of failing.
+        // A valid large request may arrive before the authorizer lifts the limits. So pause the read instead of failing.
         if let Some(guard) = self
             .guard
             .as_ref()

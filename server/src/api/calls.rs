@@ -1,6 +1,6 @@
 //! The server side of `Calls.Exchange`.
 //!
-//! Each call passes the gate and the counter, and goes to the handler of the plain call.
+//! Each call passes the authorizer and the counter, and goes to the handler of the plain call.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tracing::Instrument;
 
-use super::{admin, discovery, gate::Gate, metrics, refusal};
+use super::{admin, authorizer::Authorizer, discovery, metrics, refusal};
 use crate::caller::Caller;
 use crate::consensus::Consensus;
 use crate::permit::Permit;
@@ -30,7 +30,7 @@ type Queued = (Result<v1::CallAnswer, Status>, Option<OwnedSemaphorePermit>);
 #[derive(Clone)]
 pub(super) struct Service {
     pub(super) consensus: Consensus,
-    pub(super) gate: Gate,
+    pub(super) authorizer: Authorizer,
     pub(super) admin: Arc<admin::Service>,
     pub(super) discovery: Arc<discovery::Service>,
 }
@@ -142,7 +142,7 @@ impl Service {
     ) -> Result<Bytes, Status> {
         let (began, span) = (Instant::now(), spans::request(&method));
         let answer = async {
-            self.gate.admit_call(caller, &method).await?;
+            self.authorizer.admit_call(caller, &method).await?;
             // Use `Internal`, because tonic gives that code to a plain call that cannot be decoded.
             let request = Q::decode(request).map_err(|why| Status::internal(why.to_string()))?;
             let mut request = Request::new(request);

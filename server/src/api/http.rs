@@ -1,7 +1,7 @@
 //! HTTP without gRPC on the API port: health checks, the web UI and the JSON API.
 
 use super::{
-    gate::{Gate, impersonation},
+    authorizer::{Authorizer, impersonation},
     read::Reads,
 };
 use crate::{caller::Caller, config::Surface, consensus::Consensus};
@@ -50,7 +50,7 @@ pub(crate) type Mounted = Option<(Arc<dyn Web>, SocketAddr)>;
 
 /// Adds plain HTTP to the gRPC services.
 pub(super) fn beside(grpc: Routes, consensus: Consensus, reads: Reads, web: Mounted) -> Routes {
-    let gate = Gate::new(consensus.clone(), reads.clone());
+    let authorizer = Authorizer::new(consensus.clone(), reads.clone());
     let (own, also) = (consensus.clone(), consensus.clone());
     let status = move || std::future::ready(check(!own.is_shutting_down()));
     let ready =
@@ -61,7 +61,7 @@ pub(super) fn beside(grpc: Routes, consensus: Consensus, reads: Reads, web: Moun
         .route("/status", get(status))
         .route("/ready", get(ready))
         .fallback(move |request: Request| {
-            other(consensus.clone(), gate.clone(), web.clone(), request)
+            other(consensus.clone(), authorizer.clone(), web.clone(), request)
         });
     router.into()
 }
@@ -84,7 +84,12 @@ async fn refuse_browsers(request: Request, next: Next) -> Response {
     (StatusCode::FORBIDDEN, why).into_response()
 }
 
-async fn other(consensus: Consensus, gate: Gate, web: Mounted, request: Request) -> Response {
+async fn other(
+    consensus: Consensus,
+    authorizer: Authorizer,
+    web: Mounted,
+    request: Request,
+) -> Response {
     if has_type(request.headers(), "application/grpc") {
         return Status::unimplemented("").into_http();
     }
@@ -92,7 +97,7 @@ async fn other(consensus: Consensus, gate: Gate, web: Mounted, request: Request)
         return StatusCode::NOT_FOUND.into_response();
     };
     let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
-    let caller = match gate.surface(&caller, Surface::Ui).await {
+    let caller = match authorizer.surface(&caller, Surface::Ui).await {
         Ok(caller) => caller,
         Err(why) => return web.refuse(&request, why.message(), why.code() == Code::Unavailable),
     };

@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 use tonic::{Code, Status};
 
 use super::admin::HealthRounds;
-use super::gate::Gate;
+use super::authorizer::Authorizer;
 use super::read::Reads;
 use crate::caller::Caller;
 use crate::config::Surface;
@@ -54,10 +54,10 @@ pub(super) fn route(
         hub: hub.clone(),
         view: leader::View::new(consensus.clone(), control.clone(), health_rounds.clone()),
     }));
-    let gate = Gate::new(consensus.clone(), reads.clone());
+    let authorizer = Authorizer::new(consensus.clone(), reads.clone());
     get(move |request: Request| async move {
         let caller: Caller = request.extensions().get().cloned().unwrap_or_default();
-        if let Err(why) = gate.surface(&caller, Surface::Metrics).await {
+        if let Err(why) = authorizer.surface(&caller, Surface::Metrics).await {
             return Err(refusal(&why));
         }
         let mut scraper = scraper.lock().await;

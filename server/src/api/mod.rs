@@ -3,6 +3,7 @@
 
 mod access;
 mod admin;
+mod authorizer;
 pub(crate) mod backup;
 pub(crate) mod budget;
 mod calls;
@@ -10,7 +11,6 @@ mod command;
 mod copies;
 mod discovery;
 mod envoy;
-mod gate;
 pub(crate) mod http;
 mod interests;
 pub(crate) mod listings;
@@ -50,7 +50,7 @@ pub async fn routes(
 ) -> Result<(Routes, listings::ListingCache), tonic_reflection::server::Error> {
     let reads = Reads::start(consensus.clone());
     backup::start(consensus.clone(), reads.clone(), backups);
-    let gate = gate::Gate::new(consensus.clone(), reads.clone());
+    let authorizer = authorizer::Authorizer::new(consensus.clone(), reads.clone());
     access::reconcile::start(consensus.clone(), reads.clone());
     let access = AccessServer::new(access::Service {
         consensus: consensus.clone(),
@@ -80,7 +80,7 @@ pub async fn routes(
     ));
     let calls = CallsServer::new(calls::Service {
         consensus: consensus.clone(),
-        gate: gate.clone(),
+        authorizer: authorizer.clone(),
         admin: admin.clone(),
         discovery: discovery.clone(),
     });
@@ -98,7 +98,7 @@ pub async fn routes(
     .add_service(reflection().build_v1()?)
     // Python's client, and many older ones, speak only this version.
     .add_service(reflection().build_v1alpha()?);
-    let routes = http::beside(gate.around(grpc), consensus, reads, web);
+    let routes = http::beside(authorizer.around(grpc), consensus, reads, web);
     let routes = routes.into_axum_router().route("/metrics", scrape);
     Ok((routes.layer(count).into(), listings))
 }

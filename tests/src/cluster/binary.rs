@@ -8,8 +8,8 @@ use super::ClusterError;
 
 /// Names a program to be tested in place of the one built here, such as the binary of a release.
 pub const PROGRAM: &str = "TENURE_PROGRAM";
-/// The gate sets this variable after it has built the programs.
-const BUILT_BY_THE_GATE: &str = "TENURE_BUILT";
+/// CI sets this variable after it has built the programs.
+const BUILT_BY_CI: &str = "TENURE_BUILT";
 
 /// The program `tenure` of the profile that this test was built with, or the one that [`PROGRAM`] names. Cargo is
 /// asked once per process, so that no test runs an older build than its own.
@@ -54,7 +54,7 @@ pub fn recorder() -> std::io::Result<PathBuf> {
 
 fn build(name: &str, target: &str) -> Result<PathBuf, String> {
     let directory = profile_directory()?;
-    if std::env::var_os(BUILT_BY_THE_GATE).is_some() {
+    if std::env::var_os(BUILT_BY_CI).is_some() {
         return Ok(directory.join(name));
     }
     let profile = match directory.file_name().and_then(|name| name.to_str()) {

@@ -70,7 +70,7 @@ impl Service {
         caller
             .presented()
             .cloned()
-            .ok_or_else(|| failed("the gate admitted a caller without an identity"))
+            .ok_or_else(|| failed("the authorizer admitted a caller without an identity"))
     }
 
     /// A stale state would make the caller trust a retired CA again. So the read is linearizable.

@@ -1,7 +1,7 @@
-//! The two tiers of tests. The gate runs before each commit, cheapest stage first. The full tier runs every test.
+//! The two tiers of tests. CI runs before each commit, cheapest stage first. The full tier runs every test.
 //!
 //! Plain `cargo test` ignores each test that needs more than Rust, or much time. The reason in its `#[ignore]` says what
-//! it needs, and `.config/smoke-tests.txt` lists those that the gate runs.
+//! it needs, and `.config/smoke-tests.txt` lists those that CI runs.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const SMOKE_TESTS: &str = include_str!("../../.config/smoke-tests.txt");
 
 /// Which tests to run.
 #[derive(Debug, Default, Args)]
-pub struct Gate {
+pub struct Ci {
     /// Run every test, not only `cargo test` and the smoke tier.
     #[arg(long)]
     full: bool,
@@ -33,7 +33,7 @@ pub struct Gate {
     skip_missing: bool,
 }
 
-impl Gate {
+impl Ci {
     /// Runs every stage and stops at the first that fails. The last lines are the test runner's own summary.
     ///
     /// # Errors

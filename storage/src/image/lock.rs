@@ -31,9 +31,9 @@ struct Shared {
 
 /// Controls access to the rows.
 #[derive(Debug, Clone, Default)]
-pub struct Gate(Arc<Shared>);
+pub struct ImageLock(Arc<Shared>);
 
-impl Gate {
+impl ImageLock {
     fn lock(&self) -> MutexGuard<'_, Inside> {
         lock(&self.0.inside)
     }
@@ -86,7 +86,7 @@ impl Gate {
 
 /// A reader's guard. The rows do not change while it exists.
 #[derive(Debug)]
-pub struct ReadGuard(Gate);
+pub struct ReadGuard(ImageLock);
 
 impl Drop for ReadGuard {
     fn drop(&mut self) {
@@ -98,7 +98,7 @@ impl Drop for ReadGuard {
 
 /// The writer's guard. While it exists, only its storage node may change the rows.
 #[derive(Debug)]
-pub struct Writing(Gate);
+pub struct Writing(ImageLock);
 
 impl Drop for Writing {
     fn drop(&mut self) {

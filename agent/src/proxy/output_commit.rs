@@ -22,10 +22,10 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(1
 /// How long requests wait once a pause is announced. The pause begins sooner than that.
 pub(super) const BEFORE_PAUSE: Duration = Duration::from_millis(250);
 
-/// The gate of one reign of one primary. It closes for good when that reign ends.
-pub(super) struct Gate {
+/// The output commit of one reign of one primary. It closes for good when that reign ends.
+pub(super) struct OutputCommit {
     shared: Arc<Shared>,
-    /// The number of the latest confirmed barrier. The sender is gone once the gate has closed.
+    /// The number of the latest confirmed barrier. The sender is gone once the output commit has closed.
     confirmed: watch::Receiver<u64>,
     sending: JoinHandle<()>,
 }
@@ -49,13 +49,13 @@ impl Shared {
     }
 }
 
-impl Drop for Gate {
+impl Drop for OutputCommit {
     fn drop(&mut self) {
         self.sending.abort();
     }
 }
 
-impl Gate {
+impl OutputCommit {
     /// `routes` says how many replicas must confirm each barrier.
     pub(super) fn new(
         barrier: impl Fn() -> Box<dyn Barrier>,
@@ -84,7 +84,7 @@ impl Gate {
         }
     }
 
-    /// Waits for a barrier that is sent after this call. None if the gate closes first.
+    /// Waits for a barrier that is sent after this call. None if the output commit closes first.
     pub(super) async fn pass(&self) -> Option<()> {
         self.shared.answers.fetch_add(1, SeqCst);
         self.shared.pass(self.confirmed.clone()).await

@@ -1,8 +1,8 @@
 //! Lets a server call the API on behalf of an HTTP caller.
 //!
 //! A follower must ask the leader for many answers of `/v1`, and lacks the caller's key. So the follower connects with
-//! the server's key, and names the caller in the user agent. The gate then checks only that caller's rights.
-//! The gate trusts the server to name the right caller.
+//! the server's key, and names the caller in the user agent. The authorizer then checks only that caller's rights.
+//! The authorizer trusts the server to name the right caller.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use tenure_core::{Revision, Subject};
 use tenure_proto::identity::Presented;
 use tonic::Status;
 
-use super::Gate;
+use super::Authorizer;
 use crate::api::refusal;
 use crate::caller::Caller;
 
 const START: &str = "tenure-for/";
 const ANONYMOUS: &str = "anonymous";
 
-/// The user agent that names a caller whom the gate has admitted.
+/// The user agent that names a caller whom the authorizer has admitted.
 pub(in crate::api) fn user_agent(caller: &Caller) -> String {
     let Some(who) = caller.presented() else {
         return format!("{START}{ANONYMOUS}");
@@ -71,7 +71,7 @@ fn parse(cluster: &str, text: &str) -> Option<Caller> {
     })
 }
 
-impl Gate {
+impl Authorizer {
     /// The caller for whom a server makes this request, if there is one. Takes the name out of the headers.
     pub(super) async fn named(
         &self,

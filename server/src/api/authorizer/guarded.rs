@@ -1,4 +1,4 @@
-//! The gate as a service around one route.
+//! The authorizer as a service around one route.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use tonic::Status;
 use tonic::codegen::Service;
 
 use super::table::{self, Rule};
-use super::{Gate, impersonation};
+use super::{Authorizer, impersonation};
 use crate::caller::Caller;
 
 #[derive(Clone)]
 pub(super) struct Guarded {
-    pub(super) gate: Arc<Gate>,
+    pub(super) authorizer: Arc<Authorizer>,
     pub(super) route: Route,
 }
 
@@ -32,12 +32,15 @@ impl Service<Request> for Guarded {
     }
 
     fn call(&mut self, mut request: Request) -> Self::Future {
-        if self.gate.admits_at_once(&request) {
+        if self.authorizer.admits_at_once(&request) {
             return Either::Left(self.route.call(request));
         }
-        let Guarded { gate, mut route } = self.clone();
+        let Guarded {
+            authorizer,
+            mut route,
+        } = self.clone();
         Either::Right(Box::pin(async move {
-            match gate.admit(&mut request).await {
+            match authorizer.admit(&mut request).await {
                 Ok(()) => route.call(request).await,
                 Err(status) => Ok(status.into_http()),
             }
@@ -45,7 +48,7 @@ impl Service<Request> for Guarded {
     }
 }
 
-impl Gate {
+impl Authorizer {
     /// The fast path for reads and writes with a valid key, which are nearly all requests. It allocates no future.
     fn admits_at_once(&self, request: &Request) -> bool {
         let ask = match table::rule(request.uri().path()) {

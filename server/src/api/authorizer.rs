@@ -1,4 +1,4 @@
-//! The gate: no request reaches a handler of a secure cluster before the core's rules have allowed it.
+//! The authorizer: no request reaches a handler of a secure cluster before the core's rules have allowed it.
 
 mod guarded;
 pub(super) mod impersonation;
@@ -28,24 +28,24 @@ const RELOADS_WITHIN_MS: u64 = 5_000;
 
 /// Judges callers. In an open cluster it allows everything.
 #[derive(Clone)]
-pub(super) struct Gate {
+pub(super) struct Authorizer {
     consensus: Consensus,
     reads: Reads,
 }
 
-impl Gate {
-    pub(super) fn new(consensus: Consensus, reads: Reads) -> Gate {
-        Gate { consensus, reads }
+impl Authorizer {
+    pub(super) fn new(consensus: Consensus, reads: Reads) -> Authorizer {
+        Authorizer { consensus, reads }
     }
 
-    /// Puts the gate before gRPC routes.
+    /// Puts the authorizer before gRPC routes.
     pub(super) fn around(&self, routes: Routes) -> Routes {
         if !self.consensus.is_secure() {
             return routes;
         }
-        let gate = Arc::new(self.clone());
+        let authorizer = Arc::new(self.clone());
         let layer = tower_layer::layer_fn(move |route| Guarded {
-            gate: gate.clone(),
+            authorizer: authorizer.clone(),
             route,
         });
         routes.into_axum_router().layer(layer).into()
