@@ -39,7 +39,7 @@ async fn sessions(cluster: &Cluster) -> Sessions {
 
 fn beat(sequence: u64) -> Heartbeat {
     let status = InstanceStatus {
-        roster: None,
+        membership_record: None,
         service: ServiceName::new("redis").unwrap(),
         report: Report {
             health: Health::Healthy,

@@ -1,6 +1,6 @@
 //! Assignments: which instance is the primary of a service.
 
-use crate::{Epoch, Loss, Member, NodeId, Note, Revision, Roster, ServiceName};
+use crate::{Epoch, Loss, Member, MembershipRecord, NodeId, Note, Revision, ServiceName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ pub struct Assignment {
     /// Set from the beginning of an era until the roll call has ended: what the log knew before. Meanwhile the
     /// assignment names no primary, although one may serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[n(8)] pub recovering: Option<Box<Roster>>,
+    #[n(8)] pub recovering: Option<Box<MembershipRecord>>,
 }
 
 impl Assignment {

@@ -6,9 +6,9 @@ mod batch;
 use crate::access::{AccessCommand, Principal};
 use crate::copies::CopiesCommand;
 use crate::{
-    Account, Attributes, Automation, ClientId, Endpoint, Epoch, Era, Lifecycle, Member, NodeId,
-    NodeName, NodeRef, Note, PinKind, Policy, Report, RequestId, Returned, Revision, Roster, Scope,
-    ServerId, ServiceName, Timeline, Timestamp, Zone,
+    Account, Attributes, Automation, ClientId, Endpoint, Epoch, Era, Lifecycle, Member,
+    MembershipRecord, NodeId, NodeName, NodeRef, Note, PinKind, Policy, Report, RequestId,
+    Returned, Revision, Scope, ServerId, ServiceName, Timeline, Timestamp, Zone,
 };
 use minicbor::{Decode, Encode};
 use std::collections::BTreeSet;
@@ -340,8 +340,8 @@ pub enum Command {
         #[n(0)] service: ServiceName,
         /// The revision of the assignment that the leader read.
         #[n(1)] expected: Revision,
-        /// The latest roster that any member knows.
-        #[n(2)] roster: Roster,
+        /// The latest membership record that any member knows.
+        #[n(2)] membership_record: MembershipRecord,
     },
     /// Tells a recovering cluster of a node, or of an incarnation, that its log has lost.
     #[n(36)] ReturnNode {

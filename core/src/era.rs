@@ -125,7 +125,7 @@ impl Horizon {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 #[allow(missing_docs, reason = "the fields mean what they mean in `Assignment`")]
 #[rustfmt::skip]
-pub struct Roster {
+pub struct MembershipRecord {
     #[n(0)] pub primary: Option<Member>,
     #[n(1)] pub epoch: Epoch,
     #[n(2)] pub loss: Loss,
@@ -136,7 +136,7 @@ pub struct Roster {
     #[n(6)] pub modified: Revision,
 }
 
-impl Roster {
+impl MembershipRecord {
     pub(crate) fn of(assignment: &Assignment, write_acks: u32) -> Self {
         Self {
             primary: assignment.primary,

@@ -6,7 +6,8 @@
 
 use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, Horizon, Incarnation, InstanceRole, Lifecycle, Member,
-    Millis, NodeId, Note, Position, Report, Roster, ServerId, ServiceName, StorageNodeStatus,
+    MembershipRecord, Millis, NodeId, Note, Position, Report, ServerId, ServiceName,
+    StorageNodeStatus,
 };
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
@@ -74,8 +75,8 @@ pub struct InstanceStatus {
     pub returned: Option<Returned>,
     /// As holder of copies: the report on itself.
     pub storage_node: Option<StorageNodeStatus>,
-    /// While the instance has no directive: the latest roster that it was told. This answers a roll call.
-    pub roster: Option<Roster>,
+    /// While the instance has no directive: the latest membership record that it was told. This answers a roll call.
+    pub membership_record: Option<MembershipRecord>,
 }
 
 impl InstanceStatus {
@@ -234,7 +235,7 @@ pub struct Directive {
     /// gives pledges nor asks for any.
     pub leaseholder: Option<Member>,
     /// The assignment, if the service has one.
-    pub roster: Option<Roster>,
+    pub membership_record: Option<MembershipRecord>,
     /// The role that the instance should have.
     pub wanted: DesiredRole,
     /// As primary: hold writes back, for this long at most.

@@ -277,7 +277,7 @@ fn only_leases_grew(earlier: &PersistentState, later: &PersistentState) -> bool 
     earlier.services.len() == later.services.len()
         && earlier.pledgers == later.pledgers
         && earlier.rules == later.rules
-        && earlier.rosters == later.rosters
+        && earlier.membership_records == later.membership_records
         && earlier.horizon.ballot() == later.horizon.ballot()
         && earlier.services.iter().all(|(name, before)| {
             later.services.get(name).is_some_and(|after| {

@@ -5,8 +5,8 @@
 //! during a write, the other slot still holds a complete record. That older record is then the right one,
 //! because nothing that depends on a record happens before it is written.
 //!
-//! No save waits for a sync: the page cache outlives the process. After a reboot only epochs, rosters and the horizon
-//! are still valid. So a new epoch, roster or era is synced, beside the saves.
+//! No save waits for a sync: the page cache outlives the process. After a reboot only epochs, membership records and the horizon
+//! are still valid. So a new epoch, membership record or era is synced, beside the saves.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt as _;
@@ -17,7 +17,7 @@ use tenure_core::agent::{PersistentService, PersistentState};
 use tenure_core::{NodeId, ServiceName};
 
 use super::envelope::{self, Decoded, Kind};
-use super::record::{PLEDGERS_MAX, ROSTER_MEMBERS_MAX, Record};
+use super::record::{MEMBERSHIP_RECORD_MEMBERS_MAX, PLEDGERS_MAX, Record};
 use super::{Directory, StateError};
 
 const FILE: &str = "kept";
@@ -28,8 +28,8 @@ const KIND: Kind = Kind {
 
 /// Upper bounds, in bytes, for the parts of a record: one service, one pledger, and the rest. A service's bound allows
 /// for its name twice and for the longest numbers.
-const SERVICE_BYTES: u64 = 640 + ROSTER_BYTES;
-const ROSTER_BYTES: u64 = 384 + 21 * ROSTER_MEMBERS_MAX as u64;
+const SERVICE_BYTES: u64 = 640 + MEMBERSHIP_RECORD_BYTES;
+const MEMBERSHIP_RECORD_BYTES: u64 = 384 + 21 * MEMBERSHIP_RECORD_MEMBERS_MAX as u64;
 const PLEDGER_BYTES: u64 = 320;
 const REST_BYTES: u64 = 640 + PLEDGERS_MAX as u64 * PLEDGER_BYTES;
 /// Each slot begins at a multiple of this page size, so that the two slots never share a page.
@@ -127,7 +127,7 @@ impl StateFile {
             self.synced.services.get(name).map(|it| it.epoch) != Some(it.epoch)
         };
         if kept.services.iter().any(is_new)
-            || kept.rosters != self.synced.rosters
+            || kept.membership_records != self.synced.membership_records
             || kept.horizon.ballot() != self.synced.horizon.ballot()
         {
             self.synced.clone_from(kept);
@@ -289,7 +289,7 @@ mod tests {
             "{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{SERVICES},\
              \"pledgers\":{{\"a\":{{\"2\":\"b:7\"}}}},\"rules\":{{\"lease\":1000,\"heartbeat\":100,\
              \"drift_permille\":10,\"control_loss\":\"pledge\",\"pledge_max\":0,\"lifecycle\":null}},\
-             \"rosters\":{{}},\"horizon\":{{\"restored\":0,\"term\":0,\"revision\":0}}}}"
+             \"membership records\":{{}},\"horizon\":{{\"restored\":0,\"term\":0,\"revision\":0}}}}"
         );
         assert_eq!(place[..10].escape_ascii().to_string(), "TENUREAK\\x02\\x00");
         assert_eq!(

@@ -77,7 +77,7 @@ fn kept() -> impl Strategy<Value = PersistentState> {
     let all = (services, pledgers, proptest::option::of(rules));
     all.prop_map(|(services, pledgers, rules)| PersistentState {
         horizon: Default::default(),
-        rosters: Default::default(),
+        membership_records: Default::default(),
         services,
         pledgers,
         rules,

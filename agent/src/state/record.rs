@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tenure_core::agent::{PersistentRules, PersistentService, PersistentState};
-use tenure_core::{Endpoint, Horizon, NodeId, Roster, ServiceName};
+use tenure_core::{Endpoint, Horizon, MembershipRecord, NodeId, ServiceName};
 
 /// The most pledgers that a record holds, for all services together. A pledger is a member that could be
 /// promoted, and so has to pledge. If the pledgers of a service do not fit, a restarted agent does not ask
 /// them.
 pub(super) const PLEDGERS_MAX: usize = 128;
-/// A larger roster is not saved. A roll call then needs an agent that has not been restarted.
-pub(super) const ROSTER_MEMBERS_MAX: usize = 32;
+/// A larger membership record is not saved. A roll call then needs an agent that has not been restarted.
+pub(super) const MEMBERSHIP_RECORD_MEMBERS_MAX: usize = 32;
 
 /// One record. A change that an earlier agent cannot ignore needs a new format version.
 #[derive(Debug, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub(super) struct Record {
     pledgers: BTreeMap<ServiceName, BTreeMap<NodeId, Endpoint>>,
     rules: Option<PersistentRules>,
     #[serde(default)]
-    rosters: BTreeMap<ServiceName, Roster>,
+    membership_records: BTreeMap<ServiceName, MembershipRecord>,
     #[serde(default)]
     horizon: Horizon,
 }
@@ -41,8 +41,9 @@ impl Record {
             }
             None => false,
         });
-        let mut rosters = kept.rosters.clone();
-        rosters.retain(|_, it| it.in_sync.len() + it.syncing.len() <= ROSTER_MEMBERS_MAX);
+        let mut membership_records = kept.membership_records.clone();
+        membership_records
+            .retain(|_, it| it.in_sync.len() + it.syncing.len() <= MEMBERSHIP_RECORD_MEMBERS_MAX);
         Self {
             sequence,
             boot: boot.to_owned(),
@@ -52,7 +53,7 @@ impl Record {
                 .map(|(name, whom)| (name.clone(), whom.clone()))
                 .collect(),
             rules: kept.rules,
-            rosters,
+            membership_records,
             horizon: kept.horizon,
         }
     }
@@ -62,7 +63,7 @@ impl Record {
             services: self.services,
             pledgers: self.pledgers,
             rules: self.rules,
-            rosters: self.rosters,
+            membership_records: self.membership_records,
             horizon: self.horizon,
         }
     }

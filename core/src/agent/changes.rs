@@ -120,10 +120,12 @@ impl Agent {
                 self.kept.services.insert(service.clone(), kept);
                 changed = true;
             }
-            if let Some(roster) = &instance.roster
-                && self.kept.rosters.get(service) != Some(roster)
+            if let Some(membership_record) = &instance.membership_record
+                && self.kept.membership_records.get(service) != Some(membership_record)
             {
-                self.kept.rosters.insert(service.clone(), roster.clone());
+                self.kept
+                    .membership_records
+                    .insert(service.clone(), membership_record.clone());
                 changed = true;
             }
             let may_write = instance.primary_state.writes_in().is_some();
@@ -145,7 +147,7 @@ impl Agent {
 fn essence(status: &InstanceStatus) -> InstanceStatus {
     let mut essence = status.clone();
     essence.report.position = crate::Position::Unknown;
-    essence.roster = None;
+    essence.membership_record = None;
     essence.report.note = crate::Note::default();
     essence.report.attributes = crate::Attributes::default();
     essence.report.facts = crate::InstanceFacts::default();

@@ -119,7 +119,8 @@ impl Instance {
         }
         self.epoch = directive.epoch;
         self.pledge.leaseholder = directive.leaseholder;
-        self.roster.clone_from(&directive.roster);
+        self.membership_record
+            .clone_from(&directive.membership_record);
         match &directive.wanted {
             DesiredRole::Primary { members, .. } => {
                 self.lease.pledgers = directive.leaseholder.and(self.whom_to_ask(members));

@@ -5,8 +5,8 @@ mod running;
 
 use super::{Action, Observed, PersistentService};
 use crate::{
-    CopyOrder, DesiredRole, Directive, Endpoint, Epoch, Health, Millis, Moment, NodeId, Presence,
-    PrimaryState, Roster, StorageNodeStatus,
+    CopyOrder, DesiredRole, Directive, Endpoint, Epoch, Health, MembershipRecord, Millis, Moment,
+    NodeId, Presence, PrimaryState, StorageNodeStatus,
 };
 use parts::{Answers, DriverObservation, Effects, Lease, Pledge, Work};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +30,8 @@ pub(super) struct Instance {
     pub(super) epoch: Epoch,
     /// What the latest grant wants of the instance.
     pub(super) directive: Option<Directive>,
-    /// The roster of the latest directive. It outlasts the directive, the agent and the boot.
-    pub(super) roster: Option<Roster>,
+    /// The membership record of the latest directive. It outlasts the directive, the agent and the boot.
+    pub(super) membership_record: Option<MembershipRecord>,
     pub(super) primary_state: PrimaryState,
     /// The latest epoch in which the instance took writes.
     wrote_in: Option<Epoch>,
@@ -52,7 +52,7 @@ impl Instance {
         Self {
             epoch: kept.epoch,
             directive: None,
-            roster: None,
+            membership_record: None,
             primary_state: match kept.writes_in {
                 Some(epoch) => PrimaryState::Primary(epoch),
                 None => PrimaryState::Idle(kept.epoch),

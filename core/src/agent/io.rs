@@ -2,8 +2,8 @@
 
 use super::{Action, ActionError, ActionResult, Observation};
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, Horizon, Lifecycle, Member, Millis,
-    Moment, NodeId, PledgeRequest, Roster, ServiceName, StorageNodeStatus,
+    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, Horizon, Lifecycle, Member,
+    MembershipRecord, Millis, Moment, NodeId, PledgeRequest, ServiceName, StorageNodeStatus,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -113,7 +113,7 @@ pub enum AgentOutput {
 }
 
 /// The state that survives a restart of the agent. Its moments come from the clock of one boot. So after a reboot
-/// only its epochs, its rosters and its horizon are valid.
+/// only its epochs, its membership records and its horizon are valid.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PersistentState {
     /// The state of each service.
@@ -123,8 +123,8 @@ pub struct PersistentState {
     pub pledgers: BTreeMap<ServiceName, BTreeMap<NodeId, Endpoint>>,
     /// The rules of the latest grant. None if there was no grant.
     pub rules: Option<PersistentRules>,
-    /// The latest roster of each service.
-    pub rosters: BTreeMap<ServiceName, Roster>,
+    /// The latest membership record of each service.
+    pub membership_records: BTreeMap<ServiceName, MembershipRecord>,
     /// The furthest log that the agent has heard of.
     pub horizon: Horizon,
 }

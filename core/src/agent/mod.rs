@@ -71,11 +71,12 @@ impl Agent {
     #[must_use]
     pub fn new(start: Start, now: Moment) -> Self {
         let mut kept = start.kept.clone().unwrap_or_else(|| PersistentState {
-            rosters: start.before_boot.rosters.clone(),
+            membership_records: start.before_boot.membership_records.clone(),
             horizon: start.before_boot.horizon,
             ..PersistentState::default()
         });
-        kept.rosters.retain(|it, _| start.services.contains(it));
+        kept.membership_records
+            .retain(|it, _| start.services.contains(it));
         kept.services.retain(|it, _| start.services.contains(it));
         kept.pledgers.retain(|it, _| start.services.contains(it));
         let quarantine = match start.kept {
@@ -93,7 +94,7 @@ impl Agent {
             // The saved pledgers are complete. The leader counts a new member only after this agent has
             // reported the grant that names it. The agent saves the grant before it reports it.
             instance.lease.pledgers = kept.pledgers.get(service).cloned();
-            instance.roster = kept.rosters.get(service).cloned();
+            instance.membership_record = kept.membership_records.get(service).cloned();
             instance.pledge.until = instance.pledge.until.max(quarantine);
             (service.clone(), instance)
         };

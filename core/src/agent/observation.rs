@@ -130,8 +130,8 @@ impl Instance {
             surveyed,
             returned: self.answers.returned.clone(),
             storage_node: self.storage_node.clone(),
-            roster: self
-                .roster
+            membership_record: self
+                .membership_record
                 .as_ref()
                 .filter(|_| self.directive.is_none())
                 .cloned(),

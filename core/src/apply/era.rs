@@ -4,10 +4,10 @@ use super::{ApplyResult, assignment::assignment, failover, unchanged, within_lim
 use crate::access::{AccessKey, Principal};
 use crate::{
     Assignment, Attributes, Command, Detail, Endpoint, Envelope, Epoch, Era, Health, Incarnation,
-    Instance, Key, Lifecycle, LogIndex, Member, NodeId, NodeName, NodeRecord, NodeRef, Note,
-    Outcome, Pause, Policy, Record, Reject, RejectCode, Report, Revision, Roster, Scope, ServerId,
-    ServerRecord, ServerStatus, ServiceName, Settings, State, Subject, Timestamp, Topology,
-    change::Change, limits::NODES_MAX, topology,
+    Instance, Key, Lifecycle, LogIndex, Member, MembershipRecord, NodeId, NodeName, NodeRecord,
+    NodeRef, Note, Outcome, Pause, Policy, Record, Reject, RejectCode, Report, Revision, Scope,
+    ServerId, ServerRecord, ServerStatus, ServiceName, Settings, State, Subject, Timestamp,
+    Topology, change::Change, limits::NODES_MAX, topology,
 };
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ fn doubts(state: &State, modified: Revision) -> Vec<Record> {
     let doubt = |(name, policy): (&ServiceName, Policy)| match policy {
         Policy::Primary(policy) if !is_manual(state, name) => {
             let now = state.assignment(name)?;
-            let known = || Box::new(Roster::of(now, policy.write_acks));
+            let known = || Box::new(MembershipRecord::of(now, policy.write_acks));
             Some(Record::Assignment(Arc::new(Assignment {
                 epoch: now.epoch,
                 loss: now.loss,
@@ -110,30 +110,45 @@ pub(super) fn adopt(
     change: &mut Change<'_>,
     name: &ServiceName,
     expected: Revision,
-    roster: &Roster,
+    membership_record: &MembershipRecord,
 ) -> ApplyResult {
     let now = assignment(change, name)?;
     unchanged(&Subject::Assignment(name.clone()), expected, now.modified)?;
     // Promise 1: this era's own epochs begin at its floor.
     let highest = Epoch(change.state.era().floor());
-    let is_earlier =
-        roster.epoch < highest || (roster.epoch == highest && roster.primary.is_none());
-    if now.primary.is_some() || roster.epoch < now.epoch || !is_earlier {
-        return Err(Reject::new(RejectCode::WrongEpoch, name).values(roster.epoch.0, now.epoch.0));
+    let is_earlier = membership_record.epoch < highest
+        || (membership_record.epoch == highest && membership_record.primary.is_none());
+    if now.primary.is_some() || membership_record.epoch < now.epoch || !is_earlier {
+        return Err(Reject::new(RejectCode::WrongEpoch, name)
+            .values(membership_record.epoch.0, now.epoch.0));
     }
     let mut next = Assignment {
-        epoch: roster.epoch,
-        loss: now.loss.max(crate::Loss(roster.loss.0.min(roster.epoch.0))),
+        epoch: membership_record.epoch,
+        loss: now.loss.max(crate::Loss(
+            membership_record.loss.0.min(membership_record.epoch.0),
+        )),
         ..Assignment::vacant(name.clone(), change.revision)
     };
-    if let Some(primary) = roster.primary {
+    if let Some(primary) = membership_record.primary {
         let is_placed = |node: &NodeId| change.state.instance(name, *node).is_some();
         next.primary = Some(primary);
-        next.in_sync = roster.in_sync.iter().copied().filter(is_placed).collect();
-        next.syncing = roster.syncing.iter().copied().filter(is_placed).collect();
+        next.in_sync = membership_record
+            .in_sync
+            .iter()
+            .copied()
+            .filter(is_placed)
+            .collect();
+        next.syncing = membership_record
+            .syncing
+            .iter()
+            .copied()
+            .filter(is_placed)
+            .collect();
         // Promise 3: the sets prove nothing under other terms, or without a member that has acknowledged writes.
         let write_acks = failover::primary_policy(change, name)?.write_acks;
-        if write_acks != roster.write_acks || !roster.members().all(|it| is_placed(&it)) {
+        if write_acks != membership_record.write_acks
+            || !membership_record.members().all(|it| is_placed(&it))
+        {
             next = next.restated();
         }
         let (in_sync, syncing) = (&next.in_sync, &next.syncing);

@@ -47,10 +47,10 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         Command::JoinNode { node, .. } => Event::Joined(named(node)),
         Command::ReturnNode { name, .. } => Event::Joined(name.into()),
         Command::BeginEra { .. } => Event::EraBegun(state.era().0),
-        Command::Adopt { service, roster, .. } => Event::Recovered {
+        Command::Adopt { service, membership_record, .. } => Event::Recovered {
             service: service.clone(),
-            primary: roster.primary.map(|it| state.named(it.node)),
-            epoch: roster.epoch,
+            primary: membership_record.primary.map(|it| state.named(it.node)),
+            epoch: membership_record.epoch,
         },
         Command::SetLifecycle { node, to, .. } => Event::Lifecycle { node: named(node), to: *to },
         Command::AddService { name, .. } => Event::Added(name.into()),

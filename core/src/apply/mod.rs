@@ -261,8 +261,8 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Apply
         Command::Adopt {
             service,
             expected,
-            roster,
-        } => era::adopt(change, service, *expected, roster),
+            membership_record,
+        } => era::adopt(change, service, *expected, membership_record),
         Command::ReturnNode { member, name } => era::return_node(change, *member, name),
     }
 }

@@ -62,7 +62,7 @@ fn commands() -> Vec<Command> {
         Command::NoteDelivered { hook: "chat".parse().expect("a name"), upto: expected },
         Command::Acknowledge { service: git(), epoch },
         Command::BeginEra { succeeds: none(), above: none() },
-        Command::Adopt { service: git(), expected, roster: none() },
+        Command::Adopt { service: git(), expected, membership_record: none() },
         Command::ReturnNode { member: to, name: "a".parse().expect("a name") },
         Command::Batch(Vec::new()),
     ]

@@ -4,7 +4,8 @@ use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use std::collections::BTreeSet;
 use tenure_core::{
-    Assignment, Epoch, Loss, NodeId, Pin, PinKind, Revision, Roster, Timestamp, limits::IN_SYNC_MAX,
+    Assignment, Epoch, Loss, MembershipRecord, NodeId, Pin, PinKind, Revision, Timestamp,
+    limits::IN_SYNC_MAX,
 };
 
 /// The nodes of an in-sync set, or of another set of a service's members.
@@ -35,10 +36,10 @@ impl TryFrom<v1::Assignment> for Assignment {
     }
 }
 
-impl TryFrom<v1::Roster> for Roster {
+impl TryFrom<v1::MembershipRecord> for MembershipRecord {
     type Error = ParseError;
 
-    fn try_from(wire: v1::Roster) -> Result<Self, ParseError> {
+    fn try_from(wire: v1::MembershipRecord) -> Result<Self, ParseError> {
         Ok(Self {
             primary: field::optional("primary", wire.primary)?,
             epoch: Epoch(wire.epoch),
@@ -51,16 +52,16 @@ impl TryFrom<v1::Roster> for Roster {
     }
 }
 
-impl From<&Roster> for v1::Roster {
-    fn from(roster: &Roster) -> Self {
+impl From<&MembershipRecord> for v1::MembershipRecord {
+    fn from(membership_record: &MembershipRecord) -> Self {
         Self {
-            primary: roster.primary.map(Into::into),
-            epoch: roster.epoch.0,
-            loss: roster.loss.0,
-            in_sync: nodes_to_wire(&roster.in_sync),
-            syncing: nodes_to_wire(&roster.syncing),
-            write_acks: roster.write_acks,
-            modified: roster.modified.0,
+            primary: membership_record.primary.map(Into::into),
+            epoch: membership_record.epoch.0,
+            loss: membership_record.loss.0,
+            in_sync: nodes_to_wire(&membership_record.in_sync),
+            syncing: nodes_to_wire(&membership_record.syncing),
+            write_acks: membership_record.write_acks,
+            modified: membership_record.modified.0,
         }
     }
 }

@@ -116,7 +116,7 @@ impl TryFrom<v1::InstanceStatus> for InstanceStatus {
             surveyed: field::optional("surveyed", wire.surveyed)?,
             returned: field::optional("returned", wire.returned)?,
             storage_node: field::optional("storage_node", wire.storage_node)?,
-            roster: field::optional("roster", wire.roster)?,
+            membership_record: field::optional("membership_record", wire.membership_record)?,
         })
     }
 }
@@ -141,7 +141,7 @@ impl From<&InstanceStatus> for v1::InstanceStatus {
             surveyed: status.surveyed.as_ref().map(Into::into),
             returned: status.returned.as_ref().map(Into::into),
             storage_node: status.storage_node.as_ref().map(Into::into),
-            roster: status.roster.as_ref().map(Into::into),
+            membership_record: status.membership_record.as_ref().map(Into::into),
         }
     }
 }

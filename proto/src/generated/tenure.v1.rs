@@ -349,11 +349,11 @@ pub struct Assignment {
     pub syncing: ::prost::alloc::vec::Vec<u64>,
     /// Present while the cluster recovers from a lost log: what the log knew before. A primary may serve meanwhile.
     #[prost(message, optional, tag = "9")]
-    pub recovering: ::core::option::Option<Roster>,
+    pub recovering: ::core::option::Option<MembershipRecord>,
 }
 /// The facts of an assignment that a roll call needs. The fields mean what they mean there.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Roster {
+pub struct MembershipRecord {
     #[prost(message, optional, tag = "1")]
     pub primary: ::core::option::Option<Member>,
     #[prost(uint64, tag = "2")]
@@ -4657,9 +4657,9 @@ pub struct InstanceStatus {
     /// Only for a primary.
     #[prost(enumeration = "Writes", tag = "13")]
     pub writes: i32,
-    /// While the instance has no directive: the latest roster that it was told.
+    /// While the instance has no directive: the latest membership record that it was told.
     #[prost(message, optional, tag = "14")]
-    pub roster: ::core::option::Option<Roster>,
+    pub membership_record: ::core::option::Option<MembershipRecord>,
 }
 /// The report of a storage node of copies about itself and its orders.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4792,7 +4792,7 @@ pub struct Directive {
     pub leaseholder: ::core::option::Option<Member>,
     /// The assignment, if the service has one.
     #[prost(message, optional, tag = "12")]
-    pub roster: ::core::option::Option<Roster>,
+    pub membership_record: ::core::option::Option<MembershipRecord>,
     #[prost(oneof = "directive::Wanted", tags = "3, 4, 5, 6")]
     pub wanted: ::core::option::Option<directive::Wanted>,
 }

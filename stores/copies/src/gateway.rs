@@ -55,7 +55,7 @@ pub struct Gateway {
     pub(crate) client: Client,
     pub(crate) copies: Copies,
     pub(crate) link: Arc<Link>,
-    pub(crate) roster: Arc<Mutex<NodeList>>,
+    pub(crate) node_list: Arc<Mutex<NodeList>>,
     lacks_leader: Arc<AtomicBool>,
 }
 
@@ -112,7 +112,7 @@ impl Gateway {
             copies: client.copies(service),
             link: Arc::new(Link::new(client.credentials().cloned())),
             client,
-            roster: Arc::default(),
+            node_list: Arc::default(),
             lacks_leader: Arc::default(),
         }
     }
@@ -157,21 +157,21 @@ impl Gateway {
             all.filter(|it| it.report.attributes.get(ItemKind::ATTRIBUTE) == Some(kind.word()))
                 .count()
         };
-        let mut roster = lock(&self.roster);
-        roster.kind = match holds(ItemKind::Files).cmp(&holds(ItemKind::Git)) {
+        let mut node_list = lock(&self.node_list);
+        node_list.kind = match holds(ItemKind::Files).cmp(&holds(ItemKind::Git)) {
             std::cmp::Ordering::Greater => Some(ItemKind::Files),
             std::cmp::Ordering::Equal => None,
             std::cmp::Ordering::Less => Some(ItemKind::Git),
         };
-        roster.write_min = usize::try_from(policy.write_min).unwrap_or(usize::MAX);
-        roster.peers = now.instances.iter().filter_map(peer).collect();
+        node_list.write_min = usize::try_from(policy.write_min).unwrap_or(usize::MAX);
+        node_list.peers = now.instances.iter().filter_map(peer).collect();
         Ok(())
     }
 
     /// What most of the service's storage nodes store. None if they have other drivers, or are evenly split.
     #[must_use]
     pub fn kind(&self) -> Option<ItemKind> {
-        lock(&self.roster).kind
+        lock(&self.node_list).kind
     }
 
     /// Checks that the service stores this kind of item, and that the text is a name of one.
@@ -263,7 +263,7 @@ impl Gateway {
         // The copies may have moved since the first look.
         for within in [SPARE_WITHIN, NEEDED_WITHIN] {
             let (id, mut peers, is_confirmed) = self.find(name).await?;
-            let own = lock(&self.roster).own;
+            let own = lock(&self.node_list).own;
             peers.sort_by_key(|it| Some(it.node) != own);
             let ask = Ask::Item(name.clone(), step(id));
             for peer in &peers {
@@ -309,7 +309,7 @@ impl Gateway {
             return place.ok_or_else(|| ErrorKind::Absent.of(format!("there is no item {name}")));
         }
         // Promise 7. Storage nodes commit before a write is answered, so the highest version among them is the best guess.
-        let peers = lock(&self.roster).peers.clone();
+        let peers = lock(&self.node_list).peers.clone();
         let looks = self.ask_all(&peers, &Ask::Item(name.clone(), Step::Look), &Bytes::new());
         let (seen, _) = gather::<Id>(looks, 1, SPARE_WITHIN).await;
         let id = seen.iter().map(|it| it.1).max().ok_or_else(|| {
@@ -383,7 +383,7 @@ impl Gateway {
     }
 
     fn need(&self, name: &ItemName, have: usize, why: Option<Error>) -> Result<usize, Error> {
-        let need = lock(&self.roster).write_min.max(1);
+        let need = lock(&self.node_list).write_min.max(1);
         if have >= need {
             return Ok(need);
         }

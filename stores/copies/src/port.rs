@@ -220,7 +220,7 @@ impl Port {
                 }
                 Ok(Err(_)) | Err(_) => {
                     let is_peer = caller.vouched
-                        && lock(&gateway.roster)
+                        && lock(&gateway.node_list)
                             .peers
                             .iter()
                             .any(|it| Principal::Node(it.node) == caller.principal);

@@ -218,7 +218,7 @@ impl Gateway {
         &self,
         without_absent: bool,
     ) -> Result<(Vec<(Peer, Inventory)>, Vec<String>), Error> {
-        let peers = lock(&self.roster).peers.clone();
+        let peers = lock(&self.node_list).peers.clone();
         let looks = self.ask_all::<Inventory>(&peers, &Ask::Inventory, &Bytes::new());
         let (inventories, why) = gather(looks, peers.len(), LIST_WITHIN).await;
         let absent = peers
@@ -290,7 +290,7 @@ impl Gateway {
         storage_node: &str,
         over_fresh: bool,
     ) -> Result<Written, Error> {
-        let peers = lock(&self.roster).peers.clone();
+        let peers = lock(&self.node_list).peers.clone();
         let peer = peers.iter().find(|it| it.name == storage_node);
         let peer = peer.ok_or_else(|| {
             ErrorKind::Invalid.of(format!(
@@ -309,7 +309,7 @@ impl Gateway {
         over_fresh: bool,
         sum: Option<Sum>,
     ) -> Result<Written, Error> {
-        let (place, peers) = (self.place(name).await?, lock(&self.roster).peers.clone());
+        let (place, peers) = (self.place(name).await?, lock(&self.node_list).peers.clone());
         if !(place.located.fresh.is_empty() || over_fresh) {
             let why = format!(
                 "{name} has a fresh copy, which this would replace: give --accept-loss if you mean that"

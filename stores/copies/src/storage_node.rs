@@ -424,7 +424,7 @@ impl StorageServer {
                 .storage_nodes
                 .iter()
                 .find(|it| it.name == self.node.as_str());
-            lock(&self.gateway.roster).own = own.map(|it| it.node);
+            lock(&self.gateway.node_list).own = own.map(|it| it.node);
             (own.map_or(0, |it| it.directory), it.header.revision.era())
         })
     }
@@ -482,7 +482,7 @@ impl StorageServer {
         });
         let (mut unplaced, own, mut after) = (
             BTreeSet::from_iter(all.await?),
-            lock(&self.gateway.roster).own,
+            lock(&self.gateway.node_list).own,
             None,
         );
         loop {
@@ -594,7 +594,7 @@ impl StorageServer {
             return Ok(());
         };
         let (own, check) = (
-            lock(&self.gateway.roster).own,
+            lock(&self.gateway.node_list).own,
             Ask::Item(name.clone(), Step::Check(id)),
         );
         for peer in peers.iter().filter(|it| Some(it.node) != own) {
@@ -653,7 +653,7 @@ impl StorageServer {
         name: &ItemName,
         write: crate::link::Write,
     ) -> Result<(), Error> {
-        let peers = lock(&self.gateway.roster).peers.clone();
+        let peers = lock(&self.gateway.node_list).peers.clone();
         let source = peers.iter().find(|it| Some(it.node) == write.source);
         let (ItemKind::Git, Some(base), Some(source), item) =
             (self.local_store.kind, write.base, source, name.clone())

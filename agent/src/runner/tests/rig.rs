@@ -45,7 +45,7 @@ fn endpoint(node: NodeId) -> Endpoint {
 
 fn directive(epoch: Epoch, wanted: DesiredRole) -> Directive {
     Directive {
-        roster: None,
+        membership_record: None,
         service: service(),
         epoch,
         leaseholder: None,

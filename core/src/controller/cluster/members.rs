@@ -275,7 +275,7 @@ impl MemberState {
     ) -> impl Iterator<Item = &crate::InstanceStatus> {
         self.beat.statuses.iter().filter(move |it| {
             let is_earlier = it
-                .roster
+                .membership_record
                 .as_ref()
                 .is_some_and(|it| it.modified.era() < ctx.state.era());
             is_earlier && !ctx.state.services().contains_key(&it.service)

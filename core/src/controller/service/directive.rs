@@ -2,8 +2,8 @@
 
 use super::{ServiceState, Stage, View, assessment, restraint};
 use crate::{
-    Cause, DesiredRole, Directive, Epoch, InstanceRole, LossPolicy, Member, Millis, NodeId,
-    Pledger, Presence, Roster, ServiceName, decision::SwitchoverStep,
+    Cause, DesiredRole, Directive, Epoch, InstanceRole, LossPolicy, Member, MembershipRecord,
+    Millis, NodeId, Pledger, Presence, ServiceName, decision::SwitchoverStep,
 };
 use std::collections::BTreeMap;
 
@@ -18,7 +18,10 @@ impl ServiceState {
                 .assignment
                 .primary
                 .filter(|_| !view.policy.needs_quorum),
-            roster: Some(Roster::of(view.assignment, view.policy.write_acks)),
+            membership_record: Some(MembershipRecord::of(
+                view.assignment,
+                view.policy.write_acks,
+            )),
             ..Directive::plain(view.name, view.assignment.epoch, DesiredRole::Standby)
         };
         if view.assignment.primary == Some(member) {
@@ -159,7 +162,7 @@ impl Directive {
             service: service.clone(),
             epoch,
             leaseholder: None,
-            roster: None,
+            membership_record: None,
             wanted,
             quiesce: None,
             survey: None,

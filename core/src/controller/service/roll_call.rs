@@ -1,16 +1,16 @@
 //! The roll call: how a leader learns a service's assignment from the nodes, after the log has lost decisions.
 //!
 //! 1. The leader directs no instance. A healthy primary goes on by pledges.
-//! 2. Each agent that has heard of this era ignores all earlier leaders, and reports the latest roster that it was told.
-//! 3. The latest of all rosters names the members. Every change of primary or of members needs some of them. So once all
+//! 2. Each agent that has heard of this era ignores all earlier leaders, and reports the latest membership record that it was told.
+//! 3. The latest of all membership records names the members. Every change of primary or of members needs some of them. So once all
 //!    have answered, no earlier leader can change anything, and none has made a change that all of them missed.
-//! 4. One entry adopts that roster. If its primary does not serve, an ordinary failover follows.
+//! 4. One entry adopts that membership record. If its primary does not serve, an ordinary failover follows.
 
 use super::{RETRY_AFTER, View};
 use crate::controller::OperatorRequest;
 use crate::controller::effects::{Effects, Proposal};
 use crate::{
-    Command, Epoch, Era, InstanceStatus, Moment, NodeId, Roster, decision::Blocker,
+    Command, Epoch, Era, InstanceStatus, MembershipRecord, Moment, NodeId, decision::Blocker,
     limits::CONSIDERED_MAX,
 };
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ impl RollCall {
             && self
                 .proposed_at
                 .is_none_or(|at| view.now.since(at) >= RETRY_AFTER)
-            && let Ok(roster) = result(view, self.vouched.is_some())
+            && let Ok(membership_record) = result(view, self.vouched.is_some())
         {
             self.proposed_at = Some(view.now);
             let (service, expected) = (view.name.clone(), view.assignment.modified);
@@ -39,7 +39,7 @@ impl RollCall {
                 Command::Adopt {
                     service,
                     expected,
-                    roster,
+                    membership_record,
                 },
             );
         }
@@ -64,14 +64,14 @@ fn answer<'a>(view: &View<'a>, node: NodeId) -> Option<&'a InstanceStatus> {
     known.status(view.name).filter(|_| has_promised)
 }
 
-/// The roster to adopt, or the nodes whose answers are missing.
-pub(super) fn result(view: &View<'_>, is_vouched: bool) -> Result<Roster, Blocker> {
+/// The membership record to adopt, or the nodes whose answers are missing.
+pub(super) fn result(view: &View<'_>, is_vouched: bool) -> Result<MembershipRecord, Blocker> {
     super::restraint::no_witness(view)?;
     let floor = Epoch(view.ctx.state.era().floor());
     let statuses = || view.members().filter_map(|it| it.status(view.name));
-    let told = statuses().filter_map(|it| it.roster.as_ref());
-    let rosters = told.chain(view.assignment.recovering.as_deref());
-    let mut latest = rosters
+    let told = statuses().filter_map(|it| it.membership_record.as_ref());
+    let membership_records = told.chain(view.assignment.recovering.as_deref());
+    let mut latest = membership_records
         .max_by_key(|it| (it.epoch, it.modified))
         .cloned()
         .unwrap_or_default();
@@ -84,9 +84,9 @@ pub(super) fn result(view: &View<'_>, is_vouched: bool) -> Result<Roster, Blocke
             .is_some_and(|it| view.instance(it.node).is_some());
         if !is_placed || latest.epoch < epoch {
             // A node that does not answer may know any epoch of the earlier eras.
-            latest = Roster {
+            latest = MembershipRecord {
                 epoch: floor,
-                ..Roster::default()
+                ..MembershipRecord::default()
             };
         }
     } else if !missing.is_empty() || view.nodes().next().is_none() {
@@ -112,7 +112,7 @@ pub(super) fn blocker(view: &View<'_>) -> Blocker {
 }
 
 /// A primary that still serves proves that it has no successor. Otherwise any instance may have taken over.
-fn missing(view: &View<'_>, latest: &Roster) -> BTreeSet<NodeId> {
+fn missing(view: &View<'_>, latest: &MembershipRecord) -> BTreeSet<NodeId> {
     let primary = latest
         .primary
         .filter(|it| view.ctx.member(it.node) == Some(*it));

@@ -195,7 +195,7 @@ pub fn position(offset: u64) -> Position {
 /// A running, idle instance.
 pub fn idle() -> InstanceStatus {
     InstanceStatus {
-        roster: None,
+        membership_record: None,
         service: service(),
         report: Report {
             health: Health::Healthy,

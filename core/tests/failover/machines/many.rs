@@ -49,7 +49,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
             }
         };
         Directive {
-            roster: None,
+            membership_record: None,
             service: service(at),
             epoch: Epoch(2),
             leaseholder: None,

@@ -270,7 +270,7 @@ pub fn one(out: &[AgentOutput]) -> (u64, Action) {
 
 pub fn directive(epoch: u64, wanted: DesiredRole) -> Directive {
     Directive {
-        roster: None,
+        membership_record: None,
         service: service(),
         epoch: Epoch(epoch),
         leaseholder: Some(other()),

@@ -266,7 +266,7 @@ impl Bench {
     ) -> Vec<CopyOrder> {
         self.sequence += 1;
         let status = InstanceStatus {
-            roster: None,
+            membership_record: None,
             service: service(),
             report: Report {
                 health: if self.failing == Some(node) {
@@ -361,7 +361,7 @@ fn as_instance(service: ServiceName, primary: bool) -> InstanceStatus {
         (InstanceRole::Replica, PrimaryState::Idle(Epoch(1)))
     };
     InstanceStatus {
-        roster: None,
+        membership_record: None,
         service,
         report: Report {
             health: Health::Healthy,

@@ -191,7 +191,7 @@ impl World {
         let epoch = Epoch(self.epoch());
         let gone = self.dice.percent(50);
         let statuses = self.services.iter().map(|service| InstanceStatus {
-            roster: None,
+            membership_record: None,
             service: service.clone(),
             report: Report {
                 health: if gone {

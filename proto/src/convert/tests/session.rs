@@ -30,7 +30,7 @@ fn position() -> Position {
 
 pub(super) fn quiet() -> InstanceStatus {
     InstanceStatus {
-        roster: None,
+        membership_record: None,
         service: service(),
         report: Report::default(),
         presence: Presence::Unknown,
@@ -110,7 +110,7 @@ pub(super) fn orders() -> Vec<CopyOrder> {
 
 pub(super) fn telling() -> InstanceStatus {
     InstanceStatus {
-        roster: None,
+        membership_record: None,
         service: service(),
         report: reports().remove(1),
         presence: Presence::Running,
@@ -233,7 +233,7 @@ fn wishes() -> Vec<DesiredRole> {
 pub(super) fn grant(control_loss: ControlLoss) -> Grant {
     let wishes = wishes().into_iter().enumerate();
     let directive = |(at, wanted)| Directive {
-        roster: None,
+        membership_record: None,
         service: named(at),
         epoch: Epoch(4),
         leaseholder: (at == 2).then(member),
