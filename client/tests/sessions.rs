@@ -59,7 +59,7 @@ fn beat(sequence: u64) -> Heartbeat {
         storage_node: None,
     };
     Heartbeat {
-        horizon: Default::default(),
+        high_water_mark: Default::default(),
         session: SESSION,
         sequence,
         heard: (0, 0),
@@ -72,7 +72,7 @@ fn beat(sequence: u64) -> Heartbeat {
 fn grant(server: ServerId, number: u64) -> Grant {
     Grant {
         server,
-        horizon: tenure_core::Horizon {
+        high_water_mark: tenure_core::HighWaterMark {
             term: 1,
             ..Default::default()
         },

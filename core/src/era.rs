@@ -99,7 +99,7 @@ impl Revision {
 
 /// How far a leader's log went. Each grant carries it, and an agent reports the furthest one that it has heard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Horizon {
+pub struct HighWaterMark {
     /// When an operator last restored the log. 0 for never.
     pub restored: Timestamp,
     /// The leader's term.
@@ -108,7 +108,7 @@ pub struct Horizon {
     pub revision: Revision,
 }
 
-impl Horizon {
+impl HighWaterMark {
     /// Orders the logs that may run side by side: the latest restore wins. An agent that has heard of one log promises
     /// to ignore all earlier ones, as an acceptor does with ballots in Paxos (Lamport, 1998).
     #[must_use]

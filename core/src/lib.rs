@@ -75,7 +75,7 @@ pub use client::{ClientRecord, RequestId};
 pub use command::{Command, Envelope};
 pub use delivery::Delivery;
 pub use digest::Digest;
-pub use era::{Era, Horizon, MembershipRecord};
+pub use era::{Era, HighWaterMark, MembershipRecord};
 pub use event::Event;
 pub use history::{HistoryEntry, HistoryEvent};
 pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId};

@@ -5,8 +5,8 @@
 //! the log.
 
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, Horizon, Incarnation, InstanceRole, Lifecycle, Member,
-    MembershipRecord, Millis, NodeId, Note, Position, Report, ServerId, ServiceName,
+    ControlLoss, CopyOrder, Endpoint, Epoch, HighWaterMark, Incarnation, InstanceRole, Lifecycle,
+    Member, MembershipRecord, Millis, NodeId, Note, Position, Report, ServerId, ServiceName,
     StorageNodeStatus,
 };
 use minicbor::{Decode, Encode};
@@ -26,7 +26,7 @@ pub struct Heartbeat {
     /// first one.
     pub heard: (u64, u64),
     /// The furthest log that an agent of this node has heard of, in any boot.
-    pub horizon: Horizon,
+    pub high_water_mark: HighWaterMark,
     /// Where other agents reach this one.
     pub agent: Option<Endpoint>,
     /// Whether the node is about to stop, and its roles should move to other nodes first.
@@ -197,7 +197,7 @@ pub struct Grant {
     /// The leader that sends the grant.
     pub server: ServerId,
     /// The leader's log and term. An agent ignores a grant of an earlier log, or of an earlier term of the same log.
-    pub horizon: Horizon,
+    pub high_water_mark: HighWaterMark,
     /// The number of the grant among all grants of the term. An agent ignores a grant that is not newer
     /// than the latest one that it has handled.
     pub number: u64,

@@ -78,7 +78,7 @@ impl HeartbeatHub {
     /// Takes a member's heartbeat from its session with this server.
     pub(crate) fn beat(&self, member: Member, beat: Heartbeat) {
         self.disks.hear(member.node, &beat);
-        self.dismissal.hear(beat.horizon.restored);
+        self.dismissal.hear(beat.high_water_mark.restored);
         let urgent = !is_routine(&beat) || self.sessions.count() < CROWD;
         let (session, sequence) = (beat.session, beat.sequence);
         self.outbox.insert_with(member, urgent, || beat.clone());

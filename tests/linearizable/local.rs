@@ -179,17 +179,17 @@ fn check_ages(run: &Run) {
                 read.age_ms <= read.bound_ms,
                 "server {at} passed the bound: {read:?}"
             );
-            let horizon = read
+            let high_water_mark = read
                 .invoked
                 .saturating_sub(Duration::from_millis(read.age_ms));
-            let before = acknowledged.partition_point(|(when, _)| *when < horizon);
+            let before = acknowledged.partition_point(|(when, _)| *when < high_water_mark);
             let newest = acknowledged[..before]
                 .iter()
                 .map(|(_, version)| *version)
                 .max();
             assert!(
                 newest.is_none_or(|newest| read.version >= newest),
-                "server {at}: {read:?} misses version {newest:?}, which was acknowledged before {horizon:?}"
+                "server {at}: {read:?} misses version {newest:?}, which was acknowledged before {high_water_mark:?}"
             );
         }
     }

@@ -311,7 +311,7 @@ async fn a_drain_and_a_maintenance_reach_http_and_haproxy() {
         let shared = shared(&observations, clock::now());
         let grant = Grant {
             server: ServerId(1),
-            horizon: tenure_core::Horizon {
+            high_water_mark: tenure_core::HighWaterMark {
                 term: 1,
                 ..Default::default()
             },

@@ -278,7 +278,7 @@ fn only_leases_grew(earlier: &PersistentState, later: &PersistentState) -> bool 
         && earlier.pledgers == later.pledgers
         && earlier.rules == later.rules
         && earlier.membership_records == later.membership_records
-        && earlier.horizon.ballot() == later.horizon.ballot()
+        && earlier.high_water_mark.ballot() == later.high_water_mark.ballot()
         && earlier.services.iter().all(|(name, before)| {
             later.services.get(name).is_some_and(|after| {
                 let leased_until = before.leased_until;

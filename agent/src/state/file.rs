@@ -5,7 +5,7 @@
 //! during a write, the other slot still holds a complete record. That older record is then the right one,
 //! because nothing that depends on a record happens before it is written.
 //!
-//! No save waits for a sync: the page cache outlives the process. After a reboot only epochs, membership records and the horizon
+//! No save waits for a sync: the page cache outlives the process. After a reboot only epochs, membership records and the high-water mark
 //! are still valid. So a new epoch, membership record or era is synced, beside the saves.
 
 use std::fs::{File, OpenOptions};
@@ -128,7 +128,7 @@ impl StateFile {
         };
         if kept.services.iter().any(is_new)
             || kept.membership_records != self.synced.membership_records
-            || kept.horizon.ballot() != self.synced.horizon.ballot()
+            || kept.high_water_mark.ballot() != self.synced.high_water_mark.ballot()
         {
             self.synced.clone_from(kept);
             self.sync_later();
@@ -289,7 +289,7 @@ mod tests {
             "{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{SERVICES},\
              \"pledgers\":{{\"a\":{{\"2\":\"b:7\"}}}},\"rules\":{{\"lease\":1000,\"heartbeat\":100,\
              \"drift_permille\":10,\"control_loss\":\"pledge\",\"pledge_max\":0,\"lifecycle\":null}},\
-             \"membership records\":{{}},\"horizon\":{{\"restored\":0,\"term\":0,\"revision\":0}}}}"
+             \"membership records\":{{}},\"high-water mark\":{{\"restored\":0,\"term\":0,\"revision\":0}}}}"
         );
         assert_eq!(place[..10].escape_ascii().to_string(), "TENUREAK\\x02\\x00");
         assert_eq!(

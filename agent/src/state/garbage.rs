@@ -76,7 +76,7 @@ fn kept() -> impl Strategy<Value = PersistentState> {
     let pledgers = proptest::collection::btree_map(name, whom, 0..3);
     let all = (services, pledgers, proptest::option::of(rules));
     all.prop_map(|(services, pledgers, rules)| PersistentState {
-        horizon: Default::default(),
+        high_water_mark: Default::default(),
         membership_records: Default::default(),
         services,
         pledgers,

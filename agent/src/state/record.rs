@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tenure_core::agent::{PersistentRules, PersistentService, PersistentState};
-use tenure_core::{Endpoint, Horizon, MembershipRecord, NodeId, ServiceName};
+use tenure_core::{Endpoint, HighWaterMark, MembershipRecord, NodeId, ServiceName};
 
 /// The most pledgers that a record holds, for all services together. A pledger is a member that could be
 /// promoted, and so has to pledge. If the pledgers of a service do not fit, a restarted agent does not ask
@@ -27,7 +27,7 @@ pub(super) struct Record {
     #[serde(default)]
     membership_records: BTreeMap<ServiceName, MembershipRecord>,
     #[serde(default)]
-    horizon: Horizon,
+    high_water_mark: HighWaterMark,
 }
 
 impl Record {
@@ -54,7 +54,7 @@ impl Record {
                 .collect(),
             rules: kept.rules,
             membership_records,
-            horizon: kept.horizon,
+            high_water_mark: kept.high_water_mark,
         }
     }
 
@@ -64,7 +64,7 @@ impl Record {
             pledgers: self.pledgers,
             rules: self.rules,
             membership_records: self.membership_records,
-            horizon: self.horizon,
+            high_water_mark: self.high_water_mark,
         }
     }
 }

@@ -100,7 +100,7 @@ impl Agent {
             session: self.start.session,
             sequence,
             heard: self.heard,
-            horizon: self.horizon,
+            high_water_mark: self.high_water_mark,
             agent: self.start.agent.clone(),
             leaving: self.leaving != Leaving::No,
             statuses,
@@ -113,7 +113,8 @@ impl Agent {
     pub(super) fn has_to_keep(&mut self, scope: Option<&ServiceName>) -> bool {
         let rules = self.is_ruled.then_some(self.rules);
         let mut changed = std::mem::replace(&mut self.kept.rules, rules) != rules;
-        changed |= std::mem::replace(&mut self.kept.horizon, self.horizon) != self.horizon;
+        changed |= std::mem::replace(&mut self.kept.high_water_mark, self.high_water_mark)
+            != self.high_water_mark;
         for (service, instance) in within(&mut self.instances, scope) {
             let kept = instance.kept();
             if self.kept.services.get(service) != Some(&kept) {

@@ -23,14 +23,14 @@ struct Allowed {
 impl Agent {
     pub(super) fn granted(&mut self, now: Moment, grant: Grant, done: &mut Vec<AgentOutput>) {
         let meant = grant.member == self.start.member && grant.session == self.start.session;
-        let (ballot, term) = (grant.horizon.ballot(), grant.horizon.term);
-        if !meant || (ballot, (term, grant.number)) <= (self.horizon.ballot(), self.heard) {
+        let (ballot, term) = (grant.high_water_mark.ballot(), grant.high_water_mark.term);
+        if !meant || (ballot, (term, grant.number)) <= (self.high_water_mark.ballot(), self.heard) {
             return;
         }
-        if ballot > self.horizon.ballot() {
+        if ballot > self.high_water_mark.ballot() {
             self.enter_era(now.after(grant.pledge_max), done);
         }
-        self.horizon = self.horizon.further(grant.horizon);
+        self.high_water_mark = self.high_water_mark.further(grant.high_water_mark);
         // A new leader trusts an "idle" report only after the member has heard of that leader. Only then does the
         // member ignore the grants of earlier leaders. So the agent sends a heartbeat at once.
         if term > self.heard.0 {

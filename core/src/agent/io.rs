@@ -2,7 +2,7 @@
 
 use super::{Action, ActionError, ActionResult, Observation};
 use crate::{
-    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, Horizon, Lifecycle, Member,
+    ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, HighWaterMark, Lifecycle, Member,
     MembershipRecord, Millis, Moment, NodeId, PledgeRequest, ServiceName, StorageNodeStatus,
 };
 use serde::{Deserialize, Serialize};
@@ -113,7 +113,7 @@ pub enum AgentOutput {
 }
 
 /// The state that survives a restart of the agent. Its moments come from the clock of one boot. So after a reboot
-/// only its epochs, its membership records and its horizon are valid.
+/// only its epochs, its membership records and its high-water mark are valid.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PersistentState {
     /// The state of each service.
@@ -126,7 +126,7 @@ pub struct PersistentState {
     /// The latest membership record of each service.
     pub membership_records: BTreeMap<ServiceName, MembershipRecord>,
     /// The furthest log that the agent has heard of.
-    pub horizon: Horizon,
+    pub high_water_mark: HighWaterMark,
 }
 
 /// The rules of the latest grant.

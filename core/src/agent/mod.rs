@@ -21,7 +21,7 @@ pub use io::{AgentInput, AgentOutput, PersistentRules, PersistentService, Persis
 pub use standing::WriteRight;
 
 use crate::{
-    ControlLoss, Epoch, Horizon, InstanceStatus, Lifecycle, Millis, Moment, PledgeRequest,
+    ControlLoss, Epoch, HighWaterMark, InstanceStatus, Lifecycle, Millis, Moment, PledgeRequest,
     ServiceName, lease,
 };
 use changes::{Due, within};
@@ -48,7 +48,7 @@ pub struct Agent {
     /// Whether a leader set `rules`, for this agent process or for an earlier one.
     is_ruled: bool,
     heard: (u64, u64),
-    horizon: Horizon,
+    high_water_mark: HighWaterMark,
     /// The rules of the latest grant, or the defaults before any grant.
     rules: PersistentRules,
     leaving: Leaving,
@@ -72,7 +72,7 @@ impl Agent {
     pub fn new(start: Start, now: Moment) -> Self {
         let mut kept = start.kept.clone().unwrap_or_else(|| PersistentState {
             membership_records: start.before_boot.membership_records.clone(),
-            horizon: start.before_boot.horizon,
+            high_water_mark: start.before_boot.high_water_mark,
             ..PersistentState::default()
         });
         kept.membership_records
@@ -115,7 +115,7 @@ impl Agent {
             has_news: true,
             due: Due::default(),
             heard: (0, 0),
-            horizon: kept.horizon,
+            high_water_mark: kept.high_water_mark,
             rules,
             is_ruled: kept.rules.is_some(),
             kept,

@@ -1,8 +1,8 @@
 //! What every part of the leader may read during one step: the time, and the replicated state.
 
 use crate::{
-    Automation, Horizon, Member, Millis, Moment, NodeId, NodeName, Note, PinKind, Scope, ServerId,
-    ServiceKind, State, Timestamp, Zone, lease,
+    Automation, HighWaterMark, Member, Millis, Moment, NodeId, NodeName, Note, PinKind, Scope,
+    ServerId, ServiceKind, State, Timestamp, Zone, lease,
 };
 use std::collections::BTreeSet;
 
@@ -36,8 +36,8 @@ impl<'a> Context<'a> {
     }
 
     /// How far the log of this leader goes.
-    pub fn horizon(&self, term: u64) -> Horizon {
-        Horizon {
+    pub fn high_water_mark(&self, term: u64) -> HighWaterMark {
+        HighWaterMark {
             restored: self.state.settings().restored.unwrap_or_default(),
             term,
             revision: self.state.revision(),

@@ -204,7 +204,7 @@ impl LeaderState {
         let latest = (self.cluster.term, self.effects.latest_number());
         self.cluster.witnesses.hear(ctx, member.node, &beat, latest);
         // The terms of another era say nothing about this leader's grants.
-        if beat.horizon.ballot() != ctx.horizon(latest.0).ballot() {
+        if beat.high_water_mark.ballot() != ctx.high_water_mark(latest.0).ballot() {
             beat.heard = (0, 0);
         }
         match self.cluster.on_heartbeat(ctx, via, member, beat) {
@@ -223,7 +223,7 @@ impl LeaderState {
             Taken::Unproven if self.cluster.witnesses.of(member.node).is_some() => return,
             Taken::Unproven => {
                 let grant = self.empty_grant(ctx, member, session, sequence);
-                let id = (grant.horizon.term, grant.number);
+                let id = (grant.high_water_mark.term, grant.number);
                 self.cluster.members.ask(member, session, id);
                 return self.effects.grant(via, grant);
             }
@@ -301,7 +301,8 @@ impl LeaderState {
         let (member, via) = (known.member, known.via);
         let (lease, heartbeat) = if ctx.is_fast(node) {
             known.intervals(ctx)
-        } else if known.beat.horizon.ballot() < ctx.horizon(self.cluster.term).ballot()
+        } else if known.beat.high_water_mark.ballot()
+            < ctx.high_water_mark(self.cluster.term).ballot()
             || known.of_lost_services(ctx).next().is_some()
         {
             // The primary of a lost service lives on pledges, and at the slow pace these would run out. An agent names
@@ -346,7 +347,7 @@ impl LeaderState {
         let (automation, node) = (ctx.automation(), ctx.state.nodes().get(&member.node));
         Grant {
             server: ctx.deployment.server,
-            horizon: ctx.horizon(self.cluster.term),
+            high_water_mark: ctx.high_water_mark(self.cluster.term),
             number: self.effects.next_number(),
             member,
             session,

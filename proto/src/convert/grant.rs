@@ -12,7 +12,7 @@ use super::{
 use crate::{ParseError, v1};
 use std::collections::BTreeMap;
 use tenure_core::{
-    DesiredRole, Directive, Epoch, Grant, Horizon, Incarnation, Member, Millis, NodeId,
+    DesiredRole, Directive, Epoch, Grant, HighWaterMark, Incarnation, Member, Millis, NodeId,
     PledgeRequest, Pledger, Revision, Timestamp,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
 };
@@ -26,7 +26,7 @@ impl TryFrom<v1::Grant> for Grant {
         field::distinct("directives", directives.iter().map(|one| &one.service))?;
         Ok(Self {
             server: server_id("server", wire.server)?,
-            horizon: Horizon {
+            high_water_mark: HighWaterMark {
                 restored: Timestamp(wire.restored_ms),
                 term: wire.term,
                 revision: Revision(wire.revision),
@@ -50,9 +50,9 @@ impl From<&Grant> for v1::Grant {
     fn from(grant: &Grant) -> Self {
         Self {
             server: grant.server.0,
-            restored_ms: grant.horizon.restored.0,
-            term: grant.horizon.term,
-            revision: grant.horizon.revision.0,
+            restored_ms: grant.high_water_mark.restored.0,
+            term: grant.high_water_mark.term,
+            revision: grant.high_water_mark.revision.0,
             number: grant.number,
             member: Some(grant.member.into()),
             session: grant.session,

@@ -4,8 +4,8 @@ use super::position::{position, position_to_wire};
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
-    Epoch, Heartbeat, Horizon, InstanceStatus, Millis, Presence, PrimaryState, Rejoin, Returned,
-    Revision, Surveyed, Timestamp, Writes,
+    Epoch, Heartbeat, HighWaterMark, InstanceStatus, Millis, Presence, PrimaryState, Rejoin,
+    Returned, Revision, Surveyed, Timestamp, Writes,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
 };
 
@@ -20,7 +20,7 @@ impl TryFrom<v1::Heartbeat> for Heartbeat {
             session: wire.session,
             sequence: wire.sequence,
             heard: (wire.heard_term, wire.heard_number),
-            horizon: Horizon {
+            high_water_mark: HighWaterMark {
                 restored: Timestamp(wire.furthest_restored_ms),
                 term: wire.furthest_term,
                 revision: Revision(wire.furthest_revision),
@@ -41,9 +41,9 @@ impl From<&Heartbeat> for v1::Heartbeat {
             heard_term,
             heard_number,
             agent: field::optional_endpoint_to_wire(beat.agent.as_ref()),
-            furthest_restored_ms: beat.horizon.restored.0,
-            furthest_term: beat.horizon.term,
-            furthest_revision: beat.horizon.revision.0,
+            furthest_restored_ms: beat.high_water_mark.restored.0,
+            furthest_term: beat.high_water_mark.term,
+            furthest_revision: beat.high_water_mark.revision.0,
             leaving: beat.leaving,
             statuses: beat.statuses.iter().map(Into::into).collect(),
         }

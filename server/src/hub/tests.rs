@@ -13,7 +13,7 @@ fn member(node: u64) -> Member {
 
 fn beat(sequence: u64) -> Heartbeat {
     Heartbeat {
-        horizon: Default::default(),
+        high_water_mark: Default::default(),
         session: 7,
         sequence,
         heard: (0, 0),

@@ -245,7 +245,7 @@ impl Rig {
         self.number += 1;
         let grant = Grant {
             server: ServerId(1),
-            horizon: tenure_core::Horizon {
+            high_water_mark: tenure_core::HighWaterMark {
                 term: 1,
                 ..Default::default()
             },

@@ -63,7 +63,7 @@ impl Renewals {
 
     pub fn granted(&mut self, ctx: Context<'_>, grant: &Grant) {
         self.awaited
-            .get_or_insert((grant.horizon.term, grant.number));
+            .get_or_insert((grant.high_water_mark.term, grant.number));
         self.stretch = grant.heartbeat.minus(ctx.automation().fast_heartbeat);
     }
 

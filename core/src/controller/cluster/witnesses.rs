@@ -27,7 +27,7 @@ pub(in crate::controller) enum AgentEvidence {
 pub(in crate::controller) struct Witnesses {
     /// The revision at the election. It covers every revision that an earlier leader has named.
     elected_at: Revision,
-    /// Each testimony, and when the leader first heard it.
+    /// Each evidence, and when the leader first heard it.
     all: BTreeMap<NodeId, (AgentEvidence, Moment)>,
 }
 
@@ -48,9 +48,9 @@ impl Witnesses {
 
     /// Notes what a heartbeat proves. `latest` are the term and the number of this leader's latest grant.
     pub fn hear(&mut self, ctx: Context<'_>, node: NodeId, beat: &Heartbeat, latest: (u64, u64)) {
-        let (own, heard) = (ctx.horizon(latest.0), beat.horizon);
+        let (own, heard) = (ctx.high_water_mark(latest.0), beat.high_water_mark);
         let era = heard.revision.era();
-        let testimony = if heard.restored > own.restored {
+        let evidence = if heard.restored > own.restored {
             Some(AgentEvidence::Superseded)
         } else if heard.restored < own.restored {
             (era >= ctx.state.era() && is_restoring(ctx)).then_some(AgentEvidence::EraUsed(era))
@@ -64,7 +64,7 @@ impl Witnesses {
                 era == ctx.state.era() && (heard.term > own.term || beat.heard > latest);
             (heard.revision > reached || is_later_term).then_some(AgentEvidence::SetBack(era))
         };
-        match testimony {
+        match evidence {
             Some(it) if self.of(node) == Some(it) => {}
             Some(it) if self.all.len() < WITNESSES_MAX => {
                 self.all.insert(node, (it, ctx.now));
@@ -77,18 +77,18 @@ impl Witnesses {
 
     /// The command that begins a new era, once the evidence is complete.
     ///
-    /// A deposed leader hears of later terms too. So a testimony counts only if a quorum has confirmed this leader since,
+    /// A deposed leader hears of later terms too. So an evidence counts only if a quorum has confirmed this leader since,
     /// at `confirmed`. And a single node must not be able to stop the failovers of all services.
     pub fn decision(&self, ctx: Context<'_>, confirmed: Moment) -> Option<Command> {
         let succeeds = ctx.state.era();
         let (mut above, mut witnesses, mut is_used) = (succeeds, 0_usize, false);
-        for (testimony, _) in self.all.values().filter(|it| it.1 < confirmed) {
-            let (AgentEvidence::SetBack(era) | AgentEvidence::EraUsed(era)) = *testimony else {
+        for (evidence, _) in self.all.values().filter(|it| it.1 < confirmed) {
+            let (AgentEvidence::SetBack(era) | AgentEvidence::EraUsed(era)) = *evidence else {
                 return None;
             };
             if era.0 <= succeeds.0.saturating_add(ERAS_AHEAD_MAX) {
                 (above, witnesses) = (above.max(era), witnesses.saturating_add(1));
-                is_used |= *testimony == AgentEvidence::EraUsed(era);
+                is_used |= *evidence == AgentEvidence::EraUsed(era);
             }
         }
         let nodes = ctx.state.nodes().values();

@@ -87,8 +87,8 @@ pub(super) fn log_is_current(view: &View<'_>) -> Result<(), Blocker> {
 
 /// Fails if the agent of an instance has heard of a later log than this leader's.
 pub(super) fn no_witness(view: &View<'_>) -> Result<(), Blocker> {
-    let testimony = |node| Some((view.cluster.witnesses.of(node)?, view.ctx.name_of(node)));
-    match view.nodes().find_map(testimony) {
+    let evidence = |node| Some((view.cluster.witnesses.of(node)?, view.ctx.name_of(node)));
+    match view.nodes().find_map(evidence) {
         None => Ok(()),
         Some((AgentEvidence::Superseded, node)) => Err(Blocker::Superseded { node }),
         Some((AgentEvidence::SetBack(_) | AgentEvidence::EraUsed(_), node)) => {

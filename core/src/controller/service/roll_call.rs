@@ -60,7 +60,8 @@ pub(super) fn is_due(view: &View<'_>) -> bool {
 /// The status of an instance whose agent has promised to ignore all earlier leaders.
 fn answer<'a>(view: &View<'a>, node: NodeId) -> Option<&'a InstanceStatus> {
     let known = view.heard(node).filter(|_| view.instance(node).is_some())?;
-    let has_promised = known.beat.horizon.ballot() == view.ctx.horizon(view.cluster.term).ballot();
+    let has_promised =
+        known.beat.high_water_mark.ballot() == view.ctx.high_water_mark(view.cluster.term).ballot();
     known.status(view.name).filter(|_| has_promised)
 }
 

@@ -167,7 +167,7 @@ pub fn is_primary(grant: &Grant) -> bool {
 /// A heartbeat with one status. `heard` is the term and number of the latest grant received.
 pub fn beat(session: u64, sequence: u64, heard: (u64, u64), status: InstanceStatus) -> Heartbeat {
     Heartbeat {
-        horizon: Default::default(),
+        high_water_mark: Default::default(),
         session,
         sequence,
         heard,

@@ -62,7 +62,7 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
     };
     Grant {
         server: ServerId(1),
-        horizon: tenure_core::Horizon {
+        high_water_mark: tenure_core::HighWaterMark {
             term: 1,
             ..Default::default()
         },

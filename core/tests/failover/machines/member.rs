@@ -140,7 +140,7 @@ impl Bench {
         self.number += 1;
         Grant {
             server: ServerId(1),
-            horizon: tenure_core::Horizon {
+            high_water_mark: tenure_core::HighWaterMark {
                 term: self.term,
                 ..Default::default()
             },

@@ -38,7 +38,7 @@ fn shown(bench: &mut Bench, beat: &Heartbeat) -> Heartbeat {
     assert_eq!(question.lease, Millis(0));
     Heartbeat {
         sequence: beat.sequence + 1,
-        heard: (question.horizon.term, question.number),
+        heard: (question.high_water_mark.term, question.number),
         ..beat.clone()
     }
 }

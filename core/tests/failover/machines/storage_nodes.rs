@@ -298,7 +298,7 @@ impl Bench {
             via: ServerId(1),
             member: member(node),
             beat: Heartbeat {
-                horizon: Default::default(),
+                high_water_mark: Default::default(),
                 session: 1,
                 sequence: self.sequence,
                 heard: (0, 0),

@@ -223,7 +223,7 @@ impl World {
             storage_node: None,
         });
         Heartbeat {
-            horizon: Default::default(),
+            high_water_mark: Default::default(),
             session,
             sequence: u64::MAX / 2,
             heard: (0, 0),

@@ -183,7 +183,7 @@ fn statuses() -> Vec<InstanceStatus> {
 pub(super) fn beat() -> Heartbeat {
     let statuses = statuses().into_iter().enumerate();
     Heartbeat {
-        horizon: Default::default(),
+        high_water_mark: Default::default(),
         session: u64::MAX,
         sequence: 2,
         heard: (3, 4),
@@ -245,7 +245,7 @@ pub(super) fn grant(control_loss: ControlLoss) -> Grant {
     };
     Grant {
         server: ServerId(1),
-        horizon: tenure_core::Horizon {
+        high_water_mark: tenure_core::HighWaterMark {
             term: 2,
             ..Default::default()
         },
