@@ -21,7 +21,7 @@ pub async fn start(options: Options) -> Cluster {
 /// What the tests of access do to a cluster. Every failure panics, except that of `join`.
 pub trait Identities {
     async fn enrol(&self, role: AccessRole, name: &str, services: &[&str]) -> Credentials;
-    async fn invite(&self, terms: TokenOptions) -> String;
+    async fn invite(&self, options: TokenOptions) -> String;
     async fn join(&self, line: &str, place: JoinDetails, file: &str) -> Result<Enrolled, Error>;
     /// Joins a server that never runs, and returns its credentials file.
     async fn enrol_server(&self) -> Credentials;
@@ -46,10 +46,10 @@ impl Identities for Cluster {
         credentials.expect("it joins")
     }
 
-    async fn invite(&self, terms: TokenOptions) -> String {
+    async fn invite(&self, options: TokenOptions) -> String {
         self.client()
             .access()
-            .invite(&terms)
+            .invite(&options)
             .await
             .expect("a join token")
     }

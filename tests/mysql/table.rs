@@ -4,8 +4,8 @@
 use testkit::mariadb::dialect::Dialect;
 
 use super::{
-    adopt, alone, differences, hands, interrupted, operators, replicas, returns, secured, setup,
-    switching, terms,
+    adopt, alone, differences, hands, interrupted, operators, replicas, returns, secured, settings,
+    setup, switching,
 };
 use crate::stores::rows;
 
@@ -27,7 +27,7 @@ macro_rules! table {
                 operators::dropped_accounts_stop_no_replica,
                 operators::ordinary_acts_lose_nothing_and_move_nothing_without_need,
                 hands::scheduled_events_move_with_the_primary,
-                terms::a_primary_that_lacks_one_acknowledgement_keeps_its_role,
+                settings::a_primary_that_lacks_one_acknowledgement_keeps_its_role,
                 setup::three_empty_servers_become_a_primary_and_two_replicas_that_acknowledge,
                 adopt::a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_nothing,
                 alone::two_replicas_are_copied_from_a_primary_whose_commits_wait_for_them,

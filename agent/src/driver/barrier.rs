@@ -8,7 +8,7 @@ use super::{DriverFuture, SettingsError};
 
 /// Proves that replicas have all that one primary has done so far.
 ///
-/// The first confirmed barrier binds this value to one reign of one process. A restart ends that reign, and so does a
+/// The first confirmed barrier binds this value to one epoch of one process. A restart ends that epoch, and so does a
 /// time as a replica.
 pub trait Barrier: Send {
     /// Sends one barrier, and returns within a bounded time. `Ok` proves two things. `acks` of the `instances` have
@@ -34,7 +34,7 @@ pub trait Barrier: Send {
 pub enum Unconfirmed {
     /// A later barrier may succeed. The text says what is in the way.
     NotYet(String),
-    /// The reign has ended. What the primary answered in it may be lost, so no retry can help.
+    /// The epoch has ended. What the primary answered in it may be lost, so no retry can help.
     Ended,
 }
 

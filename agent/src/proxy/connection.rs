@@ -242,7 +242,7 @@ impl Proxy {
         }
     }
 
-    /// A barrier before the connection and one after an answer are of one reign. So the answer is of that reign too.
+    /// A barrier before the connection and one after an answer are of one epoch. So the answer is of that epoch too.
     async fn connect_to(
         &self,
         target: &Endpoint,

@@ -22,7 +22,7 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(1
 /// How long requests wait once a pause is announced. The pause begins sooner than that.
 pub(super) const BEFORE_PAUSE: Duration = Duration::from_millis(250);
 
-/// The output commit of one reign of one primary. It closes for good when that reign ends.
+/// The output commit of one epoch of one primary. It closes for good when that epoch ends.
 pub(super) struct OutputCommit {
     shared: Arc<Shared>,
     /// The number of the latest confirmed barrier. The sender is gone once the output commit has closed.

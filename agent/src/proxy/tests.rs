@@ -173,7 +173,7 @@ async fn a_move_resets_old_connections_and_new_ones_wait() {
 }
 
 #[tokio::test]
-async fn a_barrier_releases_only_what_was_read_before_it_and_in_its_reign() {
+async fn a_barrier_releases_only_what_was_read_before_it_and_in_its_epoch() {
     let mut rig = Rig::start(BOUND, &[&instance(1).await]);
     let mut plain = rig.client();
     assert_eq!(next(&mut plain).await, Ok(1));
@@ -195,7 +195,7 @@ async fn a_barrier_releases_only_what_was_read_before_it_and_in_its_reign() {
 
     rig.barrier().await.send(Err(Unconfirmed::Ended)).unwrap();
     assert_eq!(next(&mut late).await, Err(ErrorKind::ConnectionReset));
-    let _of_the_next_reign = rig.greeted_client().await;
+    let _of_the_next_epoch = rig.greeted_client().await;
     early.write_u8(9).await.unwrap();
     assert_eq!(next(&mut early).await, Err(ErrorKind::ConnectionReset));
     assert_eq!(rig.counters.unconfirmed.load(Relaxed), 2);

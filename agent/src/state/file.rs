@@ -202,7 +202,7 @@ mod tests {
             leased_until: Moment(epoch * 1_000),
             pledged_until: Moment(7),
             surveyed: Epoch(1),
-            terms: None,
+            ack_settings: None,
             leaseholder: None,
         };
         let services = names.iter();
@@ -252,13 +252,13 @@ mod tests {
         \"data_intact\":true,\"leased_until\":4000,\"pledged_until\":7,\"surveyed\":1}}";
 
     #[test]
-    fn the_terms_of_a_promotion_are_kept_where_they_are_known() {
+    fn the_ack_settings_of_a_promotion_are_kept_where_they_are_known() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
         let (mut file, _) = open(&directory, 1);
         let mut known = kept_by_rules();
         for service in known.services.values_mut() {
-            service.terms = Some((2, true));
+            service.ack_settings = Some((2, true));
         }
         file.write(&known).unwrap();
         assert_eq!(open(&directory, 1).1, Some(known));

@@ -26,28 +26,30 @@ fn identity() -> Identity {
 
 fn kept() -> impl Strategy<Value = PersistentState> {
     let epochs = || proptest::option::of(any::<u64>().prop_map(Epoch));
-    let terms = proptest::option::of(any::<(u32, bool)>());
+    let ack_settings = proptest::option::of(any::<(u32, bool)>());
     let service = (
         any::<(u64, u64, bool, [u64; 3])>(),
         epochs(),
         epochs(),
-        terms,
+        ack_settings,
     );
     let service = service.prop_map(
-        |((epoch, run, data_intact, [a, b, c]), writes_in, wrote_in, terms)| PersistentService {
-            epoch: Epoch(epoch),
-            writes_in,
-            wrote_in,
-            run,
-            data_intact,
-            leased_until: Moment(a),
-            pledged_until: Moment(b),
-            surveyed: Epoch(c),
-            terms,
-            leaseholder: writes_in.map(|Epoch(any)| Member {
-                node: NodeId(any),
-                incarnation: Incarnation(any),
-            }),
+        |((epoch, run, data_intact, [a, b, c]), writes_in, wrote_in, ack_settings)| {
+            PersistentService {
+                epoch: Epoch(epoch),
+                writes_in,
+                wrote_in,
+                run,
+                data_intact,
+                leased_until: Moment(a),
+                pledged_until: Moment(b),
+                surveyed: Epoch(c),
+                ack_settings,
+                leaseholder: writes_in.map(|Epoch(any)| Member {
+                    node: NodeId(any),
+                    incarnation: Incarnation(any),
+                }),
+            }
         },
     );
     let name = "[a-z]{1,9}".prop_map(|name| ServiceName::new(&name).expect("the setup works"));

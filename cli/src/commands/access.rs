@@ -150,15 +150,15 @@ fn role(text: &str) -> Result<AccessRole, String> {
 }
 
 pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, CommandError> {
-    let terms = |role, name: &str| TokenOptions::new(role, name).with_valid(args.valid);
+    let options = |role, name: &str| TokenOptions::new(role, name).with_valid(args.valid);
     let all = match args.whom {
-        Invitee::Server { uses } => vec![terms(AccessRole::Server, "").with_uses(uses)],
+        Invitee::Server { uses } => vec![options(AccessRole::Server, "").with_uses(uses)],
         Invitee::Node {
             names,
             services,
             uses,
         } if names.is_empty() => vec![
-            terms(AccessRole::Node, "")
+            options(AccessRole::Node, "")
                 .with_services(services)
                 .with_uses(uses),
         ],
@@ -166,7 +166,7 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
             names, services, ..
         } => {
             let one = |name: &NodeName| {
-                terms(AccessRole::Node, name.as_str()).with_services(services.clone())
+                options(AccessRole::Node, name.as_str()).with_services(services.clone())
             };
             names.iter().map(one).collect()
         }
@@ -176,17 +176,17 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
             services,
             lasts,
         } => vec![
-            terms(role, name.as_str())
+            options(role, name.as_str())
                 .with_services(services)
                 .with_lasts(lasts),
         ],
     };
     let access = context.ops().await?.client().access();
-    for terms in all {
-        let line = access.invite(&terms).await?;
+    for options in all {
+        let line = access.invite(&options).await?;
         let TokenOptions {
             role, name, uses, ..
-        } = terms;
+        } = options;
         if !context.out.json {
             let whom = if name.is_empty() {
                 format!("{uses} {role}(s)")

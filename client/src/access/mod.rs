@@ -102,15 +102,15 @@ impl Access {
     ///
     /// # Errors
     /// A retry is safe: if the answer was lost, nobody has that join token's secret.
-    pub async fn invite(&self, terms: &TokenOptions) -> Result<String, Error> {
+    pub async fn invite(&self, options: &TokenOptions) -> Result<String, Error> {
         let ms = |time: Duration| u64::try_from(time.as_millis().max(1)).unwrap_or(u64::MAX);
         let request = v1::InviteRequest {
-            role: terms.role.to_string(),
-            name: terms.name.clone(),
-            services: texts(&terms.services),
-            uses: terms.uses,
-            valid_ms: ms(terms.valid),
-            lasts_ms: terms.lasts.map_or(0, ms),
+            role: options.role.to_string(),
+            name: options.name.clone(),
+            services: texts(&options.services),
+            uses: options.uses,
+            valid_ms: ms(options.valid),
+            lasts_ms: options.lasts.map_or(0, ms),
             actor: self.shared.options.actor.clone(),
         };
         Ok(self.ask(Repeat::Harmless, request).await?.line)

@@ -19,7 +19,7 @@ impl Instance {
                 write_acks,
                 strict,
             } => {
-                self.effects.terms = Some((write_acks, strict));
+                self.effects.ack_settings = Some((write_acks, strict));
                 self.sight.seen.role = Observed::Writable;
                 // The old position is no longer valid: a new primary may begin a new history.
                 self.sight.seen.position = Position::Unknown;
@@ -118,7 +118,7 @@ impl Instance {
             }
             // If the lease is renewed before a fence succeeds, only another promotion restores the terms.
             Action::Fence { .. } => {
-                effects.terms = None;
+                effects.ack_settings = None;
                 effects.partly_fenced_at.get_or_insert(now);
             }
             // The agent doubts these two from their beginning, because it may end before their result.

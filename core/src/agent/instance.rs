@@ -87,7 +87,7 @@ impl Instance {
             pledged_until: self.pledge.until,
             surveyed: self.pledge.refuses,
             leaseholder: self.pledge.leaseholder,
-            terms: self.effects.terms,
+            ack_settings: self.effects.ack_settings,
         }
     }
 
@@ -205,7 +205,7 @@ impl Instance {
         // instance again with the new ones.
         let steady =
             directive.quiesce.is_none() && matches!(self.primary_state, PrimaryState::Primary(_));
-        let other = self.effects.terms != Some((write_acks, strict));
+        let other = self.effects.ack_settings != Some((write_acks, strict));
         if self.effects.promoted != Some(directive.epoch) || (steady && other) {
             let epoch = directive.epoch;
             return self.may_promote(now).then_some(Action::Promote {

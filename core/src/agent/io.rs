@@ -176,7 +176,7 @@ pub struct PersistentService {
     /// The terms of the last promotion: how many replicas must have a write, and whether that is strict.
     /// None while unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub terms: Option<(u32, bool)>,
+    pub ack_settings: Option<(u32, bool)>,
 }
 
 /// What an agent is started with.

@@ -20,13 +20,13 @@ use super::tail::Tail;
 /// The role that the agent gave the instance last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Role {
-    Primary(Office),
+    Primary(PrimaryRole),
     Replica,
 }
 
-/// The terms of a primary.
+/// The settings of a primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Office {
+pub(crate) struct PrimaryRole {
     pub(crate) epoch: Epoch,
     /// How many replicas must have a commit before it succeeds.
     pub(crate) acks: u32,
@@ -73,9 +73,9 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
-    pub(crate) fn office(&self) -> Option<Office> {
+    pub(crate) fn primary_role(&self) -> Option<PrimaryRole> {
         match self.role? {
-            Role::Primary(office) => Some(office),
+            Role::Primary(primary_role) => Some(primary_role),
             Role::Replica => None,
         }
     }
@@ -121,7 +121,7 @@ pub(crate) struct NonMember {
 
 /// The operator's settings that steps depend on, and what the agent has found out about this server process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub(crate) struct PlanSettings {
     /// Where the agent reaches the instance.
     pub(crate) endpoint: Endpoint,
     /// The account with which it logs in at its primary.
@@ -145,7 +145,7 @@ pub(crate) struct Terms {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Upkeep {
     /// The time since the promotion, or else since the agent's start.
-    pub(crate) in_office: Duration,
+    pub(crate) as_primary: Duration,
     /// Whether the agent has recently disconnected clients. The last statement of that may still take effect.
     pub(crate) was_cut_off: bool,
     pub(crate) is_copying: bool,
@@ -164,7 +164,7 @@ pub(crate) struct Upkeep {
 pub(crate) struct Facts {
     pub(crate) own: Status,
     pub(crate) notes: Notes,
-    pub(crate) terms: Terms,
+    pub(crate) settings: PlanSettings,
     pub(crate) source: Option<Source>,
     /// Read after `own`. Otherwise what the replica receives between the two would count as its own.
     pub(crate) primary: Option<Result<Primary, String>>,
@@ -184,7 +184,7 @@ pub(crate) struct Facts {
 
 impl Facts {
     pub(crate) fn was_primary(&self) -> bool {
-        self.notes.office().is_some()
+        self.notes.primary_role().is_some()
     }
 
     /// How the instance follows. A primary may still have old settings of replication, which do not count.
@@ -205,13 +205,13 @@ impl Facts {
     /// Whether only attaching again repairs how the replica follows. One that does not acknowledge looks healthy until
     /// the other replicas are gone. Then every commit hangs.
     pub(crate) fn is_misattached(&self, replica: &Replica) -> bool {
-        let is_own = replica.user == self.terms.account && replica.by_gtid && !replica.is_denied;
-        let is_secure = replica.verifies || !self.terms.needs_tls;
+        let is_own = replica.user == self.settings.account && replica.by_gtid && !replica.is_denied;
+        let is_secure = replica.verifies || !self.settings.needs_tls;
         !is_own
             || !is_secure
             || self.own.replication.channel.is_some()
             || !self.own.semi.acknowledges
-            || self.terms.has_wrong_heartbeat
+            || self.settings.has_wrong_heartbeat
     }
 
     /// How the instance follows this primary, if its agent has attached it and it still has something to do.

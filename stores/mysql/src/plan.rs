@@ -15,7 +15,7 @@ use tenure_core::{Endpoint, Epoch, Position};
 
 use super::comparison::Comparison;
 use super::connection::Statement;
-use super::facts::{Facts, Office};
+use super::facts::{Facts, PrimaryRole};
 use super::gtid::Gtids;
 pub(crate) use repairs::{detached, repairs};
 pub(crate) use replica::filtered;
@@ -44,14 +44,14 @@ pub(crate) enum Step {
     },
 
     /// Only notes the role.
-    Assume(Office),
+    Assume(PrimaryRole),
     /// On a read-only instance: stops replication, writes the epoch, makes commits wait, and lets writes in.
-    Open(Office),
+    Open(PrimaryRole),
     /// On an instance that takes writes.
-    WriteEpoch(Office),
-    WaitForReplicas(Office),
+    WriteEpoch(PrimaryRole),
+    WaitForReplicas(PrimaryRole),
     /// The same during a pause. If the pause fails, a commit may get stuck. That is better than commits that never wait.
-    PauseAndWait(Duration, Office),
+    PauseAndWait(Duration, PrimaryRole),
     /// Its acknowledgement covers all earlier commits.
     CommitOnceMore(Epoch),
     ListEvents(Statement),

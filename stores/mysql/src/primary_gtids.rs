@@ -121,7 +121,8 @@ impl Mysql {
         let is_linked = own.replica().is_some_and(Replica::is_linked);
         let link = &mut self.primary_reader.link;
         *link = link.after(is_linked, None);
-        let is_replica = own.dialect == Dialect::MySql && self.journal.notes().office().is_none();
+        let is_replica =
+            own.dialect == Dialect::MySql && self.journal.notes().primary_role().is_none();
         let Some(source) = self.earlier.source.as_mut().filter(|_| is_replica) else {
             return;
         };

@@ -15,7 +15,7 @@ use super::comparison::compare;
 use super::connection::{Statement, rows};
 use super::dialect::Dialect;
 use super::errant::ErrantTransactions;
-use super::facts::{Doubt, Facts, NonMember, Primary, Source, Terms, Upkeep};
+use super::facts::{Doubt, Facts, NonMember, PlanSettings, Primary, Source, Upkeep};
 use super::gtid::Gtids;
 use super::lines::On;
 use super::plan::{COPY, REWIND};
@@ -58,7 +58,7 @@ pub(crate) struct Earlier {
 impl Mysql {
     /// Puts the notes beside a reading, after it has noted what the reading shows to be lost.
     pub(crate) fn facts(&mut self, own: Status) -> Facts {
-        let is_replica = self.journal.notes().office().is_none();
+        let is_replica = self.journal.notes().primary_role().is_none();
         if is_replica && self.earlier.relay_log.has_lost(&own.replication) {
             tracing::info!("the replica has discarded its relay log");
             self.journal.note(|notes| notes.next_run());
@@ -79,7 +79,7 @@ impl Mysql {
         let settings = &self.settings;
         Facts {
             notes: self.journal.notes().clone(),
-            terms: Terms {
+            settings: PlanSettings {
                 endpoint: settings.endpoint.clone(),
                 account: replica_user(&self.instance.endpoint),
                 needs_tls: settings.tls.is_some(),
@@ -179,7 +179,7 @@ impl Mysql {
 
     pub(crate) async fn read_for(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
         if let StoreGoal::Replica { epoch, .. } = goal {
-            self.leave_office(*epoch);
+            self.step_down(*epoch);
             if self.await_copy(COPY_PATIENCE).await? {
                 return Err(DriverError::UnderWay {
                     what: "all data is copied, and the instance starts".to_owned(),
@@ -227,10 +227,10 @@ impl Mysql {
         Ok(facts)
     }
 
-    fn leave_office(&mut self, successor: Epoch) {
+    fn step_down(&mut self, successor: Epoch) {
         self.supervisor.probe().turn(None);
         self.members = None;
-        if self.journal.notes().office().is_some()
+        if self.journal.notes().primary_role().is_some()
             && self.successor.as_ref().is_none_or(|it| it.0 != successor)
         {
             self.successor = Some((

@@ -104,7 +104,7 @@ impl Mysql {
             self.journal.note(|notes| notes.role = Some(Role::Replica));
         }
         let mut facts = self.facts(own);
-        facts.upkeep.in_office = self
+        facts.upkeep.as_primary = self
             .checks
             .promoted_at
             .get_or_insert_with(Instant::now)
@@ -114,7 +114,7 @@ impl Mysql {
             .cut_off
             .is_some_and(|at| at.elapsed() < CUT_OFF_FOR);
         facts.upkeep.is_copying = self.copier.told().is_some();
-        if !facts.terms.is_managed || facts.terms.is_fence_due {
+        if !facts.settings.is_managed || facts.settings.is_fence_due {
             return facts;
         }
         self.read_waits(&mut facts).await;
@@ -154,7 +154,11 @@ impl Mysql {
         // Somebody may have restored a backup.
         let is_durable = is_durable && !self.has_shrunk(own);
         self.journal.note(|notes| {
-            if notes.office().is_none() || !is_durable || own.semi.acknowledges || notes.run == 0 {
+            if notes.primary_role().is_none()
+                || !is_durable
+                || own.semi.acknowledges
+                || notes.run == 0
+            {
                 let mut digest = tenure_core::Digest::new();
                 digest.update(process.as_bytes());
                 notes.run = digest.value().max(1);
@@ -174,11 +178,11 @@ impl Mysql {
         let (own, lines) = (&facts.own, &mut self.lines);
         match facts
             .notes
-            .office()
+            .primary_role()
             .filter(|it| !own.read_only && it.acks > 0 && !it.is_adopting)
         {
             None => self.waits = Default::default(),
-            Some(office) => {
+            Some(primary_role) => {
                 let is_waiting = self.supervisor.probe().waits_for_replicas();
                 let members = self
                     .members
@@ -186,8 +190,11 @@ impl Mysql {
                     .filter(|_| is_waiting)
                     .unwrap_or_default();
                 facts.upkeep.count = (own.dialect == Dialect::MySql)
-                    .then(|| self.waits.wanted_count(lines, own, office.acks));
-                facts.upkeep.deadlock = self.waits.deadlock(lines, own, office.acks, members).await;
+                    .then(|| self.waits.wanted_count(lines, own, primary_role.acks));
+                facts.upkeep.deadlock = self
+                    .waits
+                    .deadlock(lines, own, primary_role.acks, members)
+                    .await;
             }
         }
         if !own.read_only
@@ -225,7 +232,7 @@ impl Mysql {
             // While commits wait for replicas, a repair of these would wait too.
             facts.upkeep.broken_tables = checks::broken_tables(&mut self.lines).await?;
             facts.upkeep.has_unlisted_events =
-                self.checks.listed_events_in != facts.notes.office().map(|it| it.epoch);
+                self.checks.listed_events_in != facts.notes.primary_role().map(|it| it.epoch);
             facts.events = Events::of(&mut self.lines, dialect).await?;
             remarks.extend(facts.events.remark());
         }
@@ -250,7 +257,7 @@ impl Mysql {
             }
             warn(&mut seen, self.checks.tls.said());
         }
-        if facts.terms.is_managed {
+        if facts.settings.is_managed {
             self.lines.warm_up().await;
             warn(
                 &mut seen,
@@ -264,7 +271,7 @@ impl Mysql {
             }
             warn(&mut seen, self.lines.connector.room().said());
         }
-        if !facts.terms.is_managed {
+        if !facts.settings.is_managed {
             self.before_adoption(&facts.own, &mut seen).await;
         }
         checks::check_readiness(&mut self.lines, &mut self.supervisor).await;
@@ -302,8 +309,9 @@ impl Mysql {
 
     /// Turns the probe's writes on or off, and finds out what an overdue one waits for.
     async fn keep_probing(&mut self, facts: &Facts) {
-        let office = facts.notes.office().filter(|_| !facts.own.read_only);
-        self.supervisor.keep_probing(office.map(|it| it.epoch));
+        let primary_role = facts.notes.primary_role().filter(|_| !facts.own.read_only);
+        self.supervisor
+            .keep_probing(primary_role.map(|it| it.epoch));
         let Some(connection) = self.supervisor.probe().overdue() else {
             return;
         };
@@ -323,7 +331,7 @@ impl Mysql {
             .next()
         {
             let is_enough =
-                facts.own.semi.clients >= u64::from(office.map_or(1, |it| it.acks.max(1)));
+                facts.own.semi.clients >= u64::from(primary_role.map_or(1, |it| it.acks.max(1)));
             self.supervisor
                 .probe()
                 .waits_for(connection, probe::wait(found.text("state"), is_enough));
@@ -458,7 +466,7 @@ impl Mysql {
         // A replica that reports no link is told to follow again, which repairs these problems. Between two tries a
         // stuck replica runs for a moment, but it applies nothing.
         let is_misattached =
-            facts.terms.is_managed && replica.is_some_and(|it| facts.is_misattached(it));
+            facts.settings.is_managed && replica.is_some_and(|it| facts.is_misattached(it));
         let is_fit = failing.is_none()
             && difference.is_none()
             && !is_misattached

@@ -15,7 +15,7 @@ use super::comparison::Comparison;
 use super::connection::{Statement, quoted, rows, unlogged};
 use super::copy::{self, Job};
 use super::dialect::Dialect;
-use super::facts::{Doubt, Facts, Office, Role};
+use super::facts::{Doubt, Facts, PrimaryRole, Role};
 use super::fence::{BACKUP_LOCK, HELD_UP_AFTER};
 use super::gtid::{BinlogState, Gtids};
 use super::lines::{NO_TABLE, On};
@@ -37,9 +37,10 @@ impl Mysql {
         let done = self.take_once(step, facts).await;
         // A client's lock must not keep a replica from its primary. The clients of a replica have no writes to lose. Nor
         // have those of a primary that no replica acknowledges.
-        let (own, office) = (&facts.own, facts.notes.office());
-        let is_alone =
-            own.semi.enabled && own.semi.clients == 0 && office.is_some_and(|it| !it.is_adopting);
+        let (own, primary_role) = (&facts.own, facts.notes.primary_role());
+        let is_alone = own.semi.enabled
+            && own.semi.clients == 0
+            && primary_role.is_some_and(|it| !it.is_adopting);
         let is_in_the_way = facts.primary.is_some() || is_alone;
         let needs_locks = matches!(
             step,
@@ -72,18 +73,20 @@ impl Mysql {
                     .close(dialect, *gently, self.settings.fence_within)
                     .await,
             ),
-            Step::Assume(office) => {
-                self.assume(*office);
+            Step::Assume(primary_role) => {
+                self.assume(*primary_role);
                 return Ok(());
             }
-            Step::Open(office) | Step::WriteEpoch(office) => {
-                ("the promotion", self.promote(*office, own).await)
+            Step::Open(primary_role) | Step::WriteEpoch(primary_role) => {
+                ("the promotion", self.promote(*primary_role, own).await)
             }
-            Step::WaitForReplicas(office) => return self.wait_for_replicas(*office, own).await,
+            Step::WaitForReplicas(primary_role) => {
+                return self.wait_for_replicas(*primary_role, own).await;
+            }
             Step::CommitOnceMore(epoch) => ("one more commit", self.commit_once_more(*epoch).await),
             Step::ListEvents(listing) => {
                 self.run(&listing.what, &listing.text).await?;
-                self.checks.listed_events_in = facts.notes.office().map(|it| it.epoch);
+                self.checks.listed_events_in = facts.notes.primary_role().map(|it| it.epoch);
                 return Ok(());
             }
             Step::TurnEventsOff(statements) => {
@@ -100,9 +103,9 @@ impl Mysql {
                 "FLUSH TABLES WITH READ LOCK",
                 self.begin_pause(*lasting).await,
             ),
-            Step::PauseAndWait(lasting, office) => {
+            Step::PauseAndWait(lasting, primary_role) => {
                 let _without_a_pause = self.begin_pause(*lasting).await;
-                return self.wait_for_replicas(*office, own).await;
+                return self.wait_for_replicas(*primary_role, own).await;
             }
             Step::Resume => return self.resume(own).await,
             Step::StopReceiver => (
@@ -151,7 +154,7 @@ impl Mysql {
             }
             Step::CreateAccountAt(primary) => {
                 let Statement { what, text } =
-                    accounts::creating(&self.settings, &facts.terms.account);
+                    accounts::creating(&self.settings, &facts.settings.account);
                 let done = self.lines.ask(On::Other(primary), &unlogged(&text)).await;
                 return done
                     .map(drop)
@@ -220,20 +223,20 @@ impl Mysql {
     }
 
     /// Notes that the instance is primary.
-    fn assume(&mut self, office: Office) {
+    fn assume(&mut self, primary_role: PrimaryRole) {
         // The leader names the members again for each epoch.
         if self
             .journal
             .notes()
-            .office()
-            .is_none_or(|it| it.epoch != office.epoch)
+            .primary_role()
+            .is_none_or(|it| it.epoch != primary_role.epoch)
         {
             (self.members, self.successor, self.earlier.source) = (None, None, None);
             self.checks.promoted_at = Some(Instant::now());
         }
         self.recovery.end();
         self.journal.note(|notes| {
-            (notes.role, notes.rejoin) = (Some(Role::Primary(office)), Default::default());
+            (notes.role, notes.rejoin) = (Some(Role::Primary(primary_role)), Default::default());
             // Its data are the reference from now on.
             (notes.lacks_for_good, notes.is_copy_unverified) = (None, false);
         });
@@ -243,7 +246,7 @@ impl Mysql {
     ///
     /// In this order no client's write is acknowledged by fewer replicas than asked for. The agent's own
     /// write comes before the wait, because no replica can acknowledge it yet.
-    async fn promote(&mut self, office: Office, own: &Status) -> Result<(), StoreError> {
+    async fn promote(&mut self, primary_role: PrimaryRole, own: &Status) -> Result<(), StoreError> {
         let dialect = own.dialect;
         // A primary may still have the settings of an older replication.
         let was_replica = self.journal.notes().role == Some(Role::Replica);
@@ -256,10 +259,10 @@ impl Mysql {
                 self.settings.clone(),
                 former,
                 dialect,
-                office.epoch,
+                primary_role.epoch,
             ));
         }
-        self.assume(office);
+        self.assume(primary_role);
         let mut all = Vec::new();
         if own.read_only {
             all.extend(own.replica().map(|_| dialect.stop_replication().to_owned()));
@@ -269,17 +272,17 @@ impl Mysql {
             ]);
         }
         all.extend(
-            (!own.lineage.has(office.epoch.0))
-                .then(|| lineage::written_by(office.epoch, &own.replication.done)),
+            (!own.lineage.has(primary_role.epoch.0))
+                .then(|| lineage::written_by(primary_role.epoch, &own.replication.done)),
         );
         if own.read_only {
             all.extend([
-                own.semi.waiting_for(dialect, office.acks),
+                own.semi.waiting_for(dialect, primary_role.acks),
                 dialect.open().to_owned(),
             ]);
         }
         let text = all.join("; ");
-        let done = match own.read_only || !office.is_adopting {
+        let done = match own.read_only || !primary_role.is_adopting {
             // MariaDB's applier may still run the first phase of an `ALTER` that the old primary never committed.
             true => {
                 let ends_appliers = own.read_only && dialect == Dialect::MariaDb;
@@ -310,9 +313,13 @@ impl Mysql {
         }
     }
 
-    async fn wait_for_replicas(&mut self, office: Office, own: &Status) -> Result<(), DriverError> {
-        self.assume(office);
-        let text = own.semi.waiting_for(own.dialect, office.acks);
+    async fn wait_for_replicas(
+        &mut self,
+        primary_role: PrimaryRole,
+        own: &Status,
+    ) -> Result<(), DriverError> {
+        self.assume(primary_role);
+        let text = own.semi.waiting_for(own.dialect, primary_role.acks);
         self.run("making commits wait for replicas", &text).await
     }
 
@@ -407,7 +414,7 @@ impl Mysql {
             self.checks.has_wrong_heartbeat,
         ) = (None, None, false);
         let (host, port) = host_and_port(primary);
-        let (host, user) = (quoted(&host), &facts.terms.account);
+        let (host, user) = (quoted(&host), &facts.settings.account);
         let secret = quoted_secret(&self.settings.replication_password.of_account(user).text());
         let secure = self
             .settings
@@ -488,7 +495,7 @@ impl Mysql {
             strays: found.and_then(|it| it.strays.clone()),
             named: (dialect == Dialect::MySql).then(|| alone.clone()),
             to: facts
-                .terms
+                .settings
                 .may_resync
                 .then(|| unused(self.settings.save_dir.join(name))),
             fork,
@@ -637,7 +644,7 @@ impl Mysql {
         }
         // No tail was saved, so these logs are the only record of the commits after the reset.
         let needs_logs = facts.was_primary() && facts.notes.doubt == Some(Doubt::Shrunk);
-        match (facts.terms.keeps_old_data, needs_logs) {
+        match (facts.settings.keeps_old_data, needs_logs) {
             (true, _) => {}
             (false, true) => drop(self.keep_logs(own).await?),
             (false, false) => self.keep_logs_if_readable(own).await?,

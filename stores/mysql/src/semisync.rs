@@ -119,12 +119,12 @@ impl SemiSync {
     pub(crate) fn waiting_for(&self, dialect: Dialect, acks: u32) -> String {
         let mut all = vec![self.replica(0)];
         if acks > 0 {
-            let terms = [
+            let settings = [
                 &format!("timeout = {SEMI_TIMEOUT}"),
                 "wait_no_REPLICA = 1",
                 "wait_point = AFTER_SYNC",
             ];
-            all.extend(terms.map(|it| self.source(it)));
+            all.extend(settings.map(|it| self.source(it)));
             all.extend((dialect == Dialect::MySql).then(|| self.counting(acks.into())));
         }
         all.push(self.source(&format!("enabled = {}", u8::from(acks > 0))));

@@ -2,7 +2,7 @@
 //!
 //! The message moves the replication offset, so `WAIT` needs fresh acknowledgements. It is no write: Redis takes it while
 //! its memory or its disk is full, and reads go on. Each start and each promotion gives Redis a new replication id. So the
-//! same id before and after proves one reign.
+//! same id before and after proves one epoch.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -13,7 +13,7 @@ use super::facts::Status;
 use super::lines::Lines;
 use super::pause::Pause;
 
-/// `history` is the replication id of the reign that has ended. The task leaves any other alone. `fence` are the commands
+/// `history` is the replication id of the epoch that has ended. The task leaves any other alone. `fence` are the commands
 /// of a whole fence.
 pub(crate) fn start(
     former: Connector,
@@ -40,7 +40,7 @@ async fn depose(lines: &Lines, history: &str, fence: &Pipeline) -> Result<bool, 
     let found = read(&mut conn, history, lines.within).await?;
     if found == Former::Still {
         sleep(Pause::Still.patience() * 2).await;
-        // One that reigns again has got its role back.
+        // One that epochs again has got its role back.
         if read(&mut conn, history, lines.within).await? != Former::Still {
             return Ok(false);
         }
@@ -49,7 +49,7 @@ async fn depose(lines: &Lines, history: &str, fence: &Pipeline) -> Result<bool, 
         return Ok(false);
     }
     // Its own agent must claim the connection for steps before it promotes the instance again. That closes this one. So
-    // a late fence cannot hit a later reign.
+    // a late fence cannot hit a later epoch.
     let (mut conn, _) = lines.claim(lines.within).await?;
     if read(&mut conn, history, lines.within).await? == Former::Ended {
         return Ok(false);
@@ -60,7 +60,7 @@ async fn depose(lines: &Lines, history: &str, fence: &Pipeline) -> Result<bool, 
 
 #[derive(PartialEq, Eq)]
 enum Former {
-    Reigns,
+    Epochs,
     /// Its writers are paused. If its agent has died in the switchover, they would wait for ever.
     Still,
     Ended,
@@ -78,7 +78,7 @@ async fn read(
         () if now.replication.upstream.is_some() || now.replication.track.history != history => {
             Former::Ended
         }
-        () if !now.is_fenced() => Former::Reigns,
+        () if !now.is_fenced() => Former::Epochs,
         () if now.get("min-replicas-max-lag") == "0" => Former::Still,
         () => Former::Ended,
     })

@@ -249,7 +249,7 @@ impl Primary {
 
 /// The operator's settings that steps depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub(crate) struct PlanSettings {
     /// Where the agent reaches the instance, and where everybody else does.
     pub(crate) endpoint: Endpoint,
     pub(crate) announced: (String, u16),
@@ -270,7 +270,7 @@ pub(crate) struct Facts {
     /// The writes beyond a fork, once they are saved.
     pub(crate) tail: Option<(Fork, Tail)>,
     pub(crate) notes: Notes,
-    pub(crate) terms: Terms,
+    pub(crate) settings: PlanSettings,
     pub(crate) is_managed: bool,
     /// Whether the process was restarted, and is not fenced yet.
     pub(crate) is_fence_due: bool,
@@ -365,7 +365,8 @@ impl Facts {
         let upstream = self.own.replication.upstream.as_ref();
         // A replica that an operator attached has another login. It has to attach again with its own account.
         let user = self.own.get("masteruser");
-        let is_open = user.starts_with(PREFIX) || self.terms.shared_user.as_deref() == Some(user);
+        let is_open =
+            user.starts_with(PREFIX) || self.settings.shared_user.as_deref() == Some(user);
         upstream.is_some_and(|it| (it.host.clone(), it.port) == host_and_port(primary))
             && match self.own.link.as_str() {
                 "connect" => false,
@@ -411,7 +412,7 @@ impl Redis {
             attachments: None,
             tail: self.saving.saved(),
             notes: self.journal.notes().clone(),
-            terms: Terms {
+            settings: PlanSettings {
                 endpoint: self.settings.endpoint.clone(),
                 announced: host_and_port(&self.instance.endpoint),
                 shared_user: self.settings.replication.username.clone(),
@@ -511,7 +512,7 @@ impl Redis {
             && let Ok(theirs) = self.read_primary(primary).await
         {
             self.resync
-                .hear(&theirs.replication, &facts.terms.announced);
+                .hear(&theirs.replication, &facts.settings.announced);
         }
         Ok(None)
     }

@@ -103,7 +103,10 @@ fn admission(facts: &Facts) -> Option<Admission> {
         .as_primary()
         .is_some_and(|(epoch, _)| epoch == Epoch(1));
     let adopted_up_to = facts.notes.adopted_up_to.filter(|_| is_first_epoch);
-    let (run, shared_user) = (&facts.own.process.run, facts.terms.shared_user.as_deref());
+    let (run, shared_user) = (
+        &facts.own.process.run,
+        facts.settings.shared_user.as_deref(),
+    );
     let attachments = facts.attachments.as_ref()?;
     Some(attachments.admission(run, shared_user, adopted_up_to.unwrap_or(0)))
 }
@@ -133,11 +136,11 @@ fn as_replica(
         return Next::Step(Step::RefuseWrites);
     }
     let attaches = attempt.count(|step| matches!(step, Step::Attach { .. }));
-    let has_time = attempt.since_step < facts.terms.link_within;
+    let has_time = attempt.since_step < facts.settings.link_within;
     let is_attached = facts.is_attached_to(primary);
     if is_attached
         || attaches == ATTACHES_MAX
-        || (attaches > 0 && attempt.waited >= facts.terms.link_within)
+        || (attaches > 0 && attempt.waited >= facts.settings.link_within)
     {
         // A full resync can take long, so the agent does not wait for its end.
         let is_coming_up = is_attached && !["connected", "sync"].contains(&own.link.as_str());
@@ -177,7 +180,7 @@ fn before_attach(
     attempt: &Attempt<Step>,
 ) -> Next<Step> {
     if theirs.user.is_none() {
-        return match attempt.waited < facts.terms.link_within {
+        return match attempt.waited < facts.settings.link_within {
             true => Next::Wait((attempt.waited / 4).max(READ_EVERY)),
             false => Next::NotYet(format!(
                 "following {primary}: no agent has let this instance in since that process was started; this instance keeps its data"
@@ -185,7 +188,7 @@ fn before_attach(
         };
     }
     let (host, port) = host_and_port(primary);
-    let here = &facts.terms.endpoint;
+    let here = &facts.settings.endpoint;
     if let Some(why) = has_lost_data(facts, epoch, primary, theirs) {
         return Next::Blocked(format!(
             "{primary} {why} and has less data than its replica {here}, which keeps its data: fail over to it, or \
@@ -227,7 +230,7 @@ fn before_attach(
         };
     };
     let is_harmless = tail.counted.is_some_and(|counted| counted.changes == 0);
-    if !is_harmless && facts.terms.on_diverged == OnDiverged::Block {
+    if !is_harmless && facts.settings.on_diverged == OnDiverged::Block {
         let what = match tail.counted {
             Some(counted) => format!("{} changes ({} bytes)", counted.changes, tail.bytes),
             None => "data of another history".to_owned(),
@@ -288,7 +291,7 @@ fn has_lost_data(
         .filter(|_| facts.notes.follows(epoch, primary))?;
     let is_restarted = followed.run != theirs.run;
     // An account at the restarted primary proves that the primary's agent has checked the new process.
-    let is_checked = is_restarted && facts.terms.shared_user.is_none();
+    let is_checked = is_restarted && facts.settings.shared_user.is_none();
     let lost = has_lost(
         &facts.own.replication.track,
         &theirs.replication.track,
@@ -395,7 +398,7 @@ fn wanted_settings(facts: &Facts) -> Vec<(&'static str, String)> {
         return Vec::new();
     }
     // With 0, Redis would ignore `min-replicas-to-write` and accept every write.
-    let mut wanted = vec![("min-replicas-max-lag", facts.terms.max_lag.clone())];
+    let mut wanted = vec![("min-replicas-max-lag", facts.settings.max_lag.clone())];
     if facts.own.replication.upstream.is_none() {
         // If an operator has fenced the primary by hand, only a new promotion by the agent lifts that fence.
         let acks = facts.notes.as_primary().filter(|_| !facts.own.is_fenced());
@@ -408,7 +411,7 @@ fn wanted_settings(facts: &Facts) -> Vec<(&'static str, String)> {
     let evicts = facts.own.get("replica-ignore-maxmemory") == "no";
     wanted.extend(evicts.then(|| ("replica-ignore-maxmemory", "yes".to_owned())));
     if facts.notes.followed.is_some() && facts.own.follows() {
-        let (host, port) = facts.terms.announced.clone();
+        let (host, port) = facts.settings.announced.clone();
         wanted.extend([
             ("replica-announce-ip", host),
             ("replica-announce-port", port.to_string()),

@@ -41,7 +41,7 @@ impl Redis {
         let (own, helping) = (&facts.own, &mut self.checks.relinking);
         helping.tasks.retain(|task| !task.is_finished());
         let is_away = |member: &&(String, u16)| {
-            **member != facts.terms.announced
+            **member != facts.settings.announced
                 && own
                     .replication
                     .attached
@@ -85,7 +85,7 @@ async fn ask(lines: &mut Lines, pipe: &Pipeline) -> Result<super::answer::Answer
     answers.map_err(|trouble| trouble.about(&lines.connector.endpoint, "lending a login"))
 }
 
-/// Whether the replica has lost its link to this reign, and has nothing that the primary lacks.
+/// Whether the replica has lost its link to this epoch, and has nothing that the primary lacks.
 fn may_reconnect(replica: &Replication, primary: &Replication) -> bool {
     replica.upstream.as_ref().is_some_and(|it| it.is_down())
         && primary.upstream.is_none()

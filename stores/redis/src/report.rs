@@ -117,7 +117,7 @@ impl Redis {
             return false;
         };
         let attached: Members = own.attached.iter().map(Attached::address).collect();
-        let others = members.iter().filter(|it| **it != facts.terms.announced);
+        let others = members.iter().filter(|it| **it != facts.settings.announced);
         // Two replicas may announce the same address, so the number must match too.
         let is_as_wanted = others.eq(&attached) && attached.len() == own.attached.len();
         !is_as_wanted || self.checks.attachments.is_due(ATTACHMENTS_EVERY)

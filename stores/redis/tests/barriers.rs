@@ -1,4 +1,4 @@
-//! A barrier is confirmed only by replicas, at a primary that serves, and in one reign.
+//! A barrier is confirmed only by replicas, at a primary that serves, and in one epoch.
 
 use tenure_agent::driver::Unconfirmed;
 use tenure_core::Millis;
@@ -9,7 +9,7 @@ use super::setup::{FENCE, Group, ORDERLY, PLAIN, endpoint, following, lead, posi
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn only_the_reign_of_the_first_barrier_confirms_more() {
+async fn only_the_epoch_of_the_first_barrier_confirms_more() {
     let Group {
         servers,
         mut drivers,

@@ -190,9 +190,9 @@ impl Admin {
     ) -> Result<Credentials, Error> {
         let services: Result<_, _> = services.iter().map(|name| ServiceName::new(name)).collect();
         let services = services.map_err(Error::failed("naming a service"))?;
-        let terms = TokenOptions::new(role, name).with_services(services);
+        let options = TokenOptions::new(role, name).with_services(services);
         let invite = async || {
-            let line = self.client.access().invite(&terms).await;
+            let line = self.client.access().invite(&options).await;
             line.map_err(|error| error.to_string())
         };
         let line = WAIT

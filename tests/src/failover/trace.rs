@@ -103,20 +103,20 @@ impl Trace {
         let first = gone.next()?;
         let last = gone.next_back().unwrap_or(first);
         let told = |ack: &Ack| format!("{:.0} ms by {}", ack.at.ms_since(signal), ack.by);
-        let mut reigns: Vec<&Ack> = Vec::new();
+        let mut epochs: Vec<&Ack> = Vec::new();
         for ack in &self.acks {
-            if reigns.last().is_none_or(|reign| reign.by != ack.by) {
-                reigns.push(ack);
+            if epochs.last().is_none_or(|epoch| epoch.by != ack.by) {
+                epochs.push(ack);
             }
         }
-        let reigns: Vec<String> = reigns.into_iter().map(told).collect();
+        let epochs: Vec<String> = epochs.into_iter().map(told).collect();
         Some(format!(
             "{} acknowledged writes were lost: the first was acknowledged {} after the signal, the last {}; new primaries \
              acknowledged from {}",
             lost.len(),
             told(first),
             told(last),
-            reigns.join(", ")
+            epochs.join(", ")
         ))
     }
 

@@ -101,7 +101,7 @@ pub(in crate::agent) struct Effects {
     pub promoted: Option<Epoch>,
     /// The terms of the last promotion: how many replicas must have a write, and whether that is strict.
     /// None while unknown, such as during a promotion. Then the agent promotes the instance again.
-    pub terms: Option<(u32, bool)>,
+    pub ack_settings: Option<(u32, bool)>,
     /// Whether `promoted` comes from an earlier agent process, which may not have finished the promotion.
     pub taken_over: bool,
     pub link: Link,
@@ -123,7 +123,7 @@ impl Effects {
     pub fn new(kept: &PersistentService) -> Self {
         Self {
             promoted: kept.writes_in,
-            terms: kept.terms,
+            ack_settings: kept.ack_settings,
             taken_over: kept.writes_in.is_some(),
             link: match kept.leaseholder.is_some() || kept.epoch > Epoch(1) {
                 true => Link::Unknown,

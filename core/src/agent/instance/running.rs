@@ -49,7 +49,7 @@ impl Instance {
                 self.primary_state = PrimaryState::Primary(epoch);
                 self.wrote_in = Some(epoch);
                 // Until the driver confirms, either the old or the new terms may apply.
-                self.effects.terms = None;
+                self.effects.ack_settings = None;
                 // From now on, the new primary's data are the reference. So the instance lacks nothing.
                 self.sight.data_intact = true;
                 self.effects.partly_fenced_at = None;

@@ -132,7 +132,7 @@ impl Tally {
             self.acked += acked;
         }
         self.add("watcher told of a gap", world.watching.compacted);
-        self.add("terms of office", world.checks.terms_of_office);
+        self.add("primary epochs", world.checks.primary_epochs);
         self.add("elections", world.term);
     }
 

@@ -87,7 +87,7 @@ fn a_grant_that_arrives_at_the_end_of_its_lease_promotes_nothing() {
 
 /// A promotion would end the quiesce, and the primary would take writes during the switchover.
 #[test]
-fn new_terms_wait_during_a_switchover() {
+fn new_ack_settings_wait_during_a_switchover() {
     let mut bench = serving();
     let (mut held, lasting) = (primary(1), Millis(500));
     held.quiesce = Some(lasting);

@@ -156,7 +156,7 @@ fn taken_over(before: &Bench) -> Bench {
 }
 
 /// Like [`primary`] in epoch 1, but with other terms.
-fn by_other_terms() -> Directive {
+fn by_other_ack_settings() -> Directive {
     let mut other = primary(1);
     if let DesiredRole::Primary { write_acks, .. } = &mut other.wanted {
         *write_acks = 2;
@@ -182,7 +182,7 @@ fn promotes(bench: &mut Bench, directive: Directive) -> Option<(u64, u32)> {
 }
 
 #[test]
-fn a_restarted_agent_leaves_the_primary_alone_if_the_terms_are_the_same() {
+fn a_restarted_agent_leaves_the_primary_alone_if_the_ack_settings_are_the_same() {
     let mut bench = Bench::new();
     bench.promoted(1);
     assert_eq!(promotes(&mut taken_over(&bench), primary(1)), None);
@@ -190,23 +190,24 @@ fn a_restarted_agent_leaves_the_primary_alone_if_the_terms_are_the_same() {
 
 /// The policy changed while there was no agent.
 #[test]
-fn a_restarted_agent_gives_the_primary_changed_terms() {
+fn a_restarted_agent_gives_the_primary_changed_ack_settings() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let mut next = taken_over(&bench);
-    let (action, write_acks) = promotes(&mut next, by_other_terms()).expect("the agent promotes");
+    let (action, write_acks) =
+        promotes(&mut next, by_other_ack_settings()).expect("the agent promotes");
     assert_eq!(write_acks, 2);
     assert_eq!(next.believes(), Some(1), "it serves meanwhile");
     next.acted(action, Ok(ActionResult::Done));
-    assert_eq!(promotes(&mut next, by_other_terms()), None);
+    assert_eq!(promotes(&mut next, by_other_ack_settings()), None);
 }
 
 /// The policy changed, and changed back before the primary confirmed the first change.
 #[test]
-fn reverted_terms_are_applied_again_after_an_unconfirmed_change() {
+fn reverted_ack_settings_are_applied_again_after_an_unconfirmed_change() {
     let mut bench = Bench::new();
     bench.promoted(1);
-    let (action, _) = promotes(&mut bench, by_other_terms()).expect("the agent promotes");
+    let (action, _) = promotes(&mut bench, by_other_ack_settings()).expect("the agent promotes");
     let again = promotes(&mut taken_over(&bench), primary(1));
     assert_eq!(again.map(|(_, write_acks)| write_acks), Some(1));
     let answers = bench.beat().sequence;
@@ -300,7 +301,7 @@ fn a_serving_first_primary_is_fenced_if_no_grant_confirms_it() {
 
 /// The store enforces `write_acks`, so the agent must pass on a change of the policy.
 #[test]
-fn a_serving_primary_gets_changed_terms() {
+fn a_serving_primary_gets_changed_ack_settings() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let answers = bench.beats();

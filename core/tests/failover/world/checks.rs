@@ -47,7 +47,7 @@ pub struct Checks {
     /// By node and service.
     pub fences: BTreeMap<(u64, usize), Fence>,
     /// How many leases began.
-    pub terms_of_office: u64,
+    pub primary_epochs: u64,
     /// An operator accepted that something may be lost.
     pub forgiven: bool,
     /// A clock has jumped, so checks that depend on clocks are off.
@@ -86,7 +86,7 @@ impl World {
             }
             let last = self.checks.believed.insert(service, (node, epoch));
             if last != Some((node, epoch)) {
-                self.checks.terms_of_office += 1;
+                self.checks.primary_epochs += 1;
                 if let Some((before, then)) = last.filter(|(_, then)| *then >= epoch) {
                     let what = format!(
                         "n{node} is primary in epoch {epoch} after n{before} in epoch {then}"

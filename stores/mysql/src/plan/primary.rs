@@ -14,7 +14,7 @@ use tenure_core::agent::ActionResult;
 
 use super::{Step, await_applied, reset, still_applying};
 use crate::dialect::Dialect;
-use crate::facts::{Doubt, Facts, Office};
+use crate::facts::{Doubt, Facts, PrimaryRole};
 
 /// How long the agent holds writes back until a replica acknowledges. Commits would wait for that replica anyway.
 pub(super) const ADOPTION_PAUSE: Duration = Duration::from_secs(5);
@@ -60,33 +60,33 @@ pub(super) fn as_primary(
         return reset(epoch);
     }
     let is_new =
-        facts.notes.role.is_none() || facts.notes.office().is_some_and(|it| it.is_adopting);
-    let office = Office {
+        facts.notes.role.is_none() || facts.notes.primary_role().is_some_and(|it| it.is_adopting);
+    let primary_role = PrimaryRole {
         epoch,
         acks,
         is_adopting: is_new && acks > 0 && !own.read_only,
     };
     let is_unsafe = match acks {
         0 => own.semi.enabled,
-        _ => !office.is_adopting && own.semi.gap(acks).is_some(),
+        _ => !primary_role.is_adopting && own.semi.gap(acks).is_some(),
     };
     // An instance that takes writes stays open. Closing it would fail clients' writes. Switching the wait off would
     // report success for commits that still wait for a replica.
     Next::Step(match () {
-        () if own.read_only => Step::Open(office),
+        () if own.read_only => Step::Open(primary_role),
         // The epoch's commit would wait for replicas, and they attach only after the promotion.
         () if !own.lineage.has(epoch.0) && own.semi.waits && own.semi.clients < own.semi.count => {
             Step::Close { gently: false }
         }
-        () if !own.lineage.has(epoch.0) => Step::WriteEpoch(office),
+        () if !own.lineage.has(epoch.0) => Step::WriteEpoch(primary_role),
         // A wait that has fallen back to asynchronous starts again only with writes kept out.
         () if own.offline
-            || (is_unsafe && attempt.taken.contains(&Step::WaitForReplicas(office))) =>
+            || (is_unsafe && attempt.taken.contains(&Step::WaitForReplicas(primary_role))) =>
         {
             Step::Close { gently: true }
         }
-        () if is_unsafe => Step::WaitForReplicas(office),
-        () if facts.notes.office() != Some(office) => Step::Assume(office),
+        () if is_unsafe => Step::WaitForReplicas(primary_role),
+        () if facts.notes.primary_role() != Some(primary_role) => Step::Assume(primary_role),
         () => return Next::Reached(ActionResult::Done),
     })
 }
@@ -110,7 +110,7 @@ fn applying_all(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
         return Some(Next::Step(Step::EndClients));
     }
     Some(
-        await_applied(facts, attempt, facts.terms.apply_within)
+        await_applied(facts, attempt, facts.settings.apply_within)
             .map_or_else(|| still_applying(facts), Next::Step),
     )
 }
@@ -122,13 +122,13 @@ pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next
     if !facts.setup.is_empty() {
         return Next::Step(Step::RunUnlogged(facts.setup.clone()));
     }
-    if let Some(office) = facts.notes.office().filter(|it| it.is_adopting) {
-        let has_gap = own.semi.gap(office.acks).is_some();
+    if let Some(primary_role) = facts.notes.primary_role().filter(|it| it.is_adopting) {
+        let has_gap = own.semi.gap(primary_role.acks).is_some();
         if own.pause().is_none() && (has_gap || !facts.non_members.is_empty()) {
             return Next::Step(Step::Pause(ADOPTION_PAUSE));
         }
         if has_gap {
-            return Next::Step(Step::WaitForReplicas(office));
+            return Next::Step(Step::WaitForReplicas(primary_role));
         }
     }
     if facts.non_members.is_empty() {

@@ -12,7 +12,7 @@ use super::primary::ADOPTION_PAUSE;
 use crate::ack_waits::Deadlock;
 use crate::connection::Statement;
 use crate::dialect::Dialect;
-use crate::facts::{Facts, Office};
+use crate::facts::{Facts, PrimaryRole};
 use crate::{accounts, lineage, manual};
 
 /// How long commits of an adopted primary succeed without replicas, if the leader does not name the replicas.
@@ -25,7 +25,7 @@ impl Facts {
     pub(crate) fn is_busy(&self) -> bool {
         let is_new = !self.own.read_only
             && self.own.semi.clients == 0
-            && self.upkeep.in_office < SETTLES_WITHIN;
+            && self.upkeep.as_primary < SETTLES_WITHIN;
         is_new || self.own.pause().is_some() || self.upkeep.is_copying
     }
 }
@@ -39,7 +39,7 @@ fn run(what: &str, text: impl Into<String>) -> Repair<Step> {
 
 /// One sentence for each non-member. An adoption detaches the operator's own replicas, which is no news.
 pub(crate) fn detached(facts: &Facts) -> Vec<String> {
-    let is_adopting = facts.notes.office().is_some_and(|it| it.is_adopting);
+    let is_adopting = facts.notes.primary_role().is_some_and(|it| it.is_adopting);
     let names = facts.non_members.iter().map(|it| it.name.as_str());
     let names = names.filter(|it| !is_adopting && !it.starts_with(accounts::REPLICA_PREFIX));
     // The port would make a new sentence of each reconnection.
@@ -52,18 +52,22 @@ pub(crate) fn detached(facts: &Facts) -> Vec<String> {
 
 pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
     let own = &facts.own;
-    if facts.terms.is_fence_due {
+    if facts.settings.is_fence_due {
         return vec![
             Repair::new("it was restarted or reset, and is not fenced", Step::Fence).of_fence(),
         ];
     }
-    if !facts.terms.is_managed {
+    if !facts.settings.is_managed {
         return Vec::new();
     }
     let mut repairs = Vec::new();
-    let office = facts.notes.office().filter(|_| !own.read_only);
-    if let Some(office) = office {
-        repairs.extend(of_the_wait(facts, office).into_iter().map(Repair::of_fence));
+    let primary_role = facts.notes.primary_role().filter(|_| !own.read_only);
+    if let Some(primary_role) = primary_role {
+        repairs.extend(
+            of_the_wait(facts, primary_role)
+                .into_iter()
+                .map(Repair::of_fence),
+        );
     }
     if !facts.non_members.is_empty() {
         let step = Step::EndConnections(facts.non_members.iter().map(|it| it.id).collect());
@@ -74,7 +78,7 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
         );
     }
     // Let clients in only if the instance is read-only or commits wait. Otherwise a commit would succeed without a replica.
-    let is_safe = own.read_only || office.is_some_and(|it| own.semi.gap(it.acks).is_none());
+    let is_safe = own.read_only || primary_role.is_some_and(|it| own.semi.gap(it.acks).is_none());
     if let Some(let_in) = own
         .dialect
         .let_in()
@@ -83,18 +87,18 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
         repairs.push(run("letting clients in after a fence", let_in).of_fence());
     }
     if !facts.is_busy() {
-        repairs.extend(of_upkeep(facts, office));
+        repairs.extend(of_upkeep(facts, primary_role));
     }
     repairs
 }
 
 /// Keeps the commits of a primary waiting for replicas. A primary that this closes needs a new promotion.
-fn of_the_wait(facts: &Facts, office: Office) -> Vec<Repair<Step>> {
+fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
     const TROUBLE: &str = "commits may succeed without a replica";
     let (own, upkeep) = (&facts.own, &facts.upkeep);
-    let steps = match (own.semi.gap(office.acks), office.is_adopting) {
-        (Some(_), true) if upkeep.in_office < ALONE_FOR => Vec::new(),
-        (Some(_), true) => vec![Step::PauseAndWait(ADOPTION_PAUSE, office)],
+    let steps = match (own.semi.gap(primary_role.acks), primary_role.is_adopting) {
+        (Some(_), true) if upkeep.as_primary < ALONE_FOR => Vec::new(),
+        (Some(_), true) => vec![Step::PauseAndWait(ADOPTION_PAUSE, primary_role)],
         // The operator's replicas may reconnect and acknowledge, but they are about to be detached again.
         (None, true)
             if own.semi.clients <= facts.non_members.len() as u64 && own.pause().is_some() =>
@@ -103,9 +107,9 @@ fn of_the_wait(facts: &Facts, office: Office) -> Vec<Repair<Step>> {
         }
         (None, true) => vec![
             Step::Resume,
-            Step::Assume(Office {
+            Step::Assume(PrimaryRole {
                 is_adopting: false,
-                ..office
+                ..primary_role
             }),
         ],
         (Some(gap), false) => {
@@ -124,7 +128,7 @@ fn of_the_wait(facts: &Facts, office: Office) -> Vec<Repair<Step>> {
             });
             let ending = upkeep
                 .deadlock
-                .map(|it| of_deadlock(it, own.dialect, office));
+                .map(|it| of_deadlock(it, own.dialect, primary_role));
             return count.into_iter().chain(ending).collect();
         }
     };
@@ -134,19 +138,19 @@ fn of_the_wait(facts: &Facts, office: Office) -> Vec<Repair<Step>> {
         .collect()
 }
 
-fn of_deadlock(deadlock: Deadlock, dialect: Dialect, office: Office) -> Repair<Step> {
+fn of_deadlock(deadlock: Deadlock, dialect: Dialect, primary_role: PrimaryRole) -> Repair<Step> {
     let why = match deadlock {
         Deadlock::Copy => "commits that waited for a replica blocked its copy",
         Deadlock::LostAcks => "acknowledgements were lost when the replicas reconnected",
     };
     if (deadlock, dialect) == (Deadlock::LostAcks, Dialect::MySql) {
-        return Repair::new(why, Step::CommitOnceMore(office.epoch));
+        return Repair::new(why, Step::CommitOnceMore(primary_role.epoch));
     }
     Repair::new(why, Step::Close { gently: false })
         .telling([format!("the agent has ended the commits: {why}")])
 }
 
-fn of_upkeep(facts: &Facts, office: Option<Office>) -> Vec<Repair<Step>> {
+fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Step>> {
     let own = &facts.own;
     let mut repairs = Vec::new();
     for (name, wanted) in manual::to_repair(own) {
@@ -174,7 +178,7 @@ fn of_upkeep(facts: &Facts, office: Option<Office>) -> Vec<Repair<Step>> {
             repairs.push(run("the switch to super-read-only", own.dialect.close()));
         }
     }
-    let Some(office) = office else {
+    let Some(primary_role) = primary_role else {
         return repairs;
     };
     // Otherwise somebody could start that replication again.
@@ -192,7 +196,7 @@ fn of_upkeep(facts: &Facts, office: Option<Office>) -> Vec<Repair<Step>> {
             .iter()
             .map(|it| format!("DROP TABLE IF EXISTS tenure.{it}; "))
             .collect();
-        let epoch = lineage::written_by(office.epoch, &own.replication.done);
+        let epoch = lineage::written_by(primary_role.epoch, &own.replication.done);
         repairs.push(run(
             "creating the agent's tables again",
             format!("{drops}{}; {epoch}", lineage::TABLES),

@@ -112,8 +112,8 @@ fn linking(facts: &Facts, replica: &Replica, attempt: &Attempt<Step>) -> Next<St
     // Without a running applier a restart would discard the relay log, and a stuck applier stops at any moment.
     // The server then retries the connection by itself, once a second.
     let has_failed =
-        !replica.receives() && !replica.receive_error.is_empty() && !facts.terms.is_stuck;
-    let has_time = attempt.since_step < facts.terms.link_within
+        !replica.receives() && !replica.receive_error.is_empty() && !facts.settings.is_stuck;
+    let has_time = attempt.since_step < facts.settings.link_within
         && attempt.count(|it| *it == Step::RestartReceiver) < 4;
     let is_due = is_untouched || (has_time && attempt.since_step >= RECONNECT_AFTER);
     match () {
@@ -133,7 +133,7 @@ impl Choice<'_> {
             theirs,
             ..
         } = *self;
-        let (own, here) = (&facts.own, &facts.terms.endpoint);
+        let (own, here) = (&facts.own, &facts.settings.endpoint);
         let id = own.server_id();
         if theirs.has_twin || theirs.status.server_id() == id {
             let other = if theirs.has_twin {
@@ -205,23 +205,25 @@ impl Choice<'_> {
         Next::Blocked(format!(
             "{} has gained transactions that are in no binary log, and a copy during an import would lack the rest of it; \
              once the import has ended, run `STOP REPLICA` at {}",
-            self.primary, self.facts.terms.endpoint
+            self.primary, self.facts.settings.endpoint
         ))
     }
 
     fn with_doubt(&self, doubt: &Doubt) -> Next<Step> {
         let (facts, primary) = (self.facts, self.primary);
-        let never_waited = facts.notes.office().is_some_and(|it| it.acks == 0);
+        let never_waited = facts.notes.primary_role().is_some_and(|it| it.acks == 0);
         match doubt {
             Doubt::Filtered(filter) => {
                 self.copying(&format!("its filter {filter} left transactions out"), None)
             }
             // The reset has deleted the logs, so nothing shows which commits never reached a replica.
-            Doubt::Shrunk if never_waited && !facts.terms.keeps_old_data => Next::Blocked(format!(
-                "somebody has reset the GTID set of {}, and it may have commits that {primary} lacks: save what you \
+            Doubt::Shrunk if never_waited && !facts.settings.keeps_old_data => {
+                Next::Blocked(format!(
+                    "somebody has reset the GTID set of {}, and it may have commits that {primary} lacks: save what you \
                  need, and set it up as a new server",
-                facts.terms.endpoint
-            )),
+                    facts.settings.endpoint
+                ))
+            }
             Doubt::Shrunk => self.copy("somebody has reset its GTID set"),
             Doubt::BadCopy(why) => self.copy(why),
         }
@@ -320,7 +322,7 @@ impl Choice<'_> {
         {
             return self.without_a_copy(&found);
         }
-        let (here, primary) = (&facts.terms.endpoint, self.primary);
+        let (here, primary) = (&facts.settings.endpoint, self.primary);
         let trouble = match () {
             () if !tail.is_complete => format!(
                 "{here} has transactions that {primary} lacks ({errant}), and its binary logs no longer have them all"
@@ -333,12 +335,12 @@ impl Choice<'_> {
                 tail.transactions
             ),
         };
-        if !tail.is_complete && !facts.terms.keeps_old_data {
+        if !tail.is_complete && !facts.settings.keeps_old_data {
             return Next::Blocked(format!(
                 "{trouble}: save what you need, and copy all data from the primary by hand"
             ));
         }
-        if !facts.terms.may_resync {
+        if !facts.settings.may_resync {
             return Next::Blocked(format!(
                 "{trouble}, and on_diverged is \"hold\": save what you need and copy all data from the primary, or set \
                  on_diverged = \"save-and-resync\""
@@ -395,7 +397,7 @@ impl Choice<'_> {
 
     /// Copies all data to an instance that has no transactions of its own.
     fn copy(&self, why: &str) -> Next<Step> {
-        match self.facts.terms.may_resync {
+        match self.facts.settings.may_resync {
             true => self.copying(
                 why,
                 self.facts

@@ -8,7 +8,7 @@ use super::*;
 use crate::connection::Row;
 use crate::dialect::Dialect;
 use crate::errant::ErrantTransactions;
-use crate::facts::{Doubt, NonMember, Notes, Primary, Role, Source, Terms};
+use crate::facts::{Doubt, NonMember, Notes, PlanSettings, Primary, Role, Source};
 use crate::lineage::Lineage;
 use crate::semisync::SemiSync;
 use crate::status::{Replica, Replication, Status};
@@ -17,7 +17,7 @@ use crate::tail::Tail;
 /// The primary writes as `A`, and the instance of the table as `B`.
 const A: &str = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa";
 const B: &str = "bbbbbbbb-bbbb-bbbb-bbbb-bbbbbbbbbbbb";
-const OFFICE: Office = Office {
+const PRIMARY_ROLE: PrimaryRole = PrimaryRole {
     epoch: Epoch(2),
     acks: 1,
     is_adopting: false,
@@ -91,7 +91,7 @@ fn replica() -> Facts {
             role: Some(Role::Replica),
             ..Notes::default()
         },
-        terms: Terms {
+        settings: PlanSettings {
             endpoint: endpoint("own"),
             account: "own".to_owned(),
             needs_tls: false,
@@ -127,12 +127,12 @@ fn replica() -> Facts {
     }
 }
 
-/// The primary of [`OFFICE`].
+/// The primary of [`PRIMARY_ROLE`].
 fn primary() -> Facts {
     let mut facts = replica();
     facts.own = status("2", B, false);
     facts.own.lineage = lineage(&["2", "1"]);
-    facts.notes.role = Some(Role::Primary(OFFICE));
+    facts.notes.role = Some(Role::Primary(PRIMARY_ROLE));
     facts
 }
 
@@ -186,7 +186,7 @@ fn follow() -> StoreGoal {
 
 fn promote(write_acks: u32) -> StoreGoal {
     StoreGoal::Primary {
-        epoch: OFFICE.epoch,
+        epoch: PRIMARY_ROLE.epoch,
         write_acks,
         strict: true,
     }
@@ -240,13 +240,13 @@ fn data_are_destroyed_only_with_proof() {
             (link(it).received, it.own.replication.done) = (gtids(""), gtids("A:1-4:6-10"));
         }, "Step(RestartReceiver"),
         ("a reset primary whose commits never waited", |it| {
-            (it.notes.doubt, it.notes.role) = (Some(Doubt::Shrunk), Some(Role::Primary(Office { acks: 0, ..OFFICE })));
+            (it.notes.doubt, it.notes.role) = (Some(Doubt::Shrunk), Some(Role::Primary(PrimaryRole { acks: 0, ..PRIMARY_ROLE })));
         }, "Held … save what you need"),
         ("it changed nothing", |it| errant(it, 0, true), "Step(CommitEmpty"),
         ("it changed data", |it| errant(it, 1, true), "Destroy … Copy("),
-        ("the operator wants to see it", |it| { errant(it, 1, true); it.terms.may_resync = false; }, "Held … on_diverged"),
+        ("the operator wants to see it", |it| { errant(it, 1, true); it.settings.may_resync = false; }, "Held … on_diverged"),
         ("no log has it", |it| errant(it, 0, false), "Held … no longer have them"),
-        ("the old data are kept", |it| { errant(it, 0, false); it.terms.keeps_old_data = true; }, "Destroy … Copy("),
+        ("the old data are kept", |it| { errant(it, 0, false); it.settings.keeps_old_data = true; }, "Destroy … Copy("),
         ("the primary waits for it", |it| {
             errant(it, 0, true);
             stop_receiver(it);
@@ -264,7 +264,7 @@ fn data_are_destroyed_only_with_proof() {
 #[test]
 fn a_former_primary_with_extra_writes_says_how_it_returned() {
     let mut facts = replica();
-    (facts.own.replication.replica, facts.notes.role) = (None, Some(Role::Primary(OFFICE)));
+    (facts.own.replication.replica, facts.notes.role) = (None, Some(Role::Primary(PRIMARY_ROLE)));
     errant(&mut facts, 1, true);
     let next = next_step(&facts, &follow(), &Attempt::default());
     let Next::Destroy(_, Step::Copy(_, Some((rejoin, _)))) = next else {
@@ -384,9 +384,9 @@ fn a_primary_whose_commits_stop_waiting_is_closed() {
 #[test]
 fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
     let mut facts = primary();
-    facts.notes.role = Some(Role::Primary(Office {
+    facts.notes.role = Some(Role::Primary(PrimaryRole {
         is_adopting: true,
-        ..OFFICE
+        ..PRIMARY_ROLE
     }));
     facts.non_members.push(NonMember {
         id: 7,
@@ -409,7 +409,10 @@ fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
 fn lost_acknowledgements_cost_mysql_no_client() {
     let mut facts = primary();
     facts.upkeep.deadlock = Some(crate::ack_waits::Deadlock::LostAcks);
-    assert_eq!(repairs(&facts)[0].step, Step::CommitOnceMore(OFFICE.epoch));
+    assert_eq!(
+        repairs(&facts)[0].step,
+        Step::CommitOnceMore(PRIMARY_ROLE.epoch)
+    );
     facts.own.dialect = Dialect::MariaDb;
     assert_eq!(repairs(&facts)[0].step, Step::Close { gently: false });
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::CLOSED;
-use crate::facts::{Followed, Notes, Role, Status, Terms};
+use crate::facts::{Followed, Notes, PlanSettings, Role, Status};
 use crate::info::{Attached, HistoryPosition, Process, Replication, Upstream};
 use crate::members::{Attachments, clients};
 use crate::stream::Counted;
@@ -68,7 +68,7 @@ fn facts() -> Facts {
             }),
             ..Notes::default()
         },
-        terms: Terms {
+        settings: PlanSettings {
             endpoint: endpoint("own"),
             announced: ("own".to_owned(), 1),
             shared_user: None,
@@ -154,7 +154,7 @@ fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
         ("Destroy", |it| saved(it, 1)),
         ("Step(Attach", |it| saved(it, 0)),
         ("Behind", |it| saved(it, 0)),
-        ("Held", |it| { saved(it, 1); it.terms.on_diverged = OnDiverged::Block; }),
+        ("Held", |it| { saved(it, 1); it.settings.on_diverged = OnDiverged::Block; }),
         ("offset: None", |it| it.own.replication = at("x", 9, None)),
         ("it has no data", |it| (it.own.replication, it.own.keys) = (at("x", 9, None), 1)),
         ("SaveTail", |it| (it.own.replication, it.notes.role) = (at("x", 9, None), Some(Role::Replica))),
@@ -169,7 +169,7 @@ fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
         }),
         ("was restarted and has less", |it| {
             it.notes.followed = Some(Followed { epoch: Epoch(2), primary: endpoint("new"), run: "old".to_owned() });
-            (theirs(it).replication, it.terms.shared_user) = (at("z", 0, None), Some("all".to_owned()));
+            (theirs(it).replication, it.settings.shared_user) = (at("z", 0, None), Some("all".to_owned()));
         }),
     ]);
 }
