@@ -105,11 +105,11 @@ impl NodeBuilder {
             .map(|it| Zone::new(it).map_err(invalid("zone", it)))
             .transpose()?;
         let instances = checked(self.instances)?;
-        let seats = instances
+        let slots = instances
             .iter()
-            .filter_map(|(service, it)| Some((service.clone(), it.seat.clone()?)))
+            .filter_map(|(service, it)| Some((service.clone(), it.slot.clone()?)))
             .collect();
-        let wishes = NodeConfig {
+        let config = NodeConfig {
             spec: NodeSpec {
                 cluster: String::new(),
                 name,
@@ -129,13 +129,13 @@ impl NodeBuilder {
         let thread = std::thread::Builder::new()
             .name("tenure-node".to_owned())
             .spawn(move || {
-                live(&client, wishes, joined, left, &end);
+                live(&client, config, joined, left, &end);
                 drop(alive);
             });
         thread.map_err(|why| NodeError::Stopped(format!("cannot start its thread: {why}")))?;
         match has_joined.await {
             Ok(()) => Ok(Node {
-                seats,
+                slots,
                 ended,
                 leave: Some(leave),
                 gone: gone.into(),
@@ -156,15 +156,15 @@ fn checked(named: Vec<Named>) -> Result<BTreeMap<ServiceName, Wanted>, NodeError
         let endpoint = endpoint
             .map(|it| Endpoint::new(&it).map_err(invalid("endpoint", &it)))
             .transpose()?;
-        let seat = store.is_none().then(watch::Sender::<RoleSlot>::default);
+        let slot = store.is_none().then(watch::Sender::<RoleSlot>::default);
         let store =
-            store.unwrap_or_else(|| Box::new(Program::new(seat.clone().unwrap_or_default())));
+            store.unwrap_or_else(|| Box::new(Program::new(slot.clone().unwrap_or_default())));
         instances.insert(
             service,
             Wanted {
                 endpoint,
                 store,
-                seat,
+                slot,
             },
         );
     }

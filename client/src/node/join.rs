@@ -1,4 +1,4 @@
-//! The life of a node's thread: it checks the program's wishes, joins, serves, and leaves.
+//! The life of a node's thread: it checks the program's config, joins, serves, and leaves.
 
 use super::{NodeError, instance::Instance, program::RoleSlot, run::Runner, store::AnyStore};
 use crate::member::{self, InstanceSpec, NodeSpec, Registrar, RegistrationProblem};
@@ -22,7 +22,7 @@ pub(super) struct Wanted {
     pub endpoint: Option<Endpoint>,
     pub store: Box<dyn AnyStore>,
     /// None if the instance has data.
-    pub seat: Option<watch::Sender<RoleSlot>>,
+    pub slot: Option<watch::Sender<RoleSlot>>,
 }
 
 pub(super) struct NodeConfig {
@@ -37,7 +37,7 @@ pub(super) struct NodeConfig {
 /// The node has a runtime and connections of its own. On the program's runtime, a busy task would cost the lease.
 pub(super) fn live(
     client: &Client,
-    wishes: NodeConfig,
+    config: NodeConfig,
     joined: oneshot::Sender<()>,
     left: oneshot::Receiver<()>,
     end: &watch::Sender<Option<NodeError>>,
@@ -48,7 +48,7 @@ pub(super) fn live(
         .build()
     {
         Ok(runtime) => {
-            runtime.block_on(serve(client, wishes, joined, left, fail));
+            runtime.block_on(serve(client, config, joined, left, fail));
             // A lookup of a name may still run. The node ends without it.
             runtime.shutdown_background();
         }
@@ -60,15 +60,15 @@ pub(super) fn live(
 
 async fn serve(
     client: &Client,
-    wishes: NodeConfig,
+    config: NodeConfig,
     joined: oneshot::Sender<()>,
     mut left: oneshot::Receiver<()>,
     fail: impl Fn(NodeError),
 ) {
-    let stores = wishes.instances.iter().filter(|(_, it)| it.seat.is_none());
+    let stores = config.instances.iter().filter(|(_, it)| it.slot.is_none());
     let stores: Vec<ServiceName> = stores.map(|(name, _)| name.clone()).collect();
     let (mut runner, registrar) = tokio::select! {
-        begun = begin(client, wishes) => match begun {
+        begun = begin(client, config) => match begun {
             Ok(parts) => parts,
             Err(why) => return fail(why),
         },
@@ -97,33 +97,33 @@ async fn serve(
     runner.end().await;
 }
 
-async fn begin(client: &Client, wishes: NodeConfig) -> Result<(Runner, Registrar), NodeError> {
+async fn begin(client: &Client, config: NodeConfig) -> Result<(Runner, Registrar), NodeError> {
     let client = client.with_own_connections().map_err(NodeError::Refused)?;
     #[cfg(feature = "tls")]
     tokio::spawn(client.access().keep_credentials());
-    let name = wishes.spec.name.clone();
-    let services = Vec::from_iter(wishes.instances.keys().cloned());
+    let name = config.spec.name.clone();
+    let services = Vec::from_iter(config.instances.keys().cloned());
     let records = read(&client)
         .await
         .map_err(|why| NodeError::needs_credentials(why, &name, &services))?;
-    check_name(&client, &wishes, &records)?;
-    let wanted = wishes.instances.iter();
+    check_name(&client, &config, &records)?;
+    let wanted = config.instances.iter();
     let are_peers = wanted.map(|(service, it)| is_peer(service, it, &records));
     let are_peers = are_peers.collect::<Result<Vec<bool>, NodeError>>()?;
     let ip = own_address(&client).await?;
     let questions = match are_peers.contains(&false) {
-        true => Some(listen(&client, wishes.pledges.unwrap_or((ip, 0).into())).await?),
+        true => Some(listen(&client, config.pledges.unwrap_or((ip, 0).into())).await?),
         false => None,
     };
-    let joined = member::join_alone(&client, &wishes.spec).await;
+    let joined = member::join_alone(&client, &config.spec).await;
     let joined = joined.map_err(|why| NodeError::of_join(why, &name, &services))?;
     tracing::info!(member = %joined.member, node = %name, "joined");
 
     let (tell, told) = mpsc::unbounded_channel();
     let (mut instances, mut specs) = (Vec::new(), Vec::new());
-    for ((service, wanted), is_peer) in wishes.instances.into_iter().zip(are_peers) {
+    for ((service, wanted), is_peer) in config.instances.into_iter().zip(are_peers) {
         wanted
-            .seat
+            .slot
             .filter(|_| is_peer)
             .inspect(|it| it.send_modify(RoleSlot::make_peer));
         let begun = Instance::begin(service.clone(), wanted.store, is_peer, tell.clone()).await;
@@ -136,7 +136,7 @@ async fn begin(client: &Client, wishes: NodeConfig) -> Result<(Runner, Registrar
         specs.push(InstanceSpec {
             service,
             endpoint,
-            preference: wishes.preference,
+            preference: config.preference,
         });
     }
     let start = Start {
@@ -189,8 +189,8 @@ async fn read(client: &Client) -> Result<Vec<Record>, Error> {
 }
 
 #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
-fn check_name(client: &Client, wishes: &NodeConfig, records: &[Record]) -> Result<(), NodeError> {
-    let name = &wishes.spec.name;
+fn check_name(client: &Client, config: &NodeConfig, records: &[Record]) -> Result<(), NodeError> {
+    let name = &config.spec.name;
     let mut nodes = records.iter().filter_map(|it| {
         if let Record::Node(node) = it {
             Some(node)
@@ -213,14 +213,14 @@ fn check_name(client: &Client, wishes: &NodeConfig, records: &[Record]) -> Resul
         return Err(NodeError::needs_credentials(
             why,
             name,
-            &Vec::from_iter(wishes.instances.keys().cloned()),
+            &Vec::from_iter(config.instances.keys().cloned()),
         ));
     }
     // The join would tell the leader that every earlier process of the node has stopped, such as an agent's Redis.
     for record in records {
         if let Record::Instance(it) = record
             && Some(it.node) == own
-            && !wishes.instances.contains_key(&it.service)
+            && !config.instances.contains_key(&it.service)
         {
             let service = &it.service;
             return Err(NodeError::Invalid(format!(
@@ -240,7 +240,7 @@ fn is_peer(service: &ServiceName, wanted: &Wanted, records: &[Record]) -> Result
         };
         (it.name == *service).then_some(it.policy)
     });
-    let has_store = wanted.seat.is_none();
+    let has_store = wanted.slot.is_none();
     let why = match policy.ok_or_else(|| NodeError::NoService(service.clone()))? {
         Policy::Primary(it) if it.stateless != has_store => return Ok(false),
         Policy::Peers(_) if !has_store && wanted.endpoint.is_some() => return Ok(true),

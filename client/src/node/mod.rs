@@ -33,7 +33,7 @@ const DROPPED_WITHIN: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 #[must_use = "dropping a node makes it leave"]
 pub struct Node {
-    seats: BTreeMap<ServiceName, watch::Sender<RoleSlot>>,
+    slots: BTreeMap<ServiceName, watch::Sender<RoleSlot>>,
     /// The thread closes this when it has ended.
     ended: watch::Receiver<Option<NodeError>>,
     leave: Option<oneshot::Sender<()>>,
@@ -62,11 +62,11 @@ impl Node {
     /// The node has ended, as [`ended`](Self::ended) tells. [`NodeError::Invalid`] if the node has no such instance,
     /// or if that is a [`Store`].
     pub async fn next_role(&self, service: &str) -> Result<Role, NodeError> {
-        let seat = self.seat(service)?;
+        let slot = self.slot(service)?;
         tokio::select! {
             biased;
             why = self.ended() => Err(why),
-            role = program::next_role(seat) => Ok(role),
+            role = program::next_role(slot) => Ok(role),
         }
     }
 
@@ -76,7 +76,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Invalid`] as for [`next_role`](Self::next_role).
     pub fn set_failing(&self, service: &str, why: Option<&str>) -> Result<(), NodeError> {
-        self.seat(service)?
+        self.slot(service)?
             .send_modify(|it| it.trouble = why.map(str::to_owned));
         Ok(())
     }
@@ -97,15 +97,15 @@ impl Node {
     }
 
     fn begin_to_leave(&mut self) {
-        for seat in self.seats.values().filter(|_| self.leave.is_some()) {
-            seat.send_modify(RoleSlot::resign);
+        for slot in self.slots.values().filter(|_| self.leave.is_some()) {
+            slot.send_modify(RoleSlot::resign);
         }
         self.leave = None;
     }
 
-    fn seat(&self, service: &str) -> Result<&watch::Sender<RoleSlot>, NodeError> {
-        let found = self.seats.iter().find(|(name, _)| name.as_str() == service);
-        found.map(|(_, seat)| seat).ok_or_else(|| {
+    fn slot(&self, service: &str) -> Result<&watch::Sender<RoleSlot>, NodeError> {
+        let found = self.slots.iter().find(|(name, _)| name.as_str() == service);
+        found.map(|(_, slot)| slot).ok_or_else(|| {
             NodeError::Invalid(format!(
                 "this node has no instance of {service:?} without a store: add it before `join`"
             ))

@@ -37,7 +37,7 @@ pub enum Role {
 #[must_use = "dropping a lease hands the role over"]
 pub struct Lease {
     validity: Validity,
-    seat: watch::Sender<RoleSlot>,
+    slot: watch::Sender<RoleSlot>,
 }
 
 impl Lease {
@@ -63,13 +63,13 @@ impl Drop for Lease {
         } else {
             LeaseState::Free
         };
-        self.seat.send_modify(|seat| {
+        self.slot.send_modify(|slot| {
             self.validity.revoke();
-            if matches!(&seat.grip, LeaseState::Holds(it) if it.epoch() == self.epoch()) {
+            if matches!(&slot.lease_state, LeaseState::Holds(it) if it.epoch() == self.epoch()) {
                 if matches!(next, LeaseState::Withdrawn) {
-                    seat.resign();
+                    slot.resign();
                 }
-                seat.grip = next;
+                slot.lease_state = next;
             }
         });
     }
@@ -81,7 +81,7 @@ pub(super) struct RoleSlot {
     offer: Offer,
     /// Whether the program has received `offer`.
     is_taken: bool,
-    grip: LeaseState,
+    lease_state: LeaseState,
     pub(super) trouble: Option<String>,
     /// Whether the program has ended its latest lease on purpose, and without trouble.
     has_resigned: bool,
@@ -107,39 +107,39 @@ enum LeaseState {
 }
 
 /// Waits for an offer that the program has not received yet.
-pub(super) async fn next_role(seat: &watch::Sender<RoleSlot>) -> Role {
-    let mut changes = seat.subscribe();
-    seat.send_if_modified(|it| {
-        let is_back = matches!(it.grip, LeaseState::Withdrawn);
+pub(super) async fn next_role(slot: &watch::Sender<RoleSlot>) -> Role {
+    let mut changes = slot.subscribe();
+    slot.send_if_modified(|it| {
+        let is_back = matches!(it.lease_state, LeaseState::Withdrawn);
         if is_back {
-            it.grip = LeaseState::Free;
+            it.lease_state = LeaseState::Free;
         }
         is_back
     });
     loop {
         let mut role = None;
-        seat.send_if_modified(|it| {
-            role = it.take(seat);
+        slot.send_if_modified(|it| {
+            role = it.take(slot);
             role.is_some()
         });
         match role {
             Some(role) => return role,
-            // `seat` is a sender, so the channel stays open.
+            // `slot` is a sender, so the channel stays open.
             None => drop(changes.changed().await),
         }
     }
 }
 
 impl RoleSlot {
-    fn take(&mut self, seat: &watch::Sender<Self>) -> Option<Role> {
+    fn take(&mut self, slot: &watch::Sender<Self>) -> Option<Role> {
         if std::mem::replace(&mut self.is_taken, true) {
             return None;
         }
         Some(match &self.offer {
             Offer::Primary(validity) if validity.is_valid() => {
-                self.grip = LeaseState::Holds(validity.clone());
-                let (validity, seat) = (validity.clone(), seat.clone());
-                Role::Primary(Lease { validity, seat })
+                self.lease_state = LeaseState::Holds(validity.clone());
+                let (validity, slot) = (validity.clone(), slot.clone());
+                Role::Primary(Lease { validity, slot })
             }
             Offer::Idle | Offer::Primary(_) => Role::Idle,
             Offer::Replica(primary) => Role::Replica {
@@ -160,17 +160,17 @@ impl RoleSlot {
 
 /// The node's end of a [`RoleSlot`].
 pub(super) struct Program {
-    seat: watch::Sender<RoleSlot>,
+    slot: watch::Sender<RoleSlot>,
     changes: watch::Receiver<RoleSlot>,
     /// Each lease is a run of its own. So the leader gives the next lease a new epoch, also on this node.
     run: u64,
 }
 
 impl Program {
-    pub(super) fn new(seat: watch::Sender<RoleSlot>) -> Self {
+    pub(super) fn new(slot: watch::Sender<RoleSlot>) -> Self {
         Self {
-            changes: seat.subscribe(),
-            seat,
+            changes: slot.subscribe(),
+            slot,
             run: 1,
         }
     }
@@ -178,7 +178,7 @@ impl Program {
     /// Promise 1: the leader takes the end of a fence as proof that the program has stopped.
     async fn until_released(&mut self) {
         loop {
-            let left = match &self.changes.borrow_and_update().grip {
+            let left = match &self.changes.borrow_and_update().lease_state {
                 LeaseState::Holds(lease) => lease.remaining(),
                 LeaseState::Free | LeaseState::Withdrawn => Duration::ZERO,
             };
@@ -192,30 +192,30 @@ impl Program {
 
 impl Store for Program {
     async fn read(&mut self) -> io::Result<Facts> {
-        let seat = self.changes.borrow_and_update();
-        let mut trouble = seat.trouble.as_deref();
-        let mode = match (&seat.offer, &seat.grip) {
+        let slot = self.changes.borrow_and_update();
+        let mut trouble = slot.trouble.as_deref();
+        let mode = match (&slot.offer, &slot.lease_state) {
             (_, LeaseState::Withdrawn) => {
                 trouble = trouble.or(Some("the program has given up the role"));
                 Mode::Gone
             }
             (Offer::Primary(_), _) => {
                 trouble = trouble
-                    .or((!seat.is_taken).then_some("the program does not ask for its lease"));
+                    .or((!slot.is_taken).then_some("the program does not ask for its lease"));
                 Mode::Primary { confirms: true }
             }
             (Offer::Replica(_), _) => Mode::Replica { linked: true },
             (Offer::Idle | Offer::Peer, _) => Mode::Idle,
         };
         let facts = Facts {
-            has_resigned: seat.has_resigned,
+            has_resigned: slot.has_resigned,
             ..Facts::new(mode).in_run(self.run)
         };
         Ok(trouble.into_iter().fold(facts, Facts::failing))
     }
 
     async fn run(&mut self, goal: &Goal) -> io::Result<()> {
-        let next = match (goal, &self.seat.borrow().offer) {
+        let next = match (goal, &self.slot.borrow().offer) {
             (Goal::Primary { lease, .. }, Offer::Primary(now)) if now.epoch() == lease.epoch() => {
                 return Ok(());
             }
@@ -227,10 +227,10 @@ impl Store for Program {
         };
         self.until_released().await;
         let is_primary = matches!(next, Offer::Primary(_));
-        self.seat.send_modify(|seat| {
-            self.run += u64::from(matches!(seat.offer, Offer::Primary(_)) && !is_primary);
-            (seat.offer, seat.is_taken) = (next, false);
-            seat.has_resigned &= !is_primary;
+        self.slot.send_modify(|slot| {
+            self.run += u64::from(matches!(slot.offer, Offer::Primary(_)) && !is_primary);
+            (slot.offer, slot.is_taken) = (next, false);
+            slot.has_resigned &= !is_primary;
         });
         if is_primary {
             drop(timeout(TAKEN_WITHIN, self.changes.wait_for(|it| it.is_taken)).await);

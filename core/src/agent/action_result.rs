@@ -20,9 +20,9 @@ impl Instance {
                 strict,
             } => {
                 self.effects.ack_settings = Some((write_acks, strict));
-                self.sight.seen.role = Observed::Writable;
+                self.observation.seen.role = Observed::Writable;
                 // The old position is no longer valid: a new primary may begin a new history.
-                self.sight.seen.position = Position::Unknown;
+                self.observation.seen.position = Position::Unknown;
                 // If the process restarted during the promotion, the instance holds no epoch any more. It
                 // is fenced next.
                 if self.primary_state.writes_in() == Some(epoch) {
@@ -36,7 +36,7 @@ impl Instance {
                     .map(|node| Link::To(epoch, node, primary));
                 self.effects.link = link.unwrap_or(Link::Unknown);
                 self.effects.partly_fenced_at = None;
-                self.sight.seen.role = Observed::Following { linked: false };
+                self.observation.seen.role = Observed::Following { linked: false };
                 if let ActionResult::Follows(Some((rejoin, tail))) = action_result {
                     self.answers.returned = Some(Returned {
                         epoch,
@@ -48,12 +48,12 @@ impl Instance {
             Action::Fence { orderly } => {
                 self.effects.partly_fenced_at = orderly.then_some(now);
                 self.effects.link.doubt();
-                self.sight.seen.role = Observed::Fenced;
-                self.sight.seen.position = position(action_result);
+                self.observation.seen.role = Observed::Fenced;
+                self.observation.seen.position = position(action_result);
                 self.let_go(next);
             }
             Action::Detach => {
-                self.sight.seen.role = Observed::Following { linked: false };
+                self.observation.seen.role = Observed::Following { linked: false };
                 self.effects.link = Link::Detached;
                 self.answer(survey_id, position(action_result), true);
             }
@@ -61,7 +61,7 @@ impl Instance {
             Action::Quiesce { .. } => {
                 if let PrimaryState::Primary(epoch) = self.primary_state {
                     self.primary_state = PrimaryState::Quiesced(epoch);
-                    self.sight.seen.position = position(action_result);
+                    self.observation.seen.position = position(action_result);
                 }
             }
             Action::Resume => {
@@ -74,7 +74,7 @@ impl Instance {
                 (self.effects.permits, self.effects.permit_open) = (members, false);
                 // Only the position after the other replicas were detached covers all that they
                 // acknowledged.
-                self.sight.seen.position = position(action_result);
+                self.observation.seen.position = position(action_result);
             }
             Action::Probe { .. } => {
                 self.answers.sees_primary = match action_result {
@@ -90,7 +90,7 @@ impl Instance {
 
     /// Handles an action that has failed.
     pub(super) fn failed(&mut self, now: Moment, what: &Action, failure: &ActionError) {
-        self.sight.seen.note = failure.why().clone();
+        self.observation.seen.note = failure.why().clone();
         if matches!(what, Action::Probe { .. }) {
             self.answers.sees_primary = None;
         }
@@ -136,7 +136,7 @@ impl Instance {
 
     /// Answers a survey. After a detach the instance pledges nothing more to the primary of this epoch.
     fn answer(&mut self, survey_id: Option<u64>, position: Position, detached: bool) {
-        self.sight.seen.position = position.clone();
+        self.observation.seen.position = position.clone();
         let Some(survey_id) = survey_id else {
             return;
         };

@@ -35,7 +35,7 @@ pub(super) struct Instance {
     pub(super) primary_state: PrimaryState,
     /// The latest epoch in which the instance took writes.
     wrote_in: Option<Epoch>,
-    pub(super) sight: DriverObservation,
+    pub(super) observation: DriverObservation,
     pub(super) lease: Lease,
     pub(super) pledge: Pledge,
     pub(super) effects: Effects,
@@ -58,7 +58,7 @@ impl Instance {
                 None => PrimaryState::Idle(kept.epoch),
             },
             wrote_in: kept.wrote_in,
-            sight: DriverObservation::new(&kept),
+            observation: DriverObservation::new(&kept),
             lease: Lease {
                 until: kept.leased_until,
                 ..Lease::default()
@@ -81,8 +81,8 @@ impl Instance {
             epoch: self.epoch,
             writes_in: self.primary_state.writes_in(),
             wrote_in: self.wrote_in,
-            run: self.sight.run,
-            data_intact: self.sight.data_intact,
+            run: self.observation.run,
+            data_intact: self.observation.data_intact,
             leased_until: self.may_write_until(),
             pledged_until: self.pledge.until,
             surveyed: self.pledge.refuses,
@@ -130,7 +130,7 @@ impl Instance {
     pub(super) fn has_handed_over(&self) -> bool {
         let later = self.wrote_in.is_none_or(|wrote_in| wrote_in < self.epoch);
         self.primary_state.writes_in().is_none()
-            && (later || self.sight.seen.presence == Presence::Exited)
+            && (later || self.observation.seen.presence == Presence::Exited)
     }
 
     /// Notes that a heartbeat was sent. If it reported the instance as idle, earlier grants are void from
@@ -159,7 +159,7 @@ impl Instance {
         match &directive.wanted {
             DesiredRole::Primary { .. } => self.as_primary(now, directive),
             DesiredRole::Replica { .. } | DesiredRole::Standby
-                if self.sight.seen.presence != Presence::Running =>
+                if self.observation.seen.presence != Presence::Running =>
             {
                 None
             }
@@ -178,7 +178,8 @@ impl Instance {
         match self.primary_state {
             PrimaryState::Primary(_) | PrimaryState::Quiesced(_) => self.primary_by(now).is_none(),
             PrimaryState::Idle(_) => {
-                let writable = self.epoch > Epoch(0) && self.sight.seen.role == Observed::Writable;
+                let writable =
+                    self.epoch > Epoch(0) && self.observation.seen.role == Observed::Writable;
                 (writable && !self.is_adopted(now)) || self.is_promoting()
             }
         }
@@ -249,15 +250,15 @@ impl Instance {
     fn may_promote(&self, now: Moment) -> bool {
         now < self.lease.until
             && now >= self.pledge.until
-            && self.sight.seen.presence == Presence::Running
-            && self.sight.seen.health != Health::Starting
+            && self.observation.seen.presence == Presence::Running
+            && self.observation.seen.health != Health::Starting
             && !self.has_lost_acked_data()
     }
 
     /// Whether the primary of this epoch has restarted, and may have lost acknowledged writes. It needs a new epoch
     /// even if the policy allows loss: the leader may never have heard that it served, and no receipt would name the loss.
     pub(super) fn has_lost_acked_data(&self) -> bool {
-        !self.sight.data_intact && self.wrote_in == Some(self.epoch)
+        !self.observation.data_intact && self.wrote_in == Some(self.epoch)
     }
 
     fn as_replica(
@@ -270,7 +271,7 @@ impl Instance {
             return None;
         };
         let follows = self.effects.link == Link::To(directive.epoch, *primary, endpoint.clone());
-        let linked = self.sight.seen.role == Observed::Following { linked: true };
+        let linked = self.observation.seen.role == Observed::Following { linked: true };
         let is_down = !linked && now.since(self.work.followed_at) >= RELINK_AFTER;
         if !follows || (is_down && !in_maintenance) {
             let (epoch, primary) = (directive.epoch, endpoint.clone());
@@ -285,7 +286,7 @@ impl Instance {
         if directive
             .survey
             .is_some_and(|survey_id| !answered(survey_id))
-            && !self.sight.is_stale
+            && !self.observation.is_stale
         {
             return Some(Action::Measure);
         }
@@ -303,7 +304,7 @@ impl Instance {
                 let answered = answered.is_some_and(|surveyed| surveyed.survey_id == survey_id);
                 // The driver may have discarded data to attach the instance. Only a new observation shows that.
                 // Without one, the survey answer would count writes that the instance has lost.
-                (!answered && !self.sight.is_stale).then_some(Action::Detach)
+                (!answered && !self.observation.is_stale).then_some(Action::Detach)
             }
             None => self.may_follow().then_some(Action::Detach),
         }
@@ -311,7 +312,7 @@ impl Instance {
 
     /// Whether a replica may still be attached. It would copy an old primary that returns empty.
     fn may_follow(&self) -> bool {
-        let Observed::Following { linked } = self.sight.seen.role else {
+        let Observed::Following { linked } = self.observation.seen.role else {
             return false;
         };
         match self.effects.link {

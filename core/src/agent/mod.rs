@@ -354,7 +354,7 @@ impl Agent {
             return;
         };
         if matches!(running.what, Action::Follow { .. }) {
-            instance.sight.is_stale = true;
+            instance.observation.is_stale = true;
         }
         match result {
             Ok(done) => instance.did(now, next, running.what, running.survey_id, done),

@@ -12,12 +12,12 @@ const WRITES_FRESH: Millis = Millis(2_000);
 impl Instance {
     /// Handles an observation of the driver. `next` is the number of the next heartbeat.
     pub(super) fn see(&mut self, now: Moment, seen: Observation, next: u64) {
-        let other = seen.run != 0 && self.sight.run != 0 && seen.run != self.sight.run;
+        let other = seen.run != 0 && self.observation.run != 0 && seen.run != self.observation.run;
         if seen.run != 0 {
-            self.sight.run = seen.run;
+            self.observation.run = seen.run;
         }
         if other {
-            self.sight.data_intact = false;
+            self.observation.data_intact = false;
         }
         if other || seen.presence == Presence::Exited {
             self.let_go(next);
@@ -31,15 +31,16 @@ impl Instance {
         let is_promoted = self.effects.promoted.is_some()
             && self.effects.promoted == self.primary_state.writes_in();
         let has_strayed = is_promoted && matches!(seen.role, Observed::Following { .. });
-        self.sight.strayed_at = has_strayed.then(|| self.sight.strayed_at.unwrap_or(now));
+        self.observation.strayed_at =
+            has_strayed.then(|| self.observation.strayed_at.unwrap_or(now));
         // A linked replica that is still starting lacks writes that it has lost. A new leader would not know that.
         let follows = self.effects.link.epoch().is_some();
         let is_linked = follows && seen.role == Observed::Following { linked: true };
         if is_linked && seen.health != Health::Starting {
-            self.sight.data_intact = true;
+            self.observation.data_intact = true;
         }
-        self.sight.is_stale = false;
-        (self.sight.seen, self.sight.at) = (seen, now);
+        self.observation.is_stale = false;
+        (self.observation.seen, self.observation.at) = (seen, now);
     }
 
     /// Whether the instance should take writes as primary but refuses them. An earlier agent process may
@@ -57,18 +58,18 @@ impl Instance {
     /// The part of the status that goes into the log.
     fn report(&self, role: Option<(InstanceRole, Epoch)>) -> Report {
         Report {
-            health: self.sight.seen.health,
+            health: self.observation.seen.health,
             role,
             // A primary that somebody has made a replica has another's data. The leader would compare its replicas with those.
-            position: match self.sight.strayed_at {
+            position: match self.observation.strayed_at {
                 Some(_) => Position::Unknown,
-                None => self.sight.seen.position.clone(),
+                None => self.observation.seen.position.clone(),
             },
-            note: self.sight.seen.note.clone(),
-            attributes: self.sight.seen.attributes.clone(),
+            note: self.observation.seen.note.clone(),
+            attributes: self.observation.seen.attributes.clone(),
             facts: InstanceFacts {
                 from_agent: true,
-                ..self.sight.seen.facts.clone()
+                ..self.observation.seen.facts.clone()
             },
         }
     }
@@ -76,7 +77,11 @@ impl Instance {
     /// The report of the instance for the heartbeat.
     pub(super) fn status(&self, service: &ServiceName, now: Moment) -> InstanceStatus {
         let follows = self.effects.link.epoch();
-        let role = match (self.sight.seen.shown_role(), self.primary_state, follows) {
+        let role = match (
+            self.observation.seen.shown_role(),
+            self.primary_state,
+            follows,
+        ) {
             (_, PrimaryState::Primary(epoch) | PrimaryState::Quiesced(epoch), _)
                 if self.effects.promoted == Some(epoch) =>
             {
@@ -98,25 +103,27 @@ impl Instance {
             presence: if self.has_lost_acked_data() {
                 Presence::Exited
             } else {
-                self.sight.seen.presence
+                self.observation.seen.presence
             },
-            data_intact: self.sight.data_intact,
+            data_intact: self.observation.data_intact,
             primary_state: match self.primary_state {
                 PrimaryState::Idle(_) => PrimaryState::Idle(self.epoch),
                 state @ (PrimaryState::Primary(_) | PrimaryState::Quiesced(_)) => state,
             },
             permits: self.reported_permits(),
             linked: follows.is_some()
-                && self.sight.seen.role == Observed::Following { linked: true },
+                && self.observation.seen.role == Observed::Following { linked: true },
             // Such a primary may have lost its data, so the agent does not promote it again. The leader replaces it.
             stalled: self
-                .sight
+                .observation
                 .strayed_at
-                .map_or(self.sight.seen.stalled, |at| now.since(at).max(Millis(1))),
-            writes: match self.sight.seen.role {
-                _ if now.since(self.sight.at) >= WRITES_FRESH => Writes::Unknown,
+                .map_or(self.observation.seen.stalled, |at| {
+                    now.since(at).max(Millis(1))
+                }),
+            writes: match self.observation.seen.role {
+                _ if now.since(self.observation.at) >= WRITES_FRESH => Writes::Unknown,
                 Observed::Fenced | Observed::Following { .. }
-                    if self.sight.seen.presence == Presence::Running =>
+                    if self.observation.seen.presence == Presence::Running =>
                 {
                     Writes::Failing
                 }
@@ -124,7 +131,7 @@ impl Instance {
                 | Observed::Writable
                 | Observed::Fenced
                 | Observed::Following { .. }
-                | Observed::Peer => self.sight.seen.writes,
+                | Observed::Peer => self.observation.seen.writes,
             },
             sees_primary: self.answers.sees_primary,
             surveyed,

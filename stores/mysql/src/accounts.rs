@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::connection::{Answers, Denial, Row, Statement};
+use super::connections::Connections;
 use super::dialect::Dialect;
-use super::lines::Lines;
 use super::settings::{Login, Settings};
 use super::{DriverError, StoreError};
 use tenure_agent::driver::store::Secret;
@@ -219,7 +219,7 @@ pub(crate) fn creating(settings: &Settings, user: &str) -> Statement {
 ///
 /// Only the accounts in `members` may log in. Without that list, each account stays locked or unlocked as it is.
 pub(crate) async fn repairs(
-    lines: &mut Lines,
+    connections: &mut Connections,
     settings: &Settings,
     dialect: Dialect,
     members: Option<&BTreeSet<String>>,
@@ -227,7 +227,7 @@ pub(crate) async fn repairs(
 ) -> Result<Vec<Statement>, DriverError> {
     let (secret, agent) = (&settings.replication_password, &settings.login.username);
     let mut found = read(
-        &lines
+        &connections
             .send("reading the agent's accounts", &reading(dialect, agent))
             .await?,
         secret,
@@ -258,7 +258,7 @@ pub(crate) async fn repairs(
 /// Whether the accounts still have the password of an earlier file. MySQL does not show that. So the
 /// agent logs in as the probe, whose password derives from the same secret. `tried` is the one that worked last.
 pub(crate) async fn has_old_password(
-    lines: &Lines,
+    connections: &Connections,
     settings: &Settings,
     tried: &mut Option<String>,
 ) -> bool {
@@ -267,7 +267,7 @@ pub(crate) async fn has_old_password(
     if *tried == secret {
         return false;
     }
-    let answered = lines.connector.by(login).open().await;
+    let answered = connections.connector.by(login).open().await;
     if answered.is_ok() {
         *tried = secret;
     }

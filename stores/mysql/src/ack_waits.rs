@@ -19,9 +19,9 @@ use tenure_core::Endpoint;
 use tokio::time::Instant;
 
 use super::connection::rows;
+use super::connections::{Connections, On};
 use super::dialect::Dialect;
 use super::gtid::Gtids;
-use super::lines::{Lines, On};
 use super::status::Status;
 
 /// How long replicas may take to attach to a new primary before they count as missing.
@@ -74,9 +74,17 @@ impl AckWaits {
     }
 
     /// How many replicas MySQL must wait for now.
-    pub(crate) fn wanted_count(&mut self, lines: &Lines, own: &Status, acks: u32) -> u64 {
+    pub(crate) fn wanted_count(
+        &mut self,
+        connections: &Connections,
+        own: &Status,
+        acks: u32,
+    ) -> u64 {
         let wanted = self.count(acks, own.semi.clients, Instant::now());
-        let process = lines.watching.as_ref().and_then(|it| it.process.clone());
+        let process = connections
+            .watching
+            .as_ref()
+            .and_then(|it| it.process.clone());
         self.process = process
             .filter(|_| wanted > u64::from(acks))
             .map(|it| it.local);
@@ -87,7 +95,7 @@ impl AckWaits {
     /// Why commits would wait for ever. `members` is empty unless the probe's commit waits for replicas.
     pub(crate) async fn deadlock(
         &mut self,
-        lines: &mut Lines,
+        connections: &mut Connections,
         own: &Status,
         acks: u32,
         members: &[Endpoint],
@@ -97,9 +105,9 @@ impl AckWaits {
         }
         let logged = own.data().gtids;
         let (is_found, deadlock) = match own.semi.clients < u64::from(acks) {
-            true => (blocks_a_copy(lines).await, Deadlock::Copy),
+            true => (blocks_a_copy(connections).await, Deadlock::Copy),
             false => (
-                is_delivered(lines, own.dialect, &logged, members).await,
+                is_delivered(connections, own.dialect, &logged, members).await,
                 Deadlock::LostAcks,
             ),
         };
@@ -135,8 +143,11 @@ impl AckWaits {
     }
 }
 
-async fn blocks_a_copy(lines: &mut Lines) -> bool {
-    let answers = lines.ask(On::Watching, COPIES).await.unwrap_or_default();
+async fn blocks_a_copy(connections: &mut Connections) -> bool {
+    let answers = connections
+        .ask(On::Watching, COPIES)
+        .await
+        .unwrap_or_default();
     let has = |column| {
         rows(&answers, 0)
             .iter()
@@ -148,14 +159,14 @@ async fn blocks_a_copy(lines: &mut Lines) -> bool {
 /// Whether the replicas have received these transactions. A replica that lacks some will still acknowledge them.
 /// Replicas that do not answer or do not acknowledge do not count.
 async fn is_delivered(
-    lines: &mut Lines,
+    connections: &mut Connections,
     dialect: Dialect,
     logged: &Gtids,
     members: &[Endpoint],
 ) -> bool {
     let mut is_delivered = false;
     for member in members {
-        let seen = lines.glance(member, dialect).await;
+        let seen = connections.glance(member, dialect).await;
         match seen.filter(|it| it.semi.acknowledges && it.replica().is_some_and(|it| it.receives()))
         {
             Some(seen) if seen.replication.all().has_all_of(logged) => is_delivered = true,

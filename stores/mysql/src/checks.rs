@@ -8,8 +8,8 @@ use tenure_core::Epoch;
 use tokio::time::{Instant, timeout};
 
 use super::connection::{Answers, rows};
+use super::connections::{Connections, On};
 use super::dialect::{Dialect, at_least};
-use super::lines::{Lines, On};
 use super::status::Status;
 
 /// Counts the columns of the agent's tables that still have their names.
@@ -49,7 +49,7 @@ impl Checks {
     /// Reads which transactions the binary log leaves out. Only a restart of the server changes that.
     ///
     /// The statement needs a lock that commits hold while they wait for replicas.
-    pub(crate) async fn read_log_filter(&mut self, lines: &mut Lines, own: &Status) {
+    pub(crate) async fn read_log_filter(&mut self, connections: &mut Connections, own: &Status) {
         if self.log_filter.is_some()
             || (!own.read_only && own.semi.enabled && own.semi.clients == 0)
         {
@@ -66,7 +66,7 @@ impl Checks {
                 "its binary log leaves transactions out ({filter}): remove this setting from its configuration, and restart it"
             )
         };
-        self.log_filter = lines
+        self.log_filter = connections
             .ask(On::Watching, text)
             .await
             .ok()
@@ -77,13 +77,17 @@ impl Checks {
     ///
     /// MariaDB 10.11 can crash when somebody lists the connections while one of them ends. So the agent lists
     /// them only when the registered replicas have changed, and once a second.
-    pub(crate) async fn may_have_non_members(&mut self, lines: &mut Lines, own: &Status) -> bool {
+    pub(crate) async fn may_have_non_members(
+        &mut self,
+        connections: &mut Connections,
+        own: &Status,
+    ) -> bool {
         if own.dialect == Dialect::MySql {
             return true;
         }
         let now = (
             own.semi.clients,
-            lines
+            connections
                 .ask(On::Watching, own.dialect.replicas())
                 .await
                 .unwrap_or_default(),
@@ -110,22 +114,28 @@ fn log_filter(answers: &Answers) -> Option<String> {
 
 /// Whether a replica's primary sends it a heartbeat each second.
 pub(crate) async fn hears_each_second(
-    lines: &mut Lines,
+    connections: &mut Connections,
     dialect: Dialect,
 ) -> Result<bool, DriverError> {
     let text = match dialect {
         Dialect::MariaDb => "SHOW GLOBAL STATUS LIKE 'Slave_heartbeat_period'",
         Dialect::MySql => "SELECT Heartbeat AS value FROM mysql.slave_master_info",
     };
-    let answers = lines.send("reading its heartbeat period", text).await?;
+    let answers = connections
+        .send("reading its heartbeat period", text)
+        .await?;
     Ok(rows(&answers, 0)
         .first()
         .is_none_or(|row| matches!(row.text("value"), "1" | "1.000")))
 }
 
 /// The agent's tables that somebody has dropped or changed.
-pub(crate) async fn broken_tables(lines: &mut Lines) -> Result<Vec<&'static str>, DriverError> {
-    let answers = lines.send("checking the agent's tables", COLUMNS).await?;
+pub(crate) async fn broken_tables(
+    connections: &mut Connections,
+) -> Result<Vec<&'static str>, DriverError> {
+    let answers = connections
+        .send("checking the agent's tables", COLUMNS)
+        .await?;
     let is_whole = |table, columns| {
         rows(&answers, 0)
             .iter()
@@ -138,7 +148,7 @@ pub(crate) async fn broken_tables(lines: &mut Lines) -> Result<Vec<&'static str>
 }
 
 /// Marks the instance, or looks for another agent's mark. Tries the agent's login on a new connection.
-pub(crate) async fn check_readiness(lines: &mut Lines, supervisor: &mut Supervisor) {
+pub(crate) async fn check_readiness(connections: &mut Connections, supervisor: &mut Supervisor) {
     let (is_managed, readiness) = (supervisor.managed, &mut supervisor.readiness);
     if !readiness.begin() {
         return;
@@ -147,30 +157,30 @@ pub(crate) async fn check_readiness(lines: &mut Lines, supervisor: &mut Supervis
         true => format!("SELECT IF(IS_FREE_LOCK('{MARK}'), GET_LOCK('{MARK}', 0), 1) AS marked"),
         false => format!("SELECT IS_FREE_LOCK('{MARK}') = 0 AS taken"),
     };
-    if let Ok(answers) = lines.ask(On::Watching, &text).await {
+    if let Ok(answers) = connections.ask(On::Watching, &text).await {
         readiness.is_taken = answers.iter().flatten().any(|row| row.is_on("taken"));
     }
-    match lines.connector.conn().await {
+    match connections.connector.conn().await {
         Ok(conn) => {
             readiness.unfit = None;
             // The server logs a connection that ends without a goodbye.
-            let _ = timeout(lines.within, conn.disconnect()).await;
+            let _ = timeout(connections.within, conn.disconnect()).await;
         }
         Err(trouble) => readiness.not_connected(&trouble),
     }
 }
 
-pub(crate) async fn keep_room(lines: &mut Lines) {
-    let is_due = lines.connector.room().is_due();
+pub(crate) async fn keep_room(connections: &mut Connections) {
+    let is_due = connections.connector.room().is_due();
     // If this is cancelled, the connection is dropped. So no later query gets a late answer.
-    if let Some(mut conn) = lines.watching.take_if(|_| is_due)
-        && lines
+    if let Some(mut conn) = connections.watching.take_if(|_| is_due)
+        && connections
             .connector
-            .make_room(&mut conn, lines.within)
+            .make_room(&mut conn, connections.within)
             .await
             .is_some()
     {
-        lines.watching = Some(conn);
+        connections.watching = Some(conn);
     }
 }
 

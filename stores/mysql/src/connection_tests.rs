@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::super::lines::end_connections;
+use super::super::connections::end_connections;
 use super::{Connection, Dialect, StoreError, ask_on};
 
 const WITHIN: Duration = Duration::from_secs(5);

@@ -7,8 +7,8 @@ use tenure_agent::driver::store::{Deposing, MARK, StoreError};
 use tenure_core::{Endpoint, Epoch};
 use tokio::time::sleep;
 
+use super::connections::{Connections, On};
 use super::dialect::Dialect;
-use super::lines::{Lines, On};
 use super::settings::Settings;
 
 /// How long a connected agent gets for its own fence. Two agents that fence would end each other's statements.
@@ -22,33 +22,36 @@ pub(crate) fn start(
     epoch: Epoch,
 ) -> Deposing {
     Deposing::start(former.clone(), move || {
-        let mut lines = Lines::new(&settings, None);
-        lines.connector = lines.connector.to(&former);
-        depose(lines, dialect, epoch, settings.fence_within)
+        let mut connections = Connections::new(&settings, None);
+        connections.connector = connections.connector.to(&former);
+        depose(connections, dialect, epoch, settings.fence_within)
     })
 }
 
 async fn depose(
-    mut lines: Lines,
+    mut connections: Connections,
     dialect: Dialect,
     epoch: Epoch,
     patience: Duration,
 ) -> Result<bool, StoreError> {
     let marked = format!("SELECT IS_FREE_LOCK('{MARK}') = 0 AS taken");
-    let answers = lines.ask(On::Watching, &marked).await?;
+    let answers = connections.ask(On::Watching, &marked).await?;
     if answers.iter().flatten().any(|row| row.is_on("taken")) {
         sleep(OWN_AGENT_WITHIN).await;
     }
     // The second reading takes the lock for steps, which would disturb an agent that is at work there.
     for on in [On::Watching, On::Acting] {
-        let own = lines.status(on, dialect).await?.map_err(refused)?;
+        let own = connections.status(on, dialect).await?.map_err(refused)?;
         if own.read_only || own.lineage.epoch() >= Some(epoch.0) {
             return Ok(false);
         }
     }
-    lines.close(dialect, false, patience).await?;
-    lines.prove_fence(dialect, false).await.map_err(refused)?;
-    lines.end_applications().await.map(|()| true)
+    connections.close(dialect, false, patience).await?;
+    connections
+        .prove_fence(dialect, false)
+        .await
+        .map_err(refused)?;
+    connections.end_applications().await.map(|()| true)
 }
 
 fn refused(why: impl ToString) -> StoreError {

@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 use super::DriverError;
 use super::commit_group::{outside_groups, waiting_last};
 use super::connection::{Answers, Connection, StoreError, rows};
+use super::connections::{Connections, On};
 use super::dialect::Dialect;
-use super::lines::{Lines, On};
 use super::status::Status;
 
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -152,7 +152,7 @@ async fn end_waits(conn: &mut Connection, agent: &str) {
     }
 }
 
-impl Lines {
+impl Connections {
     /// Opens the connection for steps, and retries for some time. None if no process runs.
     pub(crate) async fn reach(&mut self, within: Duration) -> Result<Option<Dialect>, StoreError> {
         let until = Instant::now() + within;

@@ -9,8 +9,8 @@ use tokio::time::timeout;
 
 use super::checks::Checks;
 use super::connection::{Answers, Connector, Denial, StoreError, rows};
+use super::connections::{Connections, On};
 use super::dialect::{Dialect, at_least};
-use super::lines::{Lines, On};
 use super::settings::Settings;
 use super::status::Status;
 use super::tables::{Method, Tables};
@@ -88,13 +88,15 @@ fn grants(wanted: &[Right], account: &str, shown: &[String]) -> Vec<String> {
 }
 
 pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> Inspection {
-    let mut lines = Lines::new(settings, None);
-    lines.connector = lines.connector.to(other.unwrap_or(&settings.endpoint));
-    (lines.connector.within, lines.within) = (WITHIN, WITHIN);
-    let (dialect, process) = match lines.connector.open().await {
-        Ok(conn) => (conn.dialect, lines.watching.insert(conn).id),
+    let mut connections = Connections::new(settings, None);
+    connections.connector = connections
+        .connector
+        .to(other.unwrap_or(&settings.endpoint));
+    (connections.connector.within, connections.within) = (WITHIN, WITHIN);
+    let (dialect, process) = match connections.connector.open().await {
+        Ok(conn) => (conn.dialect, connections.watching.insert(conn).id),
         Err(StoreError::Denied(Denial::Login(why))) if !why.starts_with("TLS") => {
-            return no_account(&lines.connector, &lines.agent, &why)
+            return no_account(&connections.connector, &connections.agent, &why)
                 .await
                 .into();
         }
@@ -110,7 +112,7 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
         InspectionFinding::critical(format!("it cannot be read: {why}; see docs/mysql.md")).into()
     };
     let mut found = read(
-        &mut lines,
+        &mut connections,
         Method::of(settings, dialect),
         dialect,
         other.is_none(),
@@ -123,7 +125,7 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
              file, also at the primary; it needs no restart now",
         ));
     }
-    lines.log_out().await;
+    connections.log_out().await;
     found
 }
 
@@ -152,11 +154,11 @@ async fn no_account(connector: &Connector, user: &str, why: &str) -> InspectionF
 
 /// Warns of tables that a copy of all data would leave empty.
 async fn of_tables(
-    lines: &Lines,
+    connections: &Connections,
     method: Method,
     own: &Status,
 ) -> Result<Option<InspectionFinding>, String> {
-    let tables = Tables::of(&lines.connector)
+    let tables = Tables::of(&connections.connector)
         .await
         .map_err(|why| why.to_string())?;
     let left_behind = tables.left_behind_by(method, own.values.text("datadir").as_ref());
@@ -168,13 +170,13 @@ async fn of_tables(
 }
 
 async fn read(
-    lines: &mut Lines,
+    connections: &mut Connections,
     method: Method,
     dialect: Dialect,
     is_own: bool,
 ) -> Result<Inspection, String> {
     let said = ask(
-        lines,
+        connections,
         "SELECT @@version AS version, CURRENT_USER() AS account; SHOW GRANTS",
     )
     .await?;
@@ -197,7 +199,11 @@ async fn read(
     }
     let account = format!("'{}'", own.text("account").replace('@', "'@'"));
     let shown = Vec::from_iter(rows(&said, 1).iter().map(|it| it.first().to_owned()));
-    let wanted = [rights(dialect), for_events(lines, dialect, version).await].concat();
+    let wanted = [
+        rights(dialect),
+        for_events(connections, dialect, version).await,
+    ]
+    .concat();
     let missing = grants(&wanted, &account, &shown);
     if !missing.is_empty() {
         let statements = [vec![UNLOGGED.to_owned()], missing].concat();
@@ -209,8 +215,8 @@ async fn read(
         );
         return Ok(found);
     }
-    let own = status(lines, On::Watching, dialect).await?;
-    let attached = ask(lines, dialect.replicas()).await?.concat();
+    let own = status(connections, On::Watching, dialect).await?;
+    let attached = ask(connections, dialect.replicas()).await?.concat();
     found.replicas = Vec::from_iter(
         attached
             .iter()
@@ -221,22 +227,24 @@ async fn read(
         return Ok(found);
     }
     found.lacks = of_status(&own);
-    found.lacks.extend(of_accounts(lines, dialect).await?);
+    found.lacks.extend(of_accounts(connections, dialect).await?);
     if let Some(primary) = found
         .follows
         .as_ref()
         .filter(|_| own.upstream().is_some_and(|it| it.receives()))
     {
-        found.lacks.extend(match status(lines, On::Other(primary), dialect).await {
+        found.lacks.extend(match status(connections, On::Other(primary), dialect).await {
             Ok(theirs) => errant::before_adoption(&own, &theirs).map(InspectionFinding::critical),
             Err(why) => Some(InspectionFinding::critical(format!(
                 "its primary {primary} cannot be read: {why}. Prepare the primary first, with the same password"
             ))),
         });
     }
-    found.lacks.extend(of_tables(lines, method, &own).await?);
+    found
+        .lacks
+        .extend(of_tables(connections, method, &own).await?);
     let mut checks = Checks::default();
-    checks.read_log_filter(lines, &own).await;
+    checks.read_log_filter(connections, &own).await;
     found
         .lacks
         .extend(checks.log_filter.flatten().map(InspectionFinding::critical));
@@ -244,7 +252,7 @@ async fn read(
 }
 
 /// Without these rights, scheduled events would go on at a former primary, and run at no new one.
-async fn for_events(lines: &mut Lines, dialect: Dialect, version: &str) -> Vec<Right> {
+async fn for_events(connections: &mut Connections, dialect: Dialect, version: &str) -> Vec<Right> {
     let (table, privileges) = match dialect {
         Dialect::MariaDb => ("mysql.event", "EVENT, SET USER"),
         Dialect::MySql if at_least(version, (8, 2)) => {
@@ -253,7 +261,7 @@ async fn for_events(lines: &mut Lines, dialect: Dialect, version: &str) -> Vec<R
         Dialect::MySql => ("information_schema.EVENTS", "SET_USER_ID"),
     };
     let found = ask(
-        lines,
+        connections,
         &format!("SELECT 1 FROM {table} WHERE status != 'DISABLED' LIMIT 1"),
     )
     .await;
@@ -261,15 +269,19 @@ async fn for_events(lines: &mut Lines, dialect: Dialect, version: &str) -> Vec<R
     Vec::from_iter(has_any.then_some((privileges, "*.*", "")))
 }
 
-async fn ask(lines: &mut Lines, text: &str) -> Result<Answers, String> {
-    lines
+async fn ask(connections: &mut Connections, text: &str) -> Result<Answers, String> {
+    connections
         .ask(On::Watching, text)
         .await
         .map_err(|why| why.to_string())
 }
 
-async fn status(lines: &mut Lines, on: On<'_>, dialect: Dialect) -> Result<Status, String> {
-    let read = lines
+async fn status(
+    connections: &mut Connections,
+    on: On<'_>,
+    dialect: Dialect,
+) -> Result<Status, String> {
+    let read = connections
         .status(on, dialect)
         .await
         .map_err(|why| why.to_string())?;
@@ -278,7 +290,7 @@ async fn status(lines: &mut Lines, on: On<'_>, dialect: Dialect) -> Result<Statu
 
 /// Names the accounts that write past a fence, except those of the agent and of the installation.
 async fn of_accounts(
-    lines: &mut Lines,
+    connections: &mut Connections,
     dialect: Dialect,
 ) -> Result<Option<InspectionFinding>, String> {
     let privileged = match dialect {
@@ -291,11 +303,11 @@ async fn of_accounts(
             "SELECT DISTINCT GRANTEE FROM information_schema.USER_PRIVILEGES WHERE PRIVILEGE_TYPE IN ('SUPER', 'CONNECTION_ADMIN')"
         }
     };
-    let all = ask(lines, privileged).await?.concat();
+    let all = ask(connections, privileged).await?.concat();
     let usual = ["root", "mysql", "mysql.session", "debian-sys-maint"]
         .map(|it| format!("'{it}'@'localhost'"));
     let is_usual = |it: &&str| {
-        usual.iter().any(|one| one == it) || it.starts_with(&format!("'{}'@", lines.agent))
+        usual.iter().any(|one| one == it) || it.starts_with(&format!("'{}'@", connections.agent))
     };
     let named =
         Vec::from_iter(all.iter().map(|it| it.first()).filter(|it| !is_usual(it))).join(", ");

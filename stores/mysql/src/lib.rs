@@ -35,6 +35,7 @@ mod commit_group;
 mod comparison;
 mod connection;
 mod connection_limit;
+mod connections;
 mod copy;
 mod depose;
 mod dialect;
@@ -46,7 +47,6 @@ mod gtid;
 mod harmless;
 mod inspect;
 mod lineage;
-mod lines;
 mod manual;
 mod pause;
 mod plan;
@@ -87,9 +87,9 @@ use tenure_core::agent::Observation;
 use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
 
+use connections::Connections;
 use facts::{Facts, Notes};
 use gtid::Gtids;
-use lines::Lines;
 pub use manual::settings_table;
 use plan::Step;
 use settings::Settings;
@@ -110,7 +110,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 struct Mysql {
     instance: InstanceAt,
     settings: Arc<Settings>,
-    lines: Lines,
+    connections: Connections,
     supervisor: Supervisor,
     journal: Journal<Notes>,
     /// As primary: the replicas that may be attached. None until the core names them.
@@ -137,22 +137,22 @@ impl Mysql {
         let settings = Settings::parse(&instance, table)?;
         let journal = Journal::<Notes>::of(&instance);
         let notes = journal.notes();
-        let lines = Lines::new(&settings, notes.process.clone());
-        let writer = probe::RowWriter(lines.connector.by(accounts::probe_login(&settings)));
+        let connections = Connections::new(&settings, notes.process.clone());
+        let writer = probe::RowWriter(connections.connector.by(accounts::probe_login(&settings)));
         let (endpoint, process) = (settings.endpoint.clone(), settings.process.clone());
         let mut supervisor = Supervisor::new(
             &instance,
             endpoint,
             process,
             PATIENCE,
-            lines.connector.clone(),
+            connections.connector.clone(),
             writer,
         );
         supervisor.managed = notes.role.is_some();
         Ok(Self {
             instance,
             settings: Arc::new(settings),
-            lines,
+            connections,
             supervisor,
             members: None,
             pause: None,
@@ -219,7 +219,7 @@ impl ReconciledStore for Mysql {
     }
 
     async fn sees(&mut self, primary: &Endpoint) -> Result<bool, DriverError> {
-        Ok(self.lines.answers(primary).await)
+        Ok(self.connections.answers(primary).await)
     }
 
     async fn look(&mut self, in_maintenance: bool) -> Result<Facts, Box<Observation>> {
@@ -244,7 +244,7 @@ impl ReconciledStore for Mysql {
 
     async fn test_write(&mut self, at: &Endpoint, epoch: Epoch, _acks: u32) -> Option<bool> {
         let connector = self
-            .lines
+            .connections
             .connector
             .to(at)
             .by(accounts::probe_login(&self.settings));

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use super::connection::{Connection, StoreError};
-use super::lines::Lines;
+use super::connections::Connections;
 
 /// The connection of a pause also holds this named lock. So each reading shows a pause, also one that was abandoned.
 pub(crate) const PAUSE_LOCK: &str = "tenure-pause";
@@ -37,19 +37,22 @@ impl Pause {
     }
 
     /// Holds writes back for `lasting` at most.
-    pub(crate) async fn begin(lines: &mut Lines, lasting: Duration) -> Result<Self, StoreError> {
+    pub(crate) async fn begin(
+        connections: &mut Connections,
+        lasting: Duration,
+    ) -> Result<Self, StoreError> {
         let until = Instant::now() + lasting;
-        let mut conn = lines.connector.open().await?;
+        let mut conn = connections.connector.open().await?;
         // The server ends an idle connection itself, in case that it does not hear of the agent's end.
         let seconds = lasting.as_secs() + 1;
         let naming =
             format!("SET SESSION wait_timeout = {seconds}; DO GET_LOCK('{PAUSE_LOCK}', 0)");
-        conn.ask(&naming, lines.within).await?;
+        conn.ask(&naming, connections.within).await?;
         // A lock that waits behind a long statement already blocks everybody else. So give up before the
         // pause is over.
-        let within = (lasting / 2).max(lines.within.min(lasting));
+        let within = (lasting / 2).max(connections.within.min(lasting));
         if let Err(trouble) = conn.ask("FLUSH TABLES WITH READ LOCK", within).await {
-            let _at_the_resume = lines.end(&[conn.id().into()]).await;
+            let _at_the_resume = connections.end(&[conn.id().into()]).await;
             return Err(trouble);
         }
         Ok(Self::new(conn, until))

@@ -141,8 +141,8 @@ impl Mysql {
             .replica()
             .is_some_and(|it| it.has_receiver() || it.failed_with("purged"))
         {
-            let primary = self.lines.connector.to(&source.primary);
-            self.primary_reader.start(primary, self.lines.within);
+            let primary = self.connections.connector.to(&source.primary);
+            self.primary_reader.start(primary, self.connections.within);
         }
     }
 }

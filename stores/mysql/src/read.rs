@@ -13,11 +13,11 @@ use tokio::time::Instant;
 use super::accounts::{self, replica_user};
 use super::comparison::compare;
 use super::connection::{Statement, rows};
+use super::connections::On;
 use super::dialect::Dialect;
 use super::errant::ErrantTransactions;
 use super::facts::{Doubt, Facts, NonMember, PlanSettings, Primary, Source, Upkeep};
 use super::gtid::Gtids;
-use super::lines::On;
 use super::plan::{COPY, REWIND};
 use super::relay_log::RelayLog;
 use super::scheduled_events::Events;
@@ -186,9 +186,9 @@ impl Mysql {
                 });
             }
         }
-        let dialect = self.lines.dialect().await;
-        let dialect =
-            dialect.map_err(|trouble| self.lines.about("the query for its version", trouble))?;
+        let dialect = self.connections.dialect().await;
+        let dialect = dialect
+            .map_err(|trouble| self.connections.about("the query for its version", trouble))?;
         let (mut setup, mut non_members) = (Vec::new(), Vec::new());
         if let StoreGoal::Members(members) = goal {
             self.members = Some(members.values().cloned().collect());
@@ -197,8 +197,9 @@ impl Mysql {
         } else if matches!(goal, StoreGoal::Primary { .. }) && !self.checks.is_set_up {
             setup = self.read_setup(dialect, false).await?;
         }
-        let own = self.lines.status(On::Acting, dialect).await;
-        let own = own.map_err(|trouble| self.lines.about("the query for its state", trouble))??;
+        let own = self.connections.status(On::Acting, dialect).await;
+        let own =
+            own.map_err(|trouble| self.connections.about("the query for its state", trouble))??;
         let mut facts = Facts {
             setup,
             non_members,
@@ -207,7 +208,7 @@ impl Mysql {
         if matches!(goal, StoreGoal::Primary { .. } | StoreGoal::Replica { .. })
             && facts.own.lineage.epoch().is_none()
         {
-            let answers = self.lines.send("looking for data", SCHEMAS).await?;
+            let answers = self.connections.send("looking for data", SCHEMAS).await?;
             facts.schemas = Some(
                 rows(&answers, 0)
                     .iter()
@@ -265,7 +266,7 @@ impl Mysql {
                 fork.or_else(|| swap::copied_up_to(Path::new(own.values.text("datadir"))));
         }
         if facts.was_primary() {
-            facts.events = Events::of(&mut self.lines, own.dialect).await?;
+            facts.events = Events::of(&mut self.connections, own.dialect).await?;
         }
         let is_attached = facts.attached_to(primary).is_some();
         let knows_source = facts
@@ -307,7 +308,7 @@ impl Mysql {
         primary: &Endpoint,
     ) -> Result<Option<String>, DriverError> {
         let method = Method::of(&self.settings, own.dialect);
-        let copy = Tables::of(&self.lines.connector).await?;
+        let copy = Tables::of(&self.connections.connector).await?;
         // Somebody may have created such a table since the check before the copy.
         if let Some(why) = copy.left_behind_by(method, Path::new(own.values.text("datadir"))) {
             return Ok(Some(why));
@@ -318,7 +319,7 @@ impl Mysql {
         if method == Method::Program && !is_recent {
             return Ok(None);
         }
-        let now = Tables::of(&self.lines.connector.to(primary)).await?;
+        let now = Tables::of(&self.connections.connector.to(primary)).await?;
         let missing = now.missing_in(&copy, self.copier.original.as_ref().unwrap_or(&now));
         Ok(missing.map(|tables| format!("the copy of all data lacks {tables}")))
     }
@@ -357,7 +358,7 @@ impl Mysql {
     ) -> Result<Primary, DriverError> {
         let about = |trouble: super::StoreError| trouble.about(primary, "the agent's request");
         let status = self
-            .lines
+            .connections
             .status(On::Other(primary), own.dialect)
             .await
             .map_err(about)??;
@@ -370,7 +371,7 @@ impl Mysql {
             text = format!("{text}; {}", own.dialect.replicas());
         }
         let answers = self
-            .lines
+            .connections
             .ask(On::Other(primary), &text)
             .await
             .map_err(about)?;
@@ -394,7 +395,7 @@ impl Mysql {
     ) -> Result<Vec<Statement>, DriverError> {
         let members = self.member_accounts();
         let mut setup = accounts::repairs(
-            &mut self.lines,
+            &mut self.connections,
             &self.settings,
             dialect,
             members.as_ref(),
@@ -404,7 +405,12 @@ impl Mysql {
         // Both ends of a copy need the plug-in. A primary whose commits wait could not install it then.
         if dialect == Dialect::MySql && !self.checks.is_set_up {
             let text = "SELECT 1 FROM information_schema.PLUGINS WHERE PLUGIN_NAME = 'clone'";
-            if rows(&self.lines.send("looking for a plug-in", text).await?, 0).is_empty() {
+            if rows(
+                &self.connections.send("looking for a plug-in", text).await?,
+                0,
+            )
+            .is_empty()
+            {
                 setup.push(Statement::new(
                     "INSTALL PLUGIN",
                     "INSTALL PLUGIN clone SONAME 'mysql_clone.so'",
@@ -427,7 +433,7 @@ impl Mysql {
             return Ok(Vec::new());
         };
         let answers = self
-            .lines
+            .connections
             .send("listing the attached replicas", ATTACHED)
             .await?;
         let (own, others): (Vec<_>, Vec<_>) = rows(&answers, 0)
@@ -436,9 +442,9 @@ impl Mysql {
         let is_reader = |user: &str| self.settings.readers.iter().any(|it| it == user);
         let mut may_read = true;
         if others.iter().any(|it| is_reader(it.text("user"))) {
-            let status = self.lines.status(On::Acting, dialect).await;
+            let status = self.connections.status(On::Acting, dialect).await;
             let status = status
-                .map_err(|trouble| self.lines.about("the query for its state", trouble))??;
+                .map_err(|trouble| self.connections.about("the query for its state", trouble))??;
             may_read = usize::try_from(status.semi.clients).is_ok_and(|it| it <= own.len());
         }
         let non_members = others

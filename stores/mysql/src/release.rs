@@ -8,7 +8,7 @@ use tenure_agent::driver::store::DESERTED;
 
 use super::Mysql;
 use super::connection::Statement;
-use super::lines::On;
+use super::connections::On;
 use super::status::Status;
 
 /// The semi-synchronous settings before the agent's first step.
@@ -38,14 +38,15 @@ const LEFT: &str = "remove read-only from the primary's option file, and skip-sl
 
 impl Mysql {
     async fn own_status(&mut self) -> Result<Status, DriverError> {
-        let dialect = self.lines.dialect().await;
-        let dialect = dialect.map_err(|trouble| self.lines.about("reading its state", trouble))?;
-        let own = self.lines.status(On::Acting, dialect).await;
-        own.map_err(|trouble| self.lines.about("reading its state", trouble))?
+        let dialect = self.connections.dialect().await;
+        let dialect =
+            dialect.map_err(|trouble| self.connections.about("reading its state", trouble))?;
+        let own = self.connections.status(On::Acting, dialect).await;
+        own.map_err(|trouble| self.connections.about("reading its state", trouble))?
     }
 
     pub(crate) async fn give_back(&mut self) -> Result<Vec<String>, DriverError> {
-        self.lines.process = None;
+        self.connections.process = None;
         let own = self.own_status().await?;
         let primary = own
             .replica()
@@ -61,7 +62,10 @@ impl Mysql {
         }
         let former = self.journal.notes().former;
         if let Some(primary) = &primary {
-            let theirs = self.lines.status(On::Other(primary), own.dialect).await;
+            let theirs = self
+                .connections
+                .status(On::Other(primary), own.dialect)
+                .await;
             let theirs =
                 theirs.map_err(|trouble| trouble.about(primary, "reading its state"))??;
             if theirs.semi.gap(1).is_none() && !former.acknowledges {
@@ -82,8 +86,8 @@ impl Mysql {
             ));
         }
         for Statement { what, text } in &all {
-            let done = self.lines.act(text, RESTORED_WITHIN).await;
-            done.map_err(|trouble| self.lines.about(what, trouble))?;
+            let done = self.connections.act(text, RESTORED_WITHIN).await;
+            done.map_err(|trouble| self.connections.about(what, trouble))?;
         }
         let role = primary.map_or("it stays the primary".to_owned(), |it| {
             format!("it follows {it} by itself")

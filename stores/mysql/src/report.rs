@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use super::checks::{self, Checks};
 use super::connection::at_login;
+use super::connections::On;
 use super::dialect::Dialect;
 use super::facts::{Doubt, Facts, Role};
 use super::gtid::BinlogState;
-use super::lines::On;
 use super::plan::{COPY, filtered};
 use super::process::is_same;
 use super::scheduled_events::Events;
@@ -65,12 +65,12 @@ impl Mysql {
     }
 
     async fn read_status(&mut self) -> Result<Result<Status, DriverError>, StoreError> {
-        let conn = match self.lines.watching.take() {
+        let conn = match self.connections.watching.take() {
             Some(conn) => conn,
-            None => self.lines.connector.open().await?,
+            None => self.connections.connector.open().await?,
         };
-        let dialect = self.lines.watching.insert(conn).dialect;
-        self.lines.status(On::Watching, dialect).await
+        let dialect = self.connections.watching.insert(conn).dialect;
+        self.connections.status(On::Watching, dialect).await
     }
 
     /// Reports that the process is gone, because its port refuses connections.
@@ -98,7 +98,9 @@ impl Mysql {
         }
         (self.checks.is_durable, self.earlier.in_maintenance) =
             (Some(manual::is_durable(&own)), in_maintenance);
-        self.checks.read_log_filter(&mut self.lines, &own).await;
+        self.checks
+            .read_log_filter(&mut self.connections, &own)
+            .await;
         if own.read_only && own.replica().is_some_and(Replica::is_linked) && self.supervisor.managed
         {
             self.journal.note(|notes| notes.role = Some(Role::Replica));
@@ -110,7 +112,7 @@ impl Mysql {
             .get_or_insert_with(Instant::now)
             .elapsed();
         facts.upkeep.was_cut_off = self
-            .lines
+            .connections
             .cut_off
             .is_some_and(|at| at.elapsed() < CUT_OFF_FOR);
         facts.upkeep.is_copying = self.copier.told().is_some();
@@ -119,7 +121,7 @@ impl Mysql {
         }
         self.read_waits(&mut facts).await;
         if let Some(stuck) = self.earlier.stuck.as_mut().filter(|_| !facts.was_primary()) {
-            facts.upkeep.retry = stuck.retry(&mut self.lines, &facts.own).await;
+            facts.upkeep.retry = stuck.retry(&mut self.connections, &facts.own).await;
         }
         if !facts.is_busy() && self.checks.catalog.is_due(CATALOG_EVERY) {
             self.checks.remarks = self
@@ -133,7 +135,7 @@ impl Mysql {
     /// Records which run of the server answers. A restarted primary that keeps its commits is the same store.
     /// A restarted replica may have lost transactions that it had received but not applied.
     fn note_process(&mut self, own: &Status) {
-        let Some(conn) = &self.lines.watching else {
+        let Some(conn) = &self.connections.watching else {
             return;
         };
         let (process, local) = (conn.run.clone(), conn.process.clone());
@@ -165,7 +167,7 @@ impl Mysql {
             }
             (notes.process, notes.had) = (Some(process.clone()), String::new());
         });
-        (self.lines.process, self.members, self.earlier) =
+        (self.connections.process, self.members, self.earlier) =
             (Some(process), None, Default::default());
         self.saving.forget();
         self.checks = Checks::default();
@@ -175,7 +177,7 @@ impl Mysql {
 
     /// At a primary: reads who is attached, and whether commits wait for ever.
     async fn read_waits(&mut self, facts: &mut Facts) {
-        let (own, lines) = (&facts.own, &mut self.lines);
+        let (own, lines) = (&facts.own, &mut self.connections);
         match facts
             .notes
             .primary_role()
@@ -221,19 +223,23 @@ impl Mysql {
                 .map(|why| why.to_string()),
         );
         let has_old_password = dialect == Dialect::MySql
-            && accounts::has_old_password(&self.lines, &settings, &mut self.checks.tried_secret)
-                .await;
+            && accounts::has_old_password(
+                &self.connections,
+                &settings,
+                &mut self.checks.tried_secret,
+            )
+            .await;
         facts.setup = self.read_setup(dialect, has_old_password).await?;
         if facts.own.read_only {
             self.checks.has_wrong_heartbeat = facts.replica().is_some()
-                && !checks::hears_each_second(&mut self.lines, dialect).await?;
-            facts.events = Events::of(&mut self.lines, dialect).await?;
+                && !checks::hears_each_second(&mut self.connections, dialect).await?;
+            facts.events = Events::of(&mut self.connections, dialect).await?;
         } else if self.supervisor.probe().overdue().is_none() {
             // While commits wait for replicas, a repair of these would wait too.
-            facts.upkeep.broken_tables = checks::broken_tables(&mut self.lines).await?;
+            facts.upkeep.broken_tables = checks::broken_tables(&mut self.connections).await?;
             facts.upkeep.has_unlisted_events =
                 self.checks.listed_events_in != facts.notes.primary_role().map(|it| it.epoch);
-            facts.events = Events::of(&mut self.lines, dialect).await?;
+            facts.events = Events::of(&mut self.connections, dialect).await?;
             remarks.extend(facts.events.remark());
         }
         Ok(remarks)
@@ -247,18 +253,20 @@ impl Mysql {
         if let Some(run) = self.recovery.complete_run() {
             self.journal.note(|notes| notes.complete_run = run);
         }
-        self.supervisor
-            .saw(&seen, self.lines.watching.as_ref().and_then(|it| it.id));
+        self.supervisor.saw(
+            &seen,
+            self.connections.watching.as_ref().and_then(|it| it.id),
+        );
         if seen.health.serves() {
             if self.checks.tls.begin(self.settings.tls.as_ref()) {
                 self.checks
                     .tls
-                    .connected(self.lines.connector.certificate_days().await);
+                    .connected(self.connections.connector.certificate_days().await);
             }
             warn(&mut seen, self.checks.tls.said());
         }
         if facts.settings.is_managed {
-            self.lines.warm_up().await;
+            self.connections.warm_up().await;
             warn(
                 &mut seen,
                 self.end_old_clients()
@@ -267,22 +275,28 @@ impl Mysql {
                     .map(|why| why.to_string()),
             );
             if !in_maintenance {
-                checks::keep_room(&mut self.lines).await;
+                checks::keep_room(&mut self.connections).await;
             }
-            warn(&mut seen, self.lines.connector.room().said());
+            warn(&mut seen, self.connections.connector.room().said());
         }
         if !facts.settings.is_managed {
             self.before_adoption(&facts.own, &mut seen).await;
         }
-        checks::check_readiness(&mut self.lines, &mut self.supervisor).await;
+        checks::check_readiness(&mut self.connections, &mut self.supervisor).await;
         self.supervisor.readiness.report(&mut seen);
         seen
     }
 
     /// Adds what the leader must know of the replication that somebody has set up by hand.
     async fn before_adoption(&mut self, own: &Status, seen: &mut Observation) {
-        let attached = self.lines.ask(On::Watching, own.dialect.replicas()).await;
-        let schemas = self.lines.ask(On::Watching, super::read::SCHEMAS).await;
+        let attached = self
+            .connections
+            .ask(On::Watching, own.dialect.replicas())
+            .await;
+        let schemas = self
+            .connections
+            .ask(On::Watching, super::read::SCHEMAS)
+            .await;
         let primary = own
             .upstream()
             .filter(|it| it.receives())
@@ -301,7 +315,7 @@ impl Mysql {
         let Some(primary) = primary else {
             return;
         };
-        let theirs = self.lines.glance(&primary, own.dialect).await;
+        let theirs = self.connections.glance(&primary, own.dialect).await;
         if let Some(why) = theirs.and_then(|it| super::errant::before_adoption(own, &it)) {
             (seen.health, seen.note) = (Health::Failing, Note::truncated(&why));
         }
@@ -322,7 +336,7 @@ impl Mysql {
              WHERE ID = {connection} OR STATE LIKE '%semi-sync ACK%' ORDER BY waits DESC LIMIT 1"
         );
         if let Some(found) = self
-            .lines
+            .connections
             .ask(On::Watching, &text)
             .await
             .iter()
@@ -347,8 +361,8 @@ impl Mysql {
             .as_mut()
             .filter(|it| it.1.iter().any(|due| now >= *due))
         {
-            let ended = self.lines.end_applications().await;
-            ended.map_err(|trouble| self.lines.about("ending old connections", trouble))?;
+            let ended = self.connections.end_applications().await;
+            ended.map_err(|trouble| self.connections.about("ending old connections", trouble))?;
             times.retain(|due| now < *due);
             tracing::info!("ended the connections of the former primary's clients");
         }

@@ -13,12 +13,12 @@ use tokio::time::Instant;
 use super::accounts::{self, quoted_secret};
 use super::comparison::Comparison;
 use super::connection::{Statement, quoted, rows, unlogged};
+use super::connections::{NO_TABLE, On};
 use super::copy::{self, Job};
 use super::dialect::Dialect;
 use super::facts::{Doubt, Facts, PrimaryRole, Role};
 use super::fence::{BACKUP_LOCK, HELD_UP_AFTER};
 use super::gtid::{BinlogState, Gtids};
-use super::lines::{NO_TABLE, On};
 use super::pause::Pause;
 use super::plan::Step;
 use super::process::Process;
@@ -51,7 +51,7 @@ impl Mysql {
                 | Step::TurnEventsOff(_)
         );
         if needs_locks && is_in_the_way && matches!(done, Err(DriverError::TimedOut { .. })) {
-            let _at_the_next_timeout = self.lines.end_clients().await;
+            let _at_the_next_timeout = self.connections.end_clients().await;
         }
         done
     }
@@ -62,14 +62,14 @@ impl Mysql {
         let (what, done) = match step {
             Step::Run(statements) => return self.run_all(statements).await,
             Step::RunUnlogged(statements) => {
-                return self.lines.send_unlogged(own, statements).await;
+                return self.connections.send_unlogged(own, statements).await;
             }
-            Step::EndConnections(ids) => return self.lines.end(ids).await,
-            Step::EndClients => ("ending connections", self.lines.end_clients().await),
+            Step::EndConnections(ids) => return self.connections.end(ids).await,
+            Step::EndClients => ("ending connections", self.connections.end_clients().await),
             Step::Fence => return self.fence_or_kill(false).await.map(drop),
             Step::Close { gently } => (
                 "the switch to read-only",
-                self.lines
+                self.connections
                     .close(dialect, *gently, self.settings.fence_within)
                     .await,
             ),
@@ -90,7 +90,7 @@ impl Mysql {
                 return Ok(());
             }
             Step::TurnEventsOff(statements) => {
-                let done = self.lines.send_unlogged(own, statements).await;
+                let done = self.connections.send_unlogged(own, statements).await;
                 return done.or_else(|error| {
                     if error.is_unknown() {
                         Err(error)
@@ -110,10 +110,10 @@ impl Mysql {
             Step::Resume => return self.resume(own).await,
             Step::StopReceiver => (
                 "stopping the receiver",
-                self.lines.stop_receiver(dialect).await,
+                self.connections.stop_receiver(dialect).await,
             ),
             Step::StopApplier => {
-                let stopping = self.lines.send_despite_locks(
+                let stopping = self.connections.send_despite_locks(
                     dialect.stop_replication(),
                     REPLICA_HELD_UP_AFTER,
                     dialect == Dialect::MariaDb,
@@ -124,8 +124,9 @@ impl Mysql {
                 return self.start_applier(own, account.as_deref()).await;
             }
             Step::RestartReceiver => {
-                let stopped = self.lines.stop_receiver(dialect).await;
-                stopped.map_err(|trouble| self.lines.about("stopping the receiver", trouble))?;
+                let stopped = self.connections.stop_receiver(dialect).await;
+                stopped
+                    .map_err(|trouble| self.connections.about("stopping the receiver", trouble))?;
                 return self
                     .run("restarting the receiver", dialect.start_replication())
                     .await;
@@ -137,8 +138,8 @@ impl Mysql {
                 );
                 (
                     "applying what it has received",
-                    self.lines
-                        .act(&text, self.lines.within + *within)
+                    self.connections
+                        .act(&text, self.connections.within + *within)
                         .await
                         .map(drop),
                 )
@@ -147,7 +148,7 @@ impl Mysql {
                 let text = dialect.forget_channel(&quoted(name));
                 (
                     "removing a replication channel",
-                    self.lines
+                    self.connections
                         .send_despite_locks(&text, REPLICA_HELD_UP_AFTER, false)
                         .await,
                 )
@@ -155,7 +156,10 @@ impl Mysql {
             Step::CreateAccountAt(primary) => {
                 let Statement { what, text } =
                     accounts::creating(&self.settings, &facts.settings.account);
-                let done = self.lines.ask(On::Other(primary), &unlogged(&text)).await;
+                let done = self
+                    .connections
+                    .ask(On::Other(primary), &unlogged(&text))
+                    .await;
                 return done
                     .map(drop)
                     .map_err(|trouble| trouble.about(primary, &what));
@@ -208,11 +212,11 @@ impl Mysql {
             }
             Step::Copy(primary, result) => return self.copy(facts, primary, result.clone()).await,
         };
-        done.map_err(|trouble| self.lines.about(what, trouble))
+        done.map_err(|trouble| self.connections.about(what, trouble))
     }
 
     async fn run(&mut self, what: &str, text: &str) -> Result<(), DriverError> {
-        self.lines.send(what, text).await.map(drop)
+        self.connections.send(what, text).await.map(drop)
     }
 
     async fn run_all(&mut self, statements: &[Statement]) -> Result<(), DriverError> {
@@ -286,12 +290,16 @@ impl Mysql {
             // MariaDB's applier may still run the first phase of an `ALTER` that the old primary never committed.
             true => {
                 let ends_appliers = own.read_only && dialect == Dialect::MariaDb;
-                self.lines
+                self.connections
                     .send_despite_locks(&text, HELD_UP_AFTER, ends_appliers)
                     .await
             }
             // An adoption must fail no commit.
-            false => self.lines.act(&text, self.lines.within).await.map(drop),
+            false => self
+                .connections
+                .act(&text, self.connections.within)
+                .await
+                .map(drop),
         };
         match done {
             // The applier has nothing left to do. So the backup may go on, and a repair stops the applier afterwards.
@@ -299,13 +307,13 @@ impl Mysql {
                 code: BACKUP_LOCK, ..
             }) => {
                 let rest = all[1..].join("; ");
-                self.lines
+                self.connections
                     .send_despite_locks(&rest, HELD_UP_AFTER, false)
                     .await
             }
             // The data are new, or an operator has dropped a table at the old primary.
             Err(StoreError::Server { code, .. }) if NO_TABLE[..2].contains(&code) => self
-                .lines
+                .connections
                 .act(lineage::TABLES, self.settings.apply_within)
                 .await
                 .map(drop),
@@ -326,21 +334,21 @@ impl Mysql {
     /// On the connection for steps, a commit that waits would hold up a fence. The probe's own row may be locked.
     async fn commit_once_more(&self, epoch: Epoch) -> Result<(), StoreError> {
         let connector = self
-            .lines
+            .connections
             .connector
             .by(accounts::probe_login(&self.settings));
         let text = probe::writing(2, epoch);
         connector
             .open()
             .await?
-            .ask(&text, self.lines.within)
+            .ask(&text, self.connections.within)
             .await
             .map(drop)
     }
 
     async fn begin_pause(&mut self, lasting: Duration) -> Result<(), StoreError> {
         let until = Instant::now() + lasting;
-        self.pause = Some(Pause::begin(&mut self.lines, lasting).await?);
+        self.pause = Some(Pause::begin(&mut self.connections, lasting).await?);
         self.supervisor.quiesced_until = Some(until);
         Ok(())
     }
@@ -352,7 +360,7 @@ impl Mysql {
         }
         let is_ended = self.end_pause_with("DO 0").await;
         let abandoned = own.pause().filter(|_| !is_ended);
-        self.lines.end(abandoned.as_slice()).await
+        self.connections.end(abandoned.as_slice()).await
     }
 
     /// Ends the agent's own pause, as [`Pause::end_with`] does. False if there is none.
@@ -387,7 +395,7 @@ impl Mysql {
             self.become_replica(own, true);
         }
         if let Some(user) = account {
-            self.lines
+            self.connections
                 .send_unlogged(own, &[accounts::creating(&self.settings, user)])
                 .await?;
         }
@@ -449,7 +457,7 @@ impl Mysql {
             own.semi.acknowledging(dialect),
             dialect.start_replication()
         );
-        self.lines
+        self.connections
             .send_despite_locks(&text, REPLICA_HELD_UP_AFTER, false)
             .await?;
         if let Some(Ok(theirs)) = &facts.primary {
@@ -508,7 +516,10 @@ impl Mysql {
     /// The paths of the binary logs. Only an agent on the same machine can read them.
     async fn logs(&mut self) -> Result<Vec<PathBuf>, DriverError> {
         let text = "SHOW BINARY LOGS; SELECT @@log_bin_basename AS base";
-        let answers = self.lines.send("listing its binary logs", text).await?;
+        let answers = self
+            .connections
+            .send("listing its binary logs", text)
+            .await?;
         let base = Path::new(rows(&answers, 1).first().map_or("", |row| row.text("base")));
         Ok(rows(&answers, 0)
             .iter()
@@ -551,7 +562,7 @@ impl Mysql {
         let about = |trouble: StoreError| trouble.about(primary, "an empty commit");
         // After an error a connection keeps its `GTID_NEXT`. So this one is not used again.
         let mut conn = self
-            .lines
+            .connections
             .connector
             .to(primary)
             .open()
@@ -562,7 +573,7 @@ impl Mysql {
             .map(|it| format!("SET GTID_NEXT = '{it}'; BEGIN; COMMIT"))
             .collect();
         tracing::info!(?gtids, %primary, "committing the instance's own GTIDs empty, because they changed no data");
-        conn.ask(&text.join("; "), self.lines.within)
+        conn.ask(&text.join("; "), self.connections.within)
             .await
             .map(drop)
             .map_err(about)
@@ -594,8 +605,8 @@ impl Mysql {
                 "SET GLOBAL super_read_only = 0; SET GLOBAL gtid_purged = '{gtids}'; SET GLOBAL super_read_only = 1"
             ),
         };
-        let within = self.settings.apply_within.max(self.lines.within);
-        self.lines
+        let within = self.settings.apply_within.max(self.connections.within);
+        self.connections
             .act(&format!("{stop}; {forget}; {set}"), within)
             .await
             .map(drop)
@@ -609,17 +620,21 @@ impl Mysql {
     ) -> Result<(), DriverError> {
         let (own, port) = (&facts.own, host_and_port(primary).1);
         let places = match own.dialect {
-            Dialect::MariaDb => self.lines.send("finding its files", copy::PLACES).await?,
+            Dialect::MariaDb => {
+                self.connections
+                    .send("finding its files", copy::PLACES)
+                    .await?
+            }
             Dialect::MySql => Vec::new(),
         };
         let job = Job {
             places: rows(&places, 0).first().cloned().unwrap_or_default(),
             settings: Arc::clone(&self.settings),
             dialect: own.dialect,
-            connector: self.lines.connector.clone(),
+            connector: self.connections.connector.clone(),
             primary: primary.clone(),
             beside: self
-                .lines
+                .connections
                 .other_pid_file()
                 .is_some_and(|it| Process::find(it, port).is_some()),
             datadir: PathBuf::from(own.values.text("datadir")),
@@ -629,7 +644,7 @@ impl Mysql {
         let Some(Ok(theirs)) = &facts.primary else {
             return Ok(());
         };
-        let original = Tables::of(&self.lines.connector.to(primary)).await?;
+        let original = Tables::of(&self.connections.connector.to(primary)).await?;
         let method = Method::of(&self.settings, own.dialect);
         let left_behind = || original.left_behind_by(method, &job.datadir);
         if let Some(why) = job.impossible().or_else(left_behind) {
@@ -689,18 +704,22 @@ impl Mysql {
     /// None if no process runs, so that nothing can take writes.
     async fn fence_by_statement(&mut self, orderly: bool) -> Result<Option<Status>, DriverError> {
         let patience = self.settings.fence_within;
-        let reached = self.lines.reach(patience * 2).await;
-        let Some(dialect) = reached.map_err(|trouble| self.lines.about("the fence", trouble))?
+        let reached = self.connections.reach(patience * 2).await;
+        let Some(dialect) =
+            reached.map_err(|trouble| self.connections.about("the fence", trouble))?
         else {
             return Ok(None);
         };
         if !self.end_pause_with(dialect.close()).await {
-            match self.lines.close(dialect, orderly, patience).await {
+            match self.connections.close(dialect, orderly, patience).await {
                 Err(StoreError::Refused) => return Ok(None),
-                closed => closed.map_err(|trouble| self.lines.about("the fence", trouble))?,
+                closed => closed.map_err(|trouble| self.connections.about("the fence", trouble))?,
             }
         }
-        self.lines.prove_fence(dialect, orderly).await.map(Some)
+        self.connections
+            .prove_fence(dialect, orderly)
+            .await
+            .map(Some)
     }
 }
 

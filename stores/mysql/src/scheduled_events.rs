@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use super::connection::{Answers, Row, Statement, quoted, rows};
 use super::dialect::Dialect;
-use super::{DriverError, lines::Lines};
+use super::{DriverError, connections::Connections};
 
 /// How many events a remark names.
 const NAMED_MAX: usize = 3;
@@ -114,9 +114,12 @@ fn names<'a>(events: impl IntoIterator<Item = &'a Event>) -> String {
 pub(crate) type Change = (String, Vec<Statement>);
 
 impl Events {
-    pub(crate) async fn of(lines: &mut Lines, dialect: Dialect) -> Result<Self, DriverError> {
+    pub(crate) async fn of(
+        connections: &mut Connections,
+        dialect: Dialect,
+    ) -> Result<Self, DriverError> {
         let there = "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'tenure' AND TABLE_NAME = 'events'";
-        let answers = lines
+        let answers = connections
             .send(
                 "reading its events",
                 &format!("{}; {there}", reading(dialect)),
@@ -124,7 +127,7 @@ impl Events {
             .await?;
         let mut events = Self::read(&answers);
         if !rows(&answers, 2).is_empty() {
-            let answers = lines
+            let answers = connections
                 .send(
                     "reading the list of events",
                     "SELECT db, name FROM tenure.events",

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::accounts::REPLICA_PREFIX;
+use super::connections::{Connections, On};
 use super::dialect::Dialect;
 use super::gtid::Gtids;
-use super::lines::{Lines, On};
 use super::status::{Replica, Replication, Status};
 
 /// How long the agent waits before it retries a failed transaction.
@@ -88,20 +88,27 @@ pub(crate) struct Retry {
 impl Stuck {
     /// The retry that is due now, even if the instance has no primary to follow. The leader leaves a failing
     /// instance out until it has recovered. So the agent must not wait for the leader.
-    pub(crate) async fn retry(&mut self, lines: &mut Lines, own: &Status) -> Option<Retry> {
+    pub(crate) async fn retry(
+        &mut self,
+        connections: &mut Connections,
+        own: &Status,
+    ) -> Option<Retry> {
         let replica = own
             .replica()
             .filter(|it| !it.applies && !it.apply_error.is_empty())?;
         let discards = replica.discards_at_start(own.dialect);
         let pause = if discards { ANEW_AFTER } else { AGAIN_AFTER };
         if !self.is_due(Instant::now(), pause)
-            || (discards && !self.may_discard(lines, &own.replication, replica).await)
+            || (discards
+                && !self
+                    .may_discard(connections, &own.replication, replica)
+                    .await)
         {
             return None;
         }
         self.tried = Some(Instant::now());
         if own.dialect == Dialect::MySql {
-            self.of_worker = error_of_worker(lines).await;
+            self.of_worker = error_of_worker(connections).await;
         }
         Some(Retry {
             account: missing_account(self.of_worker.as_ref().unwrap_or(&self.error)),
@@ -112,7 +119,7 @@ impl Stuck {
     /// the agent could destroy the only copy of acknowledged commits while a failover is held.
     async fn may_discard(
         &mut self,
-        lines: &mut Lines,
+        connections: &mut Connections,
         own: &Replication,
         replica: &Replica,
     ) -> bool {
@@ -125,7 +132,7 @@ impl Stuck {
         }
         let mut has_all = own.unapplied().is_none();
         if !has_all && let Some(primary) = replica.primary() {
-            let theirs = lines.glance(&primary, Dialect::MariaDb).await;
+            let theirs = connections.glance(&primary, Dialect::MariaDb).await;
             has_all = theirs.is_some_and(|it| it.replication.done.has_all_of(&own.all()));
         }
         self.at_primary = Some((Instant::now(), has_all));
@@ -134,10 +141,10 @@ impl Stuck {
 }
 
 /// MySQL's status says only that a worker has failed. This reads the worker's error.
-async fn error_of_worker(lines: &mut Lines) -> Option<String> {
+async fn error_of_worker(connections: &mut Connections) -> Option<String> {
     let text = "SELECT LAST_ERROR_MESSAGE AS error FROM performance_schema.replication_applier_status_by_worker \
                 WHERE LAST_ERROR_NUMBER <> 0 ORDER BY LAST_ERROR_TIMESTAMP LIMIT 1";
-    let answers = lines.ask(On::Watching, text).await;
+    let answers = connections.ask(On::Watching, text).await;
     let answers = answers
         .inspect_err(|error| tracing::warn!("cannot read why replication has stopped: {error}"))
         .ok()?;
@@ -209,8 +216,11 @@ mod tests {
         let own = seen("No", "no such table", "0-1-7");
         let mut stuck = Stuck::after(None, &own).unwrap();
         stuck.at_primary = Some((Instant::now(), true));
-        let (mut lines, replica) = (Lines::new(&settings, None), own.replica.clone().unwrap());
-        assert!(!stuck.may_discard(&mut lines, &own, &replica).await);
+        let (mut connections, replica) = (
+            Connections::new(&settings, None),
+            own.replica.clone().unwrap(),
+        );
+        assert!(!stuck.may_discard(&mut connections, &own, &replica).await);
     }
 
     #[test]

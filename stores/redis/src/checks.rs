@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::answer::{Answers, commands, refusal, text};
 use super::barrier::past_the_proxies;
 use super::connection::ask;
-use super::lines::Lines;
+use super::connections::Connections;
 use super::members::clients;
 use super::settings::Settings;
 
@@ -64,7 +64,7 @@ impl Checks {
     /// Makes the checks that are due, and adds all warnings to the observation.
     pub(crate) async fn run(
         &mut self,
-        lines: &mut Lines,
+        connections: &mut Connections,
         settings: &Settings,
         may_change: bool,
         seen: &mut Observation,
@@ -78,20 +78,20 @@ impl Checks {
             warn(seen, Some(said));
         }
         if seen.health.serves() {
-            self.check_tls(lines, settings).await;
+            self.check_tls(connections, settings).await;
             warn(seen, self.tls.said());
         }
         if may_change && self.room.is_due() {
-            self.keep_room(lines).await;
+            self.keep_room(connections).await;
         }
         warn(seen, self.room.said());
     }
 
     /// The warning about clients of this primary that do not use a durable proxy.
-    pub(crate) async fn direct_clients(&mut self, lines: &mut Lines) -> Option<String> {
+    pub(crate) async fn direct_clients(&mut self, connections: &mut Connections) -> Option<String> {
         if self.listing.is_due(CLIENTS_EVERY) {
             self.direct.swap(0, 1);
-            self.direct[1] = list_direct(lines).await.unwrap_or_default();
+            self.direct[1] = list_direct(connections).await.unwrap_or_default();
         }
         let [before, now] = &self.direct;
         let named = Vec::from_iter(before.intersection(now).take(3).map(String::as_str)).join(", ");
@@ -101,13 +101,17 @@ impl Checks {
     }
 
     /// Finds commands that `rename-command` has removed. Redis renames commands only when it starts.
-    pub(crate) async fn look_for_commands(&mut self, lines: &mut Lines, settings: &Settings) {
+    pub(crate) async fn look_for_commands(
+        &mut self,
+        connections: &mut Connections,
+        settings: &Settings,
+    ) {
         let needed = &NEEDED[..NEEDED.len() - usize::from(settings.replication.username.is_some())];
         let mut pipe = Pipeline::new();
         let names = needed.iter().map(|it| settings.renamed.name(it));
         pipe.cmd("COMMAND").arg("INFO").arg(Vec::from_iter(names));
         // If the agent lacks the right to ask, it notices a missing command only when it needs it.
-        let Ok(answers) = lines.ask(&pipe).await else {
+        let Ok(answers) = connections.ask(&pipe).await else {
             return;
         };
         let found = answers
@@ -123,11 +127,15 @@ impl Checks {
     }
 
     /// Notes which command has kept the instance from answering. Its arguments may be private.
-    pub(crate) async fn name_slow_command(&mut self, lines: &mut Lines, busy: Duration) {
-        let answers = lines
+    pub(crate) async fn name_slow_command(
+        &mut self,
+        connections: &mut Connections,
+        busy: Duration,
+    ) {
+        let answers = connections
             .ask_within(
                 &commands(&["SLOWLOG GET 8"]),
-                lines.within.max(NAMED_WITHIN),
+                connections.within.max(NAMED_WITHIN),
             )
             .await;
         let named = answers
@@ -143,12 +151,15 @@ impl Checks {
     }
 
     /// Checks the certificates, and that the instance would use TLS as a replica.
-    async fn check_tls(&mut self, lines: &mut Lines, settings: &Settings) {
+    async fn check_tls(&mut self, connections: &mut Connections, settings: &Settings) {
         if !self.tls.begin(settings.tls.as_ref()) {
             return;
         }
-        self.tls.connected(lines.connector.certificate_days().await);
-        let answers = lines.ask(&commands(&["CONFIG GET tls-replication"])).await;
+        self.tls
+            .connected(connections.connector.certificate_days().await);
+        let answers = connections
+            .ask(&commands(&["CONFIG GET tls-replication"]))
+            .await;
         if answers.is_ok_and(|it| it.parameter(0).is_ok_and(|it| it == "no")) {
             let said =
                 "it cannot follow a primary over TLS: set \"tls-replication yes\" in redis.conf";
@@ -157,8 +168,8 @@ impl Checks {
     }
 
     /// Raises `maxclients` while few connections are left for replicas and the agent.
-    async fn keep_room(&mut self, lines: &mut Lines) -> Option<()> {
-        let answers = lines
+    async fn keep_room(&mut self, connections: &mut Connections) -> Option<()> {
+        let answers = connections
             .ask(&commands(&["INFO clients", "CONFIG GET maxclients"]))
             .await
             .ok()?;
@@ -171,7 +182,7 @@ impl Checks {
             answers.parameter(1).ok()?.parse().ok()?,
         );
         if let LimitAction::Raise(to) = self.room.needs(taken, limit) {
-            let raised = lines
+            let raised = connections
                 .ask(&commands(&[&format!("CONFIG SET maxclients {to}")]))
                 .await;
             if raised.is_ok_and(|it| it.all_done().is_ok()) {
@@ -184,10 +195,13 @@ impl Checks {
     }
 }
 
-async fn list_direct(lines: &mut Lines) -> Option<BTreeSet<String>> {
-    let stats = lines.ask(&commands(&["INFO commandstats"])).await.ok()?;
+async fn list_direct(connections: &mut Connections) -> Option<BTreeSet<String>> {
+    let stats = connections
+        .ask(&commands(&["INFO commandstats"]))
+        .await
+        .ok()?;
     stats.text(0).ok()?.find("cmdstat_spublish:")?;
-    let list = lines
+    let list = connections
         .ask(&commands(&["CLIENT LIST TYPE normal"]))
         .await
         .ok()?;
@@ -209,13 +223,13 @@ fn slowest(slowlog: &Answers) -> Option<String> {
 }
 
 /// Marks the instance, or looks for another agent's mark. Tries the agent's login and rights on a new connection.
-pub(crate) async fn check_readiness(lines: &mut Lines, supervisor: &mut Supervisor) {
+pub(crate) async fn check_readiness(connections: &mut Connections, supervisor: &mut Supervisor) {
     let (is_managed, readiness) = (supervisor.managed, &mut supervisor.readiness);
     if !readiness.begin() {
         return;
     }
     let naming = format!("CLIENT SETNAME {MARK}");
-    if let Ok(answers) = lines
+    if let Ok(answers) = connections
         .ask(&commands(&[if is_managed {
             &naming
         } else {
@@ -231,9 +245,11 @@ pub(crate) async fn check_readiness(lines: &mut Lines, supervisor: &mut Supervis
         return;
     }
     let pipe = commands(&[&TRIED[..], &ASKED].concat());
-    let answers = match ask(&mut None, &lines.connector, &pipe, lines.within).await {
+    let answers = match ask(&mut None, &connections.connector, &pipe, connections.within).await {
         Ok(answers) => answers,
-        Err(trouble) => return readiness.not_connected(&lines.connector.explained(trouble).await),
+        Err(trouble) => {
+            return readiness.not_connected(&connections.connector.explained(trouble).await);
+        }
     };
     readiness.unfit = missing_right(&answers)
         .map(|said| format!("its agent could not change its role: {said}; see docs/redis.md"));

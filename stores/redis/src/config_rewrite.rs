@@ -14,7 +14,7 @@ use tenure_agent::driver::pid::LocalProcess;
 use super::FENCED;
 use super::answer::{commands, refusal, text};
 use super::config_file::{ConfigFile, Restart};
-use super::lines::Lines;
+use super::connections::Connections;
 use super::settings::OnRestart;
 
 /// How often the agent checks whether anyone else has run `CONFIG REWRITE`.
@@ -82,7 +82,7 @@ impl RestartFence {
     /// this makes Redis write it.
     pub(crate) async fn keep(
         &mut self,
-        lines: &mut Lines,
+        connections: &mut Connections,
         process: Option<LocalProcess>,
         file: &str,
         counts_replicas: bool,
@@ -95,9 +95,9 @@ impl RestartFence {
             return known;
         }
         // A file from the time of an orderly fence would have no fence.
-        if counts_replicas && self.is_rewrite_due(lines).await {
-            let result = rewrite(lines).await;
-            let count = times_written(lines).await;
+        if counts_replicas && self.is_rewrite_due(connections).await {
+            let result = rewrite(connections).await;
+            let count = times_written(connections).await;
             let now = Instant::now();
             self.rewritten = Some(Rewritten {
                 written: now,
@@ -120,7 +120,7 @@ impl RestartFence {
 
     /// Whether Redis has to write its file. It has to do so at first, after an error, and when the fence may
     /// be gone from the file.
-    async fn is_rewrite_due(&mut self, lines: &mut Lines) -> bool {
+    async fn is_rewrite_due(&mut self, connections: &mut Connections) -> bool {
         let Some(before) = &mut self.rewritten else {
             return true;
         };
@@ -135,13 +135,13 @@ impl RestartFence {
         }
         before.at = Instant::now();
         let count = before.count;
-        times_written(lines).await != count
+        times_written(connections).await != count
     }
 }
 
-async fn rewrite(lines: &mut Lines) -> Result<(), String> {
+async fn rewrite(connections: &mut Connections) -> Result<(), String> {
     // Read this setting again: the observation may have repaired it since.
-    let answers = lines
+    let answers = connections
         .send(&commands(&["CONFIG GET min-replicas-to-write"]))
         .await;
     let acks = answers.and_then(|answers| answers.parameter(0));
@@ -153,7 +153,10 @@ async fn rewrite(lines: &mut Lines) -> Result<(), String> {
         .arg("min-replicas-to-write")
         .arg(acks);
     pipe.cmd("EXEC");
-    let answers = lines.send(&pipe).await.map_err(|error| error.to_string())?;
+    let answers = connections
+        .send(&pipe)
+        .await
+        .map_err(|error| error.to_string())?;
     let done = answers.get(4).map_err(|error| error.to_string())?;
     match done.as_sequence().and_then(|all| all.get(1)) {
         Some(Value::ServerError(error)) => Err(refusal(error)),
@@ -162,8 +165,8 @@ async fn rewrite(lines: &mut Lines) -> Result<(), String> {
     }
 }
 
-async fn times_written(lines: &mut Lines) -> Option<u64> {
-    let stats = lines
+async fn times_written(connections: &mut Connections) -> Option<u64> {
+    let stats = connections
         .ask(&commands(&["INFO commandstats"]))
         .await
         .ok()?

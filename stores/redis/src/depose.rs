@@ -9,8 +9,8 @@ use tokio::time::sleep;
 
 use super::answer::{Answers, commands};
 use super::connection::{Connection, Connector, StoreError};
+use super::connections::Connections;
 use super::facts::Status;
-use super::lines::Lines;
 use super::pause::Pause;
 
 /// `history` is the replication id of the epoch that has ended. The task leaves any other alone. `fence` are the commands
@@ -27,21 +27,25 @@ pub(crate) fn start(
         pipe.add_command(command.clone());
     }
     let endpoint = former.endpoint.clone();
-    let shared = Arc::new((Lines::new(former, within), history, pipe));
+    let shared = Arc::new((Connections::new(former, within), history, pipe));
     Deposing::start(endpoint, move || {
         let shared = shared.clone();
         async move { depose(&shared.0, &shared.1, &shared.2).await }
     })
 }
 
-async fn depose(lines: &Lines, history: &str, fence: &Pipeline) -> Result<bool, StoreError> {
+async fn depose(
+    connections: &Connections,
+    history: &str,
+    fence: &Pipeline,
+) -> Result<bool, StoreError> {
     // The claim would disturb an agent that is at work there. So look first.
-    let mut conn = lines.connector.open().await?;
-    let found = read(&mut conn, history, lines.within).await?;
+    let mut conn = connections.connector.open().await?;
+    let found = read(&mut conn, history, connections.within).await?;
     if found == Former::Still {
         sleep(Pause::Still.patience() * 2).await;
         // One that epochs again has got its role back.
-        if read(&mut conn, history, lines.within).await? != Former::Still {
+        if read(&mut conn, history, connections.within).await? != Former::Still {
             return Ok(false);
         }
     }
@@ -50,11 +54,11 @@ async fn depose(lines: &Lines, history: &str, fence: &Pipeline) -> Result<bool, 
     }
     // Its own agent must claim the connection for steps before it promotes the instance again. That closes this one. So
     // a late fence cannot hit a later epoch.
-    let (mut conn, _) = lines.claim(lines.within).await?;
-    if read(&mut conn, history, lines.within).await? == Former::Ended {
+    let (mut conn, _) = connections.claim(connections.within).await?;
+    if read(&mut conn, history, connections.within).await? == Former::Ended {
         return Ok(false);
     }
-    let answers = Answers::new(fence, conn.ask(fence, lines.within).await?);
+    let answers = Answers::new(fence, conn.ask(fence, connections.within).await?);
     answers.all_done().map(|()| true).map_err(refused)
 }
 

@@ -451,7 +451,7 @@ impl Redis {
             | StoreGoal::Detached
             | StoreGoal::Measured => {}
         }
-        let own = Status::read(&self.lines.send(&pipe).await?)?;
+        let own = Status::read(&self.connections.send(&pipe).await?)?;
         match &self.journal.notes().run {
             Some(seen) if *seen != own.process.run => {
                 return Err(another_run(seen, &own.process.run));
@@ -523,7 +523,7 @@ impl Redis {
         if shared.is_none() {
             pipe.cmd("ACL").arg("USERS");
         }
-        let answers = self.lines.ask_primary(primary, &pipe).await?;
+        let answers = self.connections.ask_primary(primary, &pipe).await?;
         let run = Process::read(&answers.text(0)?).run;
         let (host, port) = host_and_port(&self.instance.endpoint);
         let account = account_of(&host, port, &run);
@@ -551,7 +551,7 @@ impl Redis {
         if has_accounts {
             pipe.cmd("ACL").arg("USERS");
         }
-        let answers = self.lines.send(&pipe).await?;
+        let answers = self.connections.send(&pipe).await?;
         let users = has_accounts.then(|| answers.texts(2).map_err(super::account::without_right));
         let connections = clients(&answers.text(1)?);
         let newest = connections.last().map_or(0, |it| it.id);

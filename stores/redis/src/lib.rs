@@ -41,6 +41,7 @@ mod checks;
 mod config_file;
 mod config_rewrite;
 mod connection;
+mod connections;
 mod depose;
 mod exit;
 mod facts;
@@ -49,7 +50,6 @@ mod garbage;
 mod history;
 mod info;
 mod inspect;
-mod lines;
 mod manual;
 mod members;
 mod old_clients;
@@ -83,8 +83,8 @@ use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
 
 use connection::Connector;
+use connections::Connections;
 use facts::{Facts, Notes, Role};
-use lines::Lines;
 pub use manual::settings_table;
 use pause::Pause;
 use plan::Step;
@@ -115,7 +115,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 struct Redis {
     instance: InstanceAt,
     settings: Settings,
-    lines: Lines,
+    connections: Connections,
     supervisor: Supervisor,
     journal: Journal<Notes>,
     /// As primary: the replicas that may be attached. None until the core names them.
@@ -163,7 +163,7 @@ impl Redis {
         );
         supervisor.managed = notes.role.is_some();
         Ok(Self {
-            lines: Lines::new(connector, settings.answer_within),
+            connections: Connections::new(connector, settings.answer_within),
             supervisor,
             members: None,
             probe_acks,
@@ -245,7 +245,7 @@ impl ReconciledStore for Redis {
         let run = followed
             .filter(|it| it.primary == *primary)
             .map(|it| it.run.as_str());
-        Ok(self.lines.answers(primary, run).await)
+        Ok(self.connections.answers(primary, run).await)
     }
 
     async fn look(&mut self, _: bool) -> Result<Facts, Box<Observation>> {
@@ -266,7 +266,7 @@ impl ReconciledStore for Redis {
 
     async fn inspect(&mut self, other: Option<&Endpoint>) -> Option<Inspection> {
         let mut connector = self
-            .lines
+            .connections
             .connector
             .to(other.unwrap_or(&self.settings.endpoint));
         connector.within = inspect::WITHIN;
@@ -275,7 +275,7 @@ impl ReconciledStore for Redis {
     }
 
     async fn test_write(&mut self, at: &Endpoint, epoch: Epoch, acks: u32) -> Option<bool> {
-        let (connector, acks) = (self.lines.connector.to(at), Arc::new(acks.into()));
+        let (connector, acks) = (self.connections.connector.to(at), Arc::new(acks.into()));
         Some(
             probe::KeyWriter::new(connector, &self.instance.service, &self.settings, acks)
                 .write_once(epoch)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tenure_core::Epoch;
 use tokio::time::Instant;
 
-use super::{DriverError, answer::commands, lines::Lines};
+use super::{DriverError, answer::commands, connections::Connections};
 
 /// A client with an outdated address comes back at once. So for this long, the agent ends the connections again
 /// whenever the instance has refused writes.
@@ -27,8 +27,8 @@ pub(crate) struct OldClients {
 
 /// Reads the number of `READONLY` errors from `INFO errorstats`.
 fn refused_writes(info: &str) -> u64 {
-    let mut lines = info.lines();
-    let count = lines.find_map(|line| line.strip_prefix("errorstat_READONLY:count="));
+    let mut connections = info.lines();
+    let count = connections.find_map(|line| line.strip_prefix("errorstat_READONLY:count="));
     count.and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
@@ -47,13 +47,17 @@ impl OldClients {
     }
 
     /// Ends the clients' connections if that is due. The next observation retries a failure.
-    pub(crate) async fn end(&mut self, lines: &mut Lines) -> Result<(), DriverError> {
+    pub(crate) async fn end(&mut self, connections: &mut Connections) -> Result<(), DriverError> {
         let now = Instant::now();
         if self.refused.is_some() && !(self.check_at..self.since + WATCHED_FOR).contains(&now) {
             return Ok(());
         }
-        let mut refused =
-            refused_writes(&lines.send(&commands(&["INFO errorstats"])).await?.text(0)?);
+        let mut refused = refused_writes(
+            &connections
+                .send(&commands(&["INFO errorstats"]))
+                .await?
+                .text(0)?,
+        );
         if self.refused != Some(refused) {
             // Redis walks all clients for each `CLIENT KILL`. One command for each client would stall it.
             // Replicas and the connection for steps stay. The agent opens its other connections again.
@@ -62,7 +66,7 @@ impl OldClients {
                 "CLIENT KILL TYPE pubsub",
                 "INFO errorstats",
             ]);
-            let answers = lines.send(&pipe).await?;
+            let answers = connections.send(&pipe).await?;
             answers.all_done()?;
             refused = refused_writes(&answers.text(2)?);
             tracing::info!("ended the connections of the former primary's clients");

@@ -58,7 +58,7 @@ impl Redis {
         for (name, _) in CHANGED {
             pipe.cmd("CONFIG").arg("GET").arg(name);
         }
-        let answers = self.lines.ask(&pipe).await.ok()?;
+        let answers = self.connections.ask(&pipe).await.ok()?;
         let read = |(at, (name, _)): (usize, (&str, _))| {
             Some((name.to_owned(), answers.parameter(at).ok()?))
         };
@@ -72,7 +72,7 @@ impl Redis {
     }
 
     pub(crate) async fn give_back(&mut self) -> Result<Vec<String>, DriverError> {
-        let own = Status::read(&self.lines.send(&Status::asking()).await?)?;
+        let own = Status::read(&self.connections.send(&Status::asking()).await?)?;
         let upstream = own.replication.upstream.as_ref();
         let primary = upstream
             .filter(|_| own.follows())
@@ -95,7 +95,7 @@ impl Redis {
         for (name, value) in &settings {
             pipe.cmd("CONFIG").arg("SET").arg(name).arg(value);
         }
-        self.lines.send(&pipe).await?.all_done()?;
+        self.connections.send(&pipe).await?.all_done()?;
         match primary.as_ref().zip(account) {
             Some((primary, account)) => self.relink(primary, &account).await?,
             None => {
@@ -106,7 +106,7 @@ impl Redis {
                     .arg("")
                     .arg("PX")
                     .arg(1);
-                let _stays_otherwise = self.lines.send(&pipe).await;
+                let _stays_otherwise = self.connections.send(&pipe).await;
             }
         }
         said.push(self.clean_file(&own, &settings).await?);
@@ -145,7 +145,7 @@ impl Redis {
     /// This replica's account at a primary that no agent manages any more.
     async fn account_at(&mut self, primary: &Endpoint) -> Result<String, DriverError> {
         let asking = commands(&["INFO server", "CLIENT LIST TYPE normal"]);
-        let answers = self.lines.ask_primary(primary, &asking).await?;
+        let answers = self.connections.ask_primary(primary, &asking).await?;
         if clients(&answers.text(1)?).iter().any(|it| it.name == MARK) {
             return Err(DriverError::Blocked(format!(
                 "the agent of its primary {primary} runs, and would detach it: release the primary first"
@@ -164,16 +164,19 @@ impl Redis {
         if self.settings.replication.username.is_none() {
             let mut pipe = Pipeline::new();
             pipe.cmd("ACL").arg("DELUSER").arg(account);
-            self.lines.ask_primary(primary, &pipe).await?.all_done()?;
+            self.connections
+                .ask_primary(primary, &pipe)
+                .await?
+                .all_done()?;
         }
-        self.lines
+        self.connections
             .send(&commands(&["CLIENT KILL TYPE master"]))
             .await?
             .all_done()?;
         let until = Instant::now() + LINKED_WITHIN;
         while Instant::now() < until {
             let now = self
-                .lines
+                .connections
                 .send(&commands(&["INFO replication"]))
                 .await?
                 .replication(0)?;
@@ -199,7 +202,7 @@ impl Redis {
         let process = own
             .process
             .id
-            .and_then(|id| LocalProcess::find(id, self.lines.connector.port()));
+            .and_then(|id| LocalProcess::find(id, self.connections.connector.port()));
         let primary = own
             .replication
             .upstream

@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep};
 
 use super::account::{account_of, fresh_secret};
 use super::answer::commands;
+use super::connections::{Connections, STEPS};
 use super::facts::{Facts, Status};
 use super::info::Replication;
-use super::lines::{Lines, STEPS};
 use super::members::clients;
 use super::settings::Login;
 use super::{CLOSED, Redis};
@@ -56,10 +56,10 @@ impl Redis {
             let Some(replica) = endpoint_of(host, *port) else {
                 continue;
             };
-            let lines = |connector| Lines::new(connector, self.lines.within);
+            let connections = |connector| Connections::new(connector, self.connections.within);
             let loan = Loan {
-                primary: lines(self.lines.connector.clone()),
-                replica: lines(self.lines.connector.to(&replica)),
+                primary: connections(self.connections.connector.clone()),
+                replica: connections(self.connections.connector.to(&replica)),
                 account: account_of(host, *port, &own.process.run),
                 shared: self.settings.replication.clone(),
             };
@@ -73,16 +73,19 @@ impl Redis {
 }
 
 struct Loan {
-    primary: Lines,
-    replica: Lines,
+    primary: Connections,
+    replica: Connections,
     account: String,
     shared: Login,
 }
 
 /// Sends commands on the connection for observations. That for steps belongs to the instance's own agent.
-async fn ask(lines: &mut Lines, pipe: &Pipeline) -> Result<super::answer::Answers, DriverError> {
-    let answers = lines.ask(pipe).await;
-    answers.map_err(|trouble| trouble.about(&lines.connector.endpoint, "lending a login"))
+async fn ask(
+    connections: &mut Connections,
+    pipe: &Pipeline,
+) -> Result<super::answer::Answers, DriverError> {
+    let answers = connections.ask(pipe).await;
+    answers.map_err(|trouble| trouble.about(&connections.connector.endpoint, "lending a login"))
 }
 
 /// Whether the replica has lost its link to this epoch, and has nothing that the primary lacks.

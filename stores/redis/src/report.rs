@@ -37,7 +37,12 @@ impl Redis {
             pipe.cmd("GET")
                 .arg(format!("{KEY_PREFIX}{}", self.instance.service));
         }
-        let seen = match self.lines.ask(&pipe).await.map(|it| Status::read(&it)) {
+        let seen = match self
+            .connections
+            .ask(&pipe)
+            .await
+            .map(|it| Status::read(&it))
+        {
             Ok(Ok(own)) => return Ok(self.answered(own).await),
             Ok(Err(error)) => self.unread(&error).await,
             Err(trouble) => self.unseen(trouble).await,
@@ -73,7 +78,7 @@ impl Redis {
             }
             self.find_process(&own.process);
             self.checks
-                .look_for_commands(&mut self.lines, &self.settings)
+                .look_for_commands(&mut self.connections, &self.settings)
                 .await;
         }
         self.journal.note(|notes| {
@@ -128,7 +133,7 @@ impl Redis {
     fn find_process(&mut self, process: &Process) {
         let found = process
             .id
-            .and_then(|id| LocalProcess::find(id, self.lines.connector.port()));
+            .and_then(|id| LocalProcess::find(id, self.connections.connector.port()));
         let is_local = |id: &i32| found.is_some() || has_run_for(*id, process.uptime_s);
         self.checks = Checks::of(process.id.filter(is_local));
         self.restart.forget();
@@ -137,7 +142,7 @@ impl Redis {
 
     /// Reports the instance after a failed observation.
     async fn unseen(&mut self, trouble: StoreError) -> Observation {
-        let trouble = self.lines.connector.explained(trouble).await;
+        let trouble = self.connections.connector.explained(trouble).await;
         if trouble != StoreError::Refused {
             return self.supervisor.unseen(self.run_number(), &trouble);
         }
@@ -161,7 +166,7 @@ impl Redis {
             Denial::Rights(said)
         } else if has(&["BUSY"]) {
             // A script gets the patience of any long command. Redis only answers during it.
-            let silence = StoreError::Timeout(self.lines.within);
+            let silence = StoreError::Timeout(self.connections.within);
             let mut seen = self.supervisor.unseen(self.run_number(), &silence);
             warn(&mut seen, Some(SCRIPT_RUNS.to_owned()));
             return seen;
@@ -170,7 +175,7 @@ impl Redis {
                 .supervisor
                 .unanswered(self.run_number(), Presence::Running, &said);
         };
-        self.lines.log_out();
+        self.connections.log_out();
         self.unseen(StoreError::Denied(denial)).await
     }
 
@@ -190,14 +195,14 @@ impl Redis {
         let (mut reported, mut attributes) = (instance_facts(facts), BTreeMap::new());
         let mut remarks = Vec::new();
         if takes_writes && facts.is_managed {
-            remarks.extend(self.checks.direct_clients(&mut self.lines).await);
+            remarks.extend(self.checks.direct_clients(&mut self.connections).await);
         }
         if facts.is_managed {
-            self.lines.warm_up().await;
+            self.connections.warm_up().await;
             let restart = self
                 .restart
                 .keep(
-                    &mut self.lines,
+                    &mut self.connections,
                     self.supervisor.process(),
                     &own.process.file,
                     own.get("min-replicas-max-lag") != "0",
@@ -217,12 +222,14 @@ impl Redis {
             // The probe's write has waited for the same command.
             self.supervisor.probe().forgive();
             seen.stalled = Millis(0);
-            self.checks.name_slow_command(&mut self.lines, busy).await;
+            self.checks
+                .name_slow_command(&mut self.connections, busy)
+                .await;
         }
         if let Some(old) = &mut self.old_clients {
             warn(
                 &mut seen,
-                old.end(&mut self.lines)
+                old.end(&mut self.connections)
                     .await
                     .err()
                     .map(|why| why.to_string()),
@@ -230,9 +237,9 @@ impl Redis {
         }
         let may_change = facts.is_managed && !in_maintenance;
         self.checks
-            .run(&mut self.lines, &self.settings, may_change, &mut seen)
+            .run(&mut self.connections, &self.settings, may_change, &mut seen)
             .await;
-        super::checks::check_readiness(&mut self.lines, &mut self.supervisor).await;
+        super::checks::check_readiness(&mut self.connections, &mut self.supervisor).await;
         self.supervisor.readiness.report(&mut seen);
         seen
     }

@@ -122,11 +122,14 @@ impl Redis {
                 if pipe.is_empty() {
                     return Ok(());
                 }
-                let answers = self.lines.send_to(&facts.own.process.run, &pipe).await?;
+                let answers = self
+                    .connections
+                    .send_to(&facts.own.process.run, &pipe)
+                    .await?;
                 return answers.all_done().map_err(without_right);
             }
             Step::Pause(lasting) => {
-                pause::announce(&self.lines.connector).await;
+                pause::announce(&self.connections.connector).await;
                 self.pause(&mut pipe, Duration::from_millis(lasting.0));
             }
             Step::Unpause => {
@@ -138,7 +141,7 @@ impl Redis {
             Step::Detach => detach(&mut pipe),
             Step::Fence => {
                 (self.paused, self.deposing) = (None, None);
-                let answers = self.lines.send(&self.fencing(Fence::Whole)).await?;
+                let answers = self.connections.send(&self.fencing(Fence::Whole)).await?;
                 return self.proven(&answers).map(drop);
             }
             Step::RefuseWrites => {
@@ -172,7 +175,7 @@ impl Redis {
             }
             Step::Set(name, value) => set(&mut pipe, name, value),
         }
-        self.lines
+        self.connections
             .send_to(&facts.own.process.run, &pipe)
             .await?
             .all_done()?;
@@ -201,13 +204,13 @@ impl Redis {
         let is_replica = facts.own.replication.upstream.is_some();
         if let Some(followed) = facts.notes.followed.as_ref().filter(|_| is_replica) {
             let (former, history) = (
-                self.lines.connector.to(&followed.primary),
+                self.connections.connector.to(&followed.primary),
                 &facts.own.replication.track.history,
             );
             let fence = self.fencing(Fence::Whole);
             self.deposing = Some(depose::start(
                 former,
-                self.lines.within,
+                self.connections.within,
                 history.clone(),
                 &fence,
             ));
@@ -250,7 +253,10 @@ impl Redis {
                 .arg(user)
                 .arg("resetpass")
                 .arg(format!(">{secret}"));
-            self.lines.ask_primary(primary, &pipe).await?.all_done()?;
+            self.connections
+                .ask_primary(primary, &pipe)
+                .await?
+                .all_done()?;
         }
         let (own_host, own_port) = host_and_port(&self.instance.endpoint);
         set(pipe, "masteruser", user);
@@ -279,7 +285,7 @@ impl Redis {
             self.journal.flush().await?;
             let pipe = commands(&["REPLICAOF NO ONE"]);
             return self
-                .lines
+                .connections
                 .send_to(&facts.own.process.run, &pipe)
                 .await?
                 .all_done();
@@ -301,7 +307,7 @@ impl Redis {
             stem: saves.then(|| self.settings.save_dir.join(stem)),
             history: own.track.history.clone(),
         };
-        let connector = self.lines.connector.clone();
+        let connector = self.connections.connector.clone();
         let spawn = |_, bytes| match has_nothing {
             true => tokio::spawn(async { Ok(Tail::nothing()) }),
             false => tokio::spawn(tail::read(connector, wanted, bytes)),
@@ -373,7 +379,7 @@ impl Redis {
     /// them only while it is not paused. None if the pause goes on.
     async fn let_replicas_confirm(&mut self) -> Option<()> {
         let asking = commands(&["CLIENT LIST TYPE normal"]);
-        let list = self.lines.send(&asking).await.ok()?.text(0).ok()?;
+        let list = self.connections.send(&asking).await.ok()?.text(0).ok()?;
         let blocked = clients(&list)
             .into_iter()
             .filter(|it| it.is_blocked && it.name != probe::NAME);
@@ -386,7 +392,7 @@ impl Redis {
             pipe.cmd("CLIENT").arg("KILL").arg("ID").arg(writer.id);
         }
         pipe.cmd("CLIENT").arg("UNPAUSE");
-        let _proven_by_the_next_fence = self.lines.send(&pipe).await;
+        let _proven_by_the_next_fence = self.connections.send(&pipe).await;
         Some(())
     }
 
@@ -397,7 +403,7 @@ impl Redis {
         // The open connection may be dead without an error. So one attempt gets only half of the time.
         let half = self.settings.fence_within / 2;
         loop {
-            let answered = self.lines.act(None, &pipe, half).await;
+            let answered = self.connections.act(None, &pipe, half).await;
             let is_over = Instant::now() >= until;
             match answered {
                 Err(StoreError::Refused) => return Ok(None),
@@ -413,7 +419,7 @@ impl Redis {
                 // answer to the next attempt shows whether this has worked.
                 Ok(_) | Err(StoreError::Server { .. }) => {
                     let _ = self
-                        .lines
+                        .connections
                         .ask_within(&commands(&["SCRIPT KILL", "FUNCTION KILL"]), half)
                         .await;
                 }

@@ -51,7 +51,7 @@ impl Instance {
                 // Until the driver confirms, either the old or the new terms may apply.
                 self.effects.ack_settings = None;
                 // From now on, the new primary's data are the reference. So the instance lacks nothing.
-                self.sight.data_intact = true;
+                self.observation.data_intact = true;
                 self.effects.partly_fenced_at = None;
                 self.effects.link = Link::Unknown;
                 // The driver forgets the permitted replicas at a promotion, and stops maintaining their accounts. The

@@ -22,7 +22,7 @@ pub(crate) const STEPS: &str = "tenure-steps";
 /// How long a primary may take to answer another instance's agent.
 const SEES_WITHIN: Duration = Duration::from_millis(150);
 
-pub(crate) struct Lines {
+pub(crate) struct Connections {
     pub(crate) connector: Connector,
     /// How long one round trip may take.
     pub(crate) within: Duration,
@@ -32,7 +32,7 @@ pub(crate) struct Lines {
     to_primary: Option<(Endpoint, Connection)>,
 }
 
-impl Lines {
+impl Connections {
     pub(crate) fn new(connector: Connector, within: Duration) -> Self {
         Self {
             connector,

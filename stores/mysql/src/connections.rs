@@ -42,7 +42,7 @@ pub(crate) enum On<'a> {
     Other(&'a Endpoint),
 }
 
-pub(crate) struct Lines {
+pub(crate) struct Connections {
     pub(crate) connector: Connector,
     /// How long one round trip may take.
     pub(crate) within: Duration,
@@ -58,7 +58,7 @@ pub(crate) struct Lines {
     other: Option<(Endpoint, Connection)>,
 }
 
-impl Lines {
+impl Connections {
     pub(crate) fn new(settings: &Settings, process: Option<String>) -> Self {
         Self {
             connector: Connector::new(settings),
