@@ -72,9 +72,9 @@ macro_rules! conformance {
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[$tier]
-            async fn with_spoilt_requests() {
+            async fn with_corrupted_requests() {
                 let plan = Plan::on($dialect);
-                a_driver_reaches_each_goal_whichever_request_is_spoilt::<$store>(plan).await;
+                a_driver_reaches_each_goal_whichever_request_is_corrupted::<$store>(plan).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

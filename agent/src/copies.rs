@@ -88,8 +88,8 @@ async fn carry_out(copy_driver: Arc<dyn CopyDriver>, order: Order) {
 }
 
 async fn look(service: ServiceName, copy_driver: Arc<dyn CopyDriver>, book: Arc<OrderBook>) {
-    for item in copy_driver.take_doubts() {
-        book.doubt(&item);
+    for item in copy_driver.take_suspects() {
+        book.suspect(&item);
     }
     match copy_driver.capacity().await {
         Ok(capacity) => {

@@ -31,7 +31,7 @@ pub async fn follow(sentinels: &[SocketAddr], name: &'static str, first: SocketA
         at: Moment::now(),
     });
     let teller = Arc::new(teller);
-    let doubt = Arc::new(Notify::new());
+    let suspect = Arc::new(Notify::new());
     let mut tasks = JoinSet::new();
     for sentinel in sentinels {
         tasks.spawn(listen(*sentinel, name, teller.clone()));
@@ -39,10 +39,10 @@ pub async fn follow(sentinels: &[SocketAddr], name: &'static str, first: SocketA
     tasks.spawn(ask_when_in_doubt(
         sentinels.to_vec(),
         name,
-        doubt.clone(),
+        suspect.clone(),
         teller,
     ));
-    Follower::new(named, doubt, tasks)
+    Follower::new(named, suspect, tasks)
 }
 
 async fn listen(sentinel: SocketAddr, name: &'static str, teller: Arc<watch::Sender<Named>>) {
@@ -80,12 +80,12 @@ fn switched_to(text: &str, name: &str) -> Option<SocketAddr> {
 async fn ask_when_in_doubt(
     sentinels: Vec<SocketAddr>,
     name: &'static str,
-    doubt: Arc<Notify>,
+    suspect: Arc<Notify>,
     teller: Arc<watch::Sender<Named>>,
 ) {
     let mut left = None;
     loop {
-        doubt.notified().await;
+        suspect.notified().await;
         let known = teller.borrow().address;
         let questions = sentinels.iter().map(|one| primary_by(*one, name));
         let answers = futures::future::join_all(questions).await;

@@ -175,7 +175,7 @@ impl State {
     /// Whether a service's catalog may lack what its storage nodes have. So it is from the beginning of an era, until an
     /// operator ends the pause that began then.
     #[must_use]
-    pub fn is_catalog_in_doubt(&self, service: &ServiceName) -> bool {
+    pub fn is_catalog_suspect(&self, service: &ServiceName) -> bool {
         let era = self.era();
         let pause = || self.pauses.get(&Scope::Service(service.clone()));
         era > Era(0) && pause().is_some_and(|it| it.modified == era.first_revision())

@@ -111,7 +111,7 @@ pub enum Problem {
     /// This many items have fewer fresh copies than the policy wants.
     ItemsLackCopies(u64),
     /// This many items may have their only fresh copies on storage nodes that do not serve.
-    ItemsInDoubt(u64),
+    ItemsSuspect(u64),
     /// An instance is degraded or failing. `why` quotes its agent.
     InstanceUnhealthy {
         node: NodeName,
@@ -195,7 +195,7 @@ pub enum Problem {
         tail: Note,
     },
     /// The catalog is older than the storage nodes' data may be.
-    CatalogInDoubt(ServiceName),
+    CatalogSuspect(ServiceName),
     /// A server should write backups, and its latest is this old. `why` is its latest error.
     BackupOld { age: Millis, why: String },
     /// A node has been away for a good part of `away_max`, which is this long.
@@ -390,8 +390,8 @@ impl State {
             let (until, reason) = (pause.until, pause.reason.clone());
             let subject = Subject::of_scope(self, &pause.scope);
             found.push(match &pause.scope {
-                Scope::Service(name) if self.is_catalog_in_doubt(name) => {
-                    Problem::CatalogInDoubt(name.clone()).of(subject, Critical)
+                Scope::Service(name) if self.is_catalog_suspect(name) => {
+                    Problem::CatalogSuspect(name.clone()).of(subject, Critical)
                 }
                 Scope::Cluster | Scope::Service(_) | Scope::Node(_) => {
                     Problem::Paused { until, reason }.of(subject, Warning)

@@ -44,7 +44,7 @@ fn a_restored_catalog_takes_no_change_until_an_operator_accepts_it() {
         scope: scope(),
         expected,
     });
-    assert!(!world.state.is_catalog_in_doubt(&files()));
+    assert!(!world.state.is_catalog_suspect(&files()));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A TCP proxy that spoils the k-th request. A request is what a client sends at once, on any connection.
+//! A TCP proxy that corrupts the k-th request. A request is what a client sends at once, on any connection.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,7 +28,7 @@ pub enum Fault {
 struct State {
     /// The fault, and how many requests pass before it.
     armed: Option<(Fault, usize)>,
-    /// The server's ends of the spoilt connections, each with its delayed request.
+    /// The server's ends of the corrupted connections, each with its delayed request.
     held: Vec<(TcpStream, Vec<u8>)>,
 }
 
@@ -90,7 +90,7 @@ impl FaultyProxy {
         })
     }
 
-    /// Spoils the request after the next `passing` ones.
+    /// Corrupts the request after the next `passing` ones.
     pub fn arm(&self, fault: Fault, passing: usize) {
         self.shared.state().armed = Some((fault, passing));
     }

@@ -1,7 +1,7 @@
 //! What every driver must do, on three real stores and without servers.
 //!
 //! One lap takes the drivers through every change of goal. In each change, the proxy between a driver and its store
-//! spoils the k-th request. Or a person has typed something at the store just before. After each change an oracle asks
+//! corrupts the k-th request. Or a person has typed something at the store just before. After each change an oracle asks
 //! the store itself. The full tier tries some k, and `TENURE_CONFORMANCE=all` tries every k.
 
 use std::net::SocketAddr;
@@ -48,7 +48,7 @@ pub trait Conforms: Kind {
     async fn type_in(&self, command: &str);
 }
 
-/// What spoils each change of goal in a lap.
+/// What corrupts each change of goal in a lap.
 #[derive(Debug, Clone, Copy)]
 enum Trouble {
     /// The fault, and the number of requests before it.
@@ -368,7 +368,7 @@ impl<S: Conforms> Trio<S> {
 }
 
 #[allow(clippy::print_stdout, reason = "the figures of the run")]
-pub async fn a_driver_reaches_each_goal_whichever_request_is_spoilt<S: Conforms>(plan: Plan) {
+pub async fn a_driver_reaches_each_goal_whichever_request_is_corrupted<S: Conforms>(plan: Plan) {
     let mut trio = Trio::<S>::start(plan).await;
     let every = if std::env::var_os("TENURE_CONFORMANCE").is_some() {
         1

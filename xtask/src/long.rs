@@ -234,7 +234,7 @@ impl Trials {
     }
 }
 
-/// Run each version of each store through its tests, with every request spoilt in turn.
+/// Run each version of each store through its tests, with every request corrupted in turn.
 #[derive(Debug, Args)]
 pub struct Stores {
     /// Run only these versions.

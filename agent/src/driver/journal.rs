@@ -117,7 +117,7 @@ impl<N: Notes> Journal<N> {
     }
 
     /// Forgets how often each act was done, and a lost journal, because an operator has looked at the instance.
-    pub(super) fn forgive(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.change(|it| it.begun.clear());
         self.start_anew();
     }

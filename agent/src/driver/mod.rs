@@ -133,7 +133,7 @@ pub trait CopyDriver: Send + Sync {
     fn capacity(&self) -> DriverFuture<'_, Result<Capacity, DriverError>>;
 
     /// The items whose copies have seemed bad since the last call. The leader has them verified.
-    fn take_doubts(&self) -> Vec<tenure_core::copies::ItemName> {
+    fn take_suspects(&self) -> Vec<tenure_core::copies::ItemName> {
         Vec::new()
     }
 }

@@ -491,7 +491,7 @@ impl<S: ReconciledStore> Driver for Reconciler<S> {
 
     fn set_maintenance(&mut self, in_maintenance: bool) {
         if std::mem::replace(&mut self.in_maintenance, in_maintenance) && !in_maintenance {
-            self.store.journal().forgive();
+            self.store.journal().reset();
         }
     }
 

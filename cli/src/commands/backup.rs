@@ -267,7 +267,7 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
     for service in state
         .services()
         .keys()
-        .filter(|it| state.is_catalog_in_doubt(it))
+        .filter(|it| state.is_catalog_suspect(it))
     {
         all.push(format!(
             "{service} serves no item until its catalog has the later writes: `tenure copies rebuild --service {service}`"

@@ -33,11 +33,11 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
         )),
         None => format!("{} has no primary (epoch {})", now.service, now.epoch),
     })?;
-    let doubts = judged
+    let suspects = judged
         .findings
         .iter()
         .filter(|it| it.severity > Severity::Warning);
-    for it in doubts.filter(|_| now.primary.is_some()) {
+    for it in suspects.filter(|_| now.primary.is_some()) {
         remark(&escape(&format!(
             "{}: {} {}",
             it.severity, it.subject, it.what
@@ -45,7 +45,7 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
     }
     Ok(match judged.status {
         Severity::Ok | Severity::Warning => Exit::Ok,
-        doubtful @ (Severity::Unknown | Severity::Critical) => doubtful.into(),
+        suspect @ (Severity::Unknown | Severity::Critical) => suspect.into(),
     })
 }
 

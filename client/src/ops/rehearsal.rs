@@ -119,11 +119,11 @@ impl Ops {
             self.what_if_lost(&primary.node_id.into()).await?,
         );
         let findings = self.status().await?.findings;
-        if let Some(doubt) = findings
+        if let Some(suspect) = findings
             .iter()
             .find(|it| !matches!(it.what.reason, Problem::Access(_)))
         {
-            return Err(not_now(format!("{}: {}", doubt.subject, doubt.what)));
+            return Err(not_now(format!("{}: {}", suspect.subject, suspect.what)));
         }
         if state
             .pins()

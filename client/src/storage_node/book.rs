@@ -12,7 +12,7 @@ use tenure_core::{
 use tokio::sync::{Notify, watch};
 
 /// Most bad copies that a heartbeat names. One is enough to have the leader verify all copies of the node.
-const DOUBTS_MAX: usize = 8;
+const SUSPECTS_MAX: usize = 8;
 
 /// The identity of an order. It stays the same when the leader changes.
 pub(super) type OrderName = (OrderKind, ItemName, u64);
@@ -48,7 +48,7 @@ struct BookState {
     waiting: VecDeque<(OrderName, u64)>,
     next_serial: u64,
     /// Copies that the process has found bad, oldest first. Each stays until an order names its item.
-    doubts: VecDeque<ItemName>,
+    suspects: VecDeque<ItemName>,
     status: StorageNodeStatus,
     health: Health,
     note: Note,
@@ -99,7 +99,7 @@ impl OrderBook {
                 orders: BTreeMap::new(),
                 waiting: VecDeque::new(),
                 next_serial: 1,
-                doubts: VecDeque::new(),
+                suspects: VecDeque::new(),
                 status,
                 health: Health::Healthy,
                 note: Note::default(),
@@ -151,7 +151,7 @@ impl OrderBook {
     pub fn take(&self, orders: Vec<CopyOrder>) {
         let mut state = self.lock();
         state
-            .doubts
+            .suspects
             .retain(|item| orders.iter().all(|it| it.item != *item));
         let wanted: BTreeMap<OrderName, CopyOrder> =
             orders.into_iter().map(|it| (name(&it), it)).collect();
@@ -211,12 +211,12 @@ impl OrderBook {
     }
 
     /// Asks the leader to order a verification of this node's copy.
-    pub fn doubt(&self, item: &ItemName) {
+    pub fn suspect(&self, item: &ItemName) {
         let mut state = self.lock();
-        state.doubts.retain(|it| it != item);
-        state.doubts.push_back(item.clone());
-        if state.doubts.len() > DOUBTS_MAX {
-            state.doubts.pop_front();
+        state.suspects.retain(|it| it != item);
+        state.suspects.push_back(item.clone());
+        if state.suspects.len() > SUSPECTS_MAX {
+            state.suspects.pop_front();
         }
         state.news = true;
         drop(state);
@@ -275,7 +275,7 @@ impl OrderBook {
             progress: entry.progress.clone(),
         };
         // No order has version 0, so the leader takes this report as a doubt.
-        let doubt = |item: &ItemName| OrderReport {
+        let suspect = |item: &ItemName| OrderReport {
             kind: OrderKind::Verify,
             item: item.clone(),
             version: 0,
@@ -285,7 +285,7 @@ impl OrderBook {
             .orders
             .iter()
             .map(report)
-            .chain(state.doubts.iter().map(doubt));
+            .chain(state.suspects.iter().map(suspect));
         let status = StorageNodeStatus {
             orders: reports.collect(),
             ..state.status.clone()

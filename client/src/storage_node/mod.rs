@@ -203,8 +203,8 @@ impl StorageNode {
 
     /// Reports that this node's copy of an item seems bad, such as after a failed read. The cluster orders the node
     /// to verify it, and replaces it if it differs.
-    pub fn doubt(&self, item: &crate::copies::ItemName) {
-        self.book.doubt(item);
+    pub fn suspect(&self, item: &crate::copies::ItemName) {
+        self.book.suspect(item);
     }
 
     /// Reports the free and the total space for copies, in bytes.

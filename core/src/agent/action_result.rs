@@ -47,7 +47,7 @@ impl Instance {
             }
             Action::Fence { orderly } => {
                 self.effects.partly_fenced_at = orderly.then_some(now);
-                self.effects.link.doubt();
+                self.effects.link.suspect();
                 self.observation.seen.role = Observed::Fenced;
                 self.observation.seen.position = position(action_result);
                 self.let_go(next);

@@ -23,7 +23,7 @@ impl Instance {
             self.let_go(next);
             // The leader gave all earlier grants to the old process. They are void for this one.
             self.lease.idle_since = next;
-            self.effects.link.doubt();
+            self.effects.link.suspect();
         }
         if self.is_fallen_back(seen.role) {
             self.effects.promoted = None;

@@ -64,7 +64,7 @@ fn pause(
     match scope {
         Scope::Cluster => {}
         // A changed pause would end the doubt.
-        Scope::Service(name) if change.state.is_catalog_in_doubt(name) => {
+        Scope::Service(name) if change.state.is_catalog_suspect(name) => {
             return Err(Reject::new(RejectCode::Recovering, name));
         }
         Scope::Service(name) => drop(known_service(change.state, name)?),

@@ -28,7 +28,7 @@ pub(super) fn run(
         return Err(reject.detail(Detail::Kind(kind)));
     }
     let repairs = matches!(what, CopiesCommand::Accept(_));
-    if what.changes_items() && !repairs && change.state.is_catalog_in_doubt(name) {
+    if what.changes_items() && !repairs && change.state.is_catalog_suspect(name) {
         return Err(Reject::new(RejectCode::Recovering, name));
     }
     at_most(Subject::Batch, what.items(), ITEMS_PER_REQUEST_MAX)?;

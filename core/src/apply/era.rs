@@ -34,7 +34,7 @@ pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> Apply
     for key in Vec::from_iter(clients.chain(invites)) {
         change.delete(&key);
     }
-    for record in doubts(change.state, modified) {
+    for record in suspects(change.state, modified) {
         change.put(record);
     }
     let settings = Settings {
@@ -73,8 +73,8 @@ fn within_era(change: &Change<'_>, subject: Subject, number: u64) -> Result<(), 
 }
 
 /// The records that keep the leader from acting on what the log knows of each service.
-fn doubts(state: &State, modified: Revision) -> Vec<Record> {
-    let doubt = |(name, policy): (&ServiceName, Policy)| match policy {
+fn suspects(state: &State, modified: Revision) -> Vec<Record> {
+    let suspect = |(name, policy): (&ServiceName, Policy)| match policy {
         Policy::Primary(policy) if !is_manual(state, name) => {
             let now = state.assignment(name)?;
             let known = || Box::new(MembershipRecord::of(now, policy.write_acks));
@@ -94,7 +94,7 @@ fn doubts(state: &State, modified: Revision) -> Vec<Record> {
         Policy::Primary(_) | Policy::Peers(_) => None,
     };
     let all = state.services.iter().map(|(name, it)| (name, it.policy));
-    all.filter_map(doubt).collect()
+    all.filter_map(suspect).collect()
 }
 
 /// Whether an operator reports the service's primary. No agent could answer its roll call.

@@ -159,7 +159,7 @@ impl<'a> Heard<'a> {
         };
         let (what, severity) = match (at_most(0), at_most(down), items.under_replicated) {
             (unreadable @ 1.., _, _) => (Problem::ItemsUnreadable(unreadable), Critical),
-            (0, doubtful @ 1.., _) => (Problem::ItemsInDoubt(doubtful), Unknown),
+            (0, suspect @ 1.., _) => (Problem::ItemsSuspect(suspect), Unknown),
             (0, 0, lacking @ 1..) => (Problem::ItemsLackCopies(lacking), Warning),
             (0, 0, 0) => return None,
         };

@@ -180,7 +180,7 @@ impl Blocker {
             Self::AntiFlap { .. } => BlockerKind::AntiFlap,
             Self::Paused { .. } => BlockerKind::Paused,
             Self::PinnedUp { .. } => BlockerKind::Pinned,
-            Self::NoQuorum => BlockerKind::SelfDoubt,
+            Self::NoQuorum => BlockerKind::NoQuorum,
             Self::Busy { .. } | Self::FailoverOvertaken => BlockerKind::Busy,
             Self::SwitchoverOvertaken | Self::SwitchoverTimedOut { .. } | Self::WentAway { .. } => {
                 BlockerKind::Aborted
@@ -275,7 +275,7 @@ pub enum BlockerKind {
     /// Too many nodes were lost at once, and no candidate is proven complete.
     Storm = 12,
     /// This leader has not heard from a quorum lately.
-    SelfDoubt = 13,
+    NoQuorum = 13,
     /// Another change is under way.
     Busy = 14,
     /// The leader cancelled the switchover. The candidate did not catch up in time, or another step failed.
@@ -313,7 +313,7 @@ impl BlockerKind {
         Self::Paused,
         Self::Pinned,
         Self::Storm,
-        Self::SelfDoubt,
+        Self::NoQuorum,
         Self::Busy,
         Self::Aborted,
         Self::NotLeading,

@@ -385,7 +385,7 @@ impl Display for BlockerKind {
             Self::Paused => "automation is paused",
             Self::Pinned => "pinned",
             Self::Storm => "too many nodes were lost at once",
-            Self::SelfDoubt => "the leader has no quorum",
+            Self::NoQuorum => "the leader has no quorum",
             Self::Busy => "another change is under way",
             Self::Aborted => "cancelled",
             Self::NotLeading => "this server does not lead",

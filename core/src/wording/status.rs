@@ -64,7 +64,7 @@ impl fmt::Display for Problem {
             Self::Paused { until, reason } => {
                 write!(f, "automation is paused {}: {reason}", super::until(*until))
             }
-            Self::CatalogInDoubt(service) => write!(
+            Self::CatalogSuspect(service) => write!(
                 f,
                 "its catalog was restored, so no item is read, written or deleted; `tenure copies rebuild --service \
                  {service}` adds the later writes from the storage nodes' disks (docs/trouble.md)"
@@ -167,7 +167,7 @@ impl fmt::Display for Problem {
             }
             Self::ItemsUnreadable(count) => write!(f, "{count} item(s) without a readable copy"),
             Self::ItemsLackCopies(count) => write!(f, "{count} item(s) with too few copies"),
-            Self::ItemsInDoubt(count) => write!(
+            Self::ItemsSuspect(count) => write!(
                 f,
                 "up to {count} item(s) may have their only fresh copies on storage nodes that do not serve; start those storage nodes"
             ),

@@ -6598,7 +6598,7 @@ pub mod copies_client {
             self.inner.unary(req, path, codec).await
         }
         /// Records what an operator has found on the disks: each item gets this version, and exactly these storage nodes are fresh.
-        /// It works while the catalog is in doubt. A version below one that the catalog has, or has removed, is refused.
+        /// It works while the catalog is suspect. A version below one that the catalog has, or has removed, is refused.
         pub async fn accept(
             &mut self,
             request: impl tonic::IntoRequest<super::AcceptCopiesRequest>,
@@ -6734,7 +6734,7 @@ pub mod copies_server {
             tonic::Status,
         >;
         /// Records what an operator has found on the disks: each item gets this version, and exactly these storage nodes are fresh.
-        /// It works while the catalog is in doubt. A version below one that the catalog has, or has removed, is refused.
+        /// It works while the catalog is suspect. A version below one that the catalog has, or has removed, is refused.
         async fn accept(
             &self,
             request: tonic::Request<super::AcceptCopiesRequest>,

@@ -113,7 +113,7 @@ fn check_kind(state: &State, service: &ServiceName) -> Result<(), Status> {
 
 /// Also refuses while the catalog may lack items. A caller would take them for absent.
 fn check_catalog(state: &State, service: &ServiceName) -> Result<(), Status> {
-    match state.is_catalog_in_doubt(service) {
+    match state.is_catalog_suspect(service) {
         true => Err(refusal::rejected(&tenure_core::Reject::new(
             tenure_core::RejectCode::Recovering,
             service,

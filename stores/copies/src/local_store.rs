@@ -282,7 +282,7 @@ impl LocalStore {
         match read {
             Ok(()) => item.restore(version).and(stored.map(Some)),
             Err(why) if why.cause == ErrorKind::Damaged => {
-                item.condemn(version.id, &why).map(|()| None)
+                item.quarantine(version.id, &why).map(|()| None)
             }
             Err(why) => Err(why),
         }
@@ -373,7 +373,7 @@ impl Locked<'_> {
         let version = found.ok_or_else(absent)?;
         self.derive(version)
             .or_else(|why| match why.cause == ErrorKind::Damaged {
-                true => self.condemn(version.id, &why).and(Err(why)),
+                true => self.quarantine(version.id, &why).and(Err(why)),
                 false => Err(why),
             })?;
         Ok(version)
@@ -438,7 +438,7 @@ impl Locked<'_> {
     }
 
     /// Marks a version as damaged. All versions of a repository share their objects, and so their fate.
-    pub(crate) fn condemn(&self, id: Id, why: &Error) -> Result<(), Error> {
+    pub(crate) fn quarantine(&self, id: Id, why: &Error) -> Result<(), Error> {
         tracing::warn!(item = %self.name, %why, "a copy is damaged");
         let mut all = self
             .all()?

@@ -364,7 +364,7 @@ impl Port {
         };
         // The caller has the catalog's word that this storage node has the copy.
         answer.inspect_err(|why| {
-            lock(&storage_node.doubts).extend((why.cause >= ErrorKind::Damaged).then_some(name))
+            lock(&storage_node.suspects).extend((why.cause >= ErrorKind::Damaged).then_some(name))
         })
     }
 
@@ -424,11 +424,11 @@ impl Port {
             let (id, size, mut read) = storage_node.local_store.open(&name, wanted)?;
             let mut next = move || {
                 read().or_else(|why| {
-                    lock(&storage_node.doubts).insert(name.clone());
+                    lock(&storage_node.suspects).insert(name.clone());
                     storage_node
                         .local_store
                         .lock(&name)?
-                        .condemn(id, &why)
+                        .quarantine(id, &why)
                         .and(Err(why))
                 })
             };
@@ -465,7 +465,7 @@ impl Port {
         Ok(Response::new(stream::produce(move |to| {
             let ran = run(&root, to);
             if matches!(&ran, Err(why) if why.cause == ErrorKind::Damaged) {
-                lock(&storage_node.doubts).insert(name);
+                lock(&storage_node.suspects).insert(name);
             } else if checks || ran.is_err() {
                 storage_node.spot_check(name);
             }

@@ -173,7 +173,7 @@ impl Gateway {
 
     /// Lets the service and these storage nodes serve again.
     async fn bind(&self, storage_nodes: &[Peer]) -> Result<(), Error> {
-        self.end_doubt().await?;
+        self.clear_suspicion().await?;
         let binds = self.ask_all::<()>(storage_nodes, &Ask::Bind, &Bytes::new());
         gather(binds, storage_nodes.len(), 2 * NEEDED_WITHIN)
             .await
@@ -181,7 +181,7 @@ impl Gateway {
             .map_or(Ok(()), Err)
     }
 
-    /// The catalog's items, and the version above which those of the present era lie. A catalog in doubt lists nothing.
+    /// The catalog's items, and the version above which those of the present era lie. A catalog suspect lists nothing.
     async fn listed(&self) -> Result<(BTreeMap<ItemName, Id>, u64), Error> {
         let era = self
             .copies
@@ -240,7 +240,7 @@ impl Gateway {
     }
 
     /// Ends the pause that a restore has begun. An operator's own pause stays.
-    async fn end_doubt(&self) -> Result<(), Error> {
+    async fn clear_suspicion(&self) -> Result<(), Error> {
         let (service, filter) = (
             self.copies.service(),
             Filter {

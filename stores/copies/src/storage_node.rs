@@ -87,7 +87,7 @@ pub(crate) struct StorageServer {
     /// Also keeps a look and an operator's word from overtaking each other.
     looking: tokio::sync::Mutex<()>,
     standing: Mutex<Standing>,
-    pub(crate) doubts: Mutex<BTreeSet<ItemName>>,
+    pub(crate) suspects: Mutex<BTreeSet<ItemName>>,
     /// The items on the disk that the catalog does not place here, and since when. A restart begins their week anew.
     unknown: Mutex<BTreeMap<ItemName, Instant>>,
     /// One repack at a time is enough.
@@ -158,7 +158,7 @@ impl Driver for StorageNodeDriver {
                     node,
                     looking: tokio::sync::Mutex::default(),
                     standing: Mutex::new(Standing::Unknown),
-                    doubts: Mutex::default(),
+                    suspects: Mutex::default(),
                     unknown: Mutex::default(),
                     repacking: Mutex::default(),
                     next_check: Mutex::new(Instant::now()),
@@ -283,10 +283,10 @@ impl CopyDriver for Running {
         }))
     }
 
-    fn take_doubts(&self) -> Vec<ItemName> {
+    fn take_suspects(&self) -> Vec<ItemName> {
         let storage_node = self.0.get().and_then(|it| it.as_ref().ok());
         storage_node.map_or(Vec::new(), |it| {
-            std::mem::take(&mut *lock(&it.0.doubts))
+            std::mem::take(&mut *lock(&it.0.suspects))
                 .into_iter()
                 .collect()
         })
@@ -516,7 +516,7 @@ impl StorageServer {
             });
             let lacking = lacking.await?;
             is_sound &= lacking.is_empty();
-            lock(&self.doubts).extend(lacking.into_iter().map(|it| it.0));
+            lock(&self.suspects).extend(lacking.into_iter().map(|it| it.0));
             if !page.more {
                 break;
             }
@@ -640,7 +640,7 @@ impl StorageServer {
             let began = Instant::now();
             if let Some(mut next) = this.next_check.try_lock().ok().filter(|it| **it <= began) {
                 if matches!(this.local_store.verify(&name, 0, None), Ok(None)) {
-                    lock(&this.doubts).insert(name);
+                    lock(&this.suspects).insert(name);
                 }
                 *next = began + 20 * began.elapsed();
             }

@@ -36,7 +36,7 @@ pub(crate) struct PrimaryRole {
 
 /// Why the GTIDs of an instance do not say what its data are. Only a copy of all data ends this.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Doubt {
+pub(crate) enum Suspicion {
     /// This filter has left transactions out, but the GTIDs include them.
     Filtered(String),
     /// Somebody has reset the GTIDs, as `RESET MASTER` does. The server gives the same ones to other transactions.
@@ -53,7 +53,7 @@ pub(crate) struct Notes {
     /// Identifies its data in reports to the core. It changes whenever acknowledged commits may be gone.
     pub(crate) run: u64,
     pub(crate) role: Option<Role>,
-    pub(crate) doubt: Option<Doubt>,
+    pub(crate) suspicion: Option<Suspicion>,
     /// Transactions of the primary that the replica lacks, and that are in none of the primary's binary logs.
     pub(crate) lacks_for_good: Option<String>,
     /// Whether those appeared while the replica was linked, as at the start of an import. Only an operator knows when that
@@ -269,9 +269,9 @@ impl Facts {
 
     /// The transactions whose number says how much of the primary's history the instance has. None if no number does.
     fn countable(&self, gtids: &Gtids) -> Option<Gtids> {
-        let is_doubted = match self.notes.doubt {
-            Some(Doubt::Filtered(_) | Doubt::BadCopy(_)) => !self.was_primary(),
-            Some(Doubt::Shrunk) => true,
+        let is_suspected = match self.notes.suspicion {
+            Some(Suspicion::Filtered(_) | Suspicion::BadCopy(_)) => !self.was_primary(),
+            Some(Suspicion::Shrunk) => true,
             None => {
                 self.has_hole()
                     || self.notes.lacks_for_good.is_some()
@@ -285,6 +285,6 @@ impl Facts {
             }
             (Some(_) | None, _) => gtids.clone(),
         };
-        (!is_doubted).then_some(counted)
+        (!is_suspected).then_some(counted)
     }
 }

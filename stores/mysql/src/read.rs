@@ -16,7 +16,7 @@ use super::connection::{Statement, rows};
 use super::connections::On;
 use super::dialect::Dialect;
 use super::errant::ErrantTransactions;
-use super::facts::{Doubt, Facts, NonMember, PlanSettings, Primary, Source, Upkeep};
+use super::facts::{Facts, NonMember, PlanSettings, Primary, Source, Suspicion, Upkeep};
 use super::gtid::Gtids;
 use super::plan::{COPY, REWIND};
 use super::relay_log::RelayLog;
@@ -72,7 +72,7 @@ impl Mysql {
                 .and_then(|it| it.filter.clone())
             {
                 self.journal
-                    .note(|notes| notes.doubt = Some(Doubt::Filtered(filter)));
+                    .note(|notes| notes.suspicion = Some(Suspicion::Filtered(filter)));
             }
         }
         self.earlier.stuck = Stuck::after(self.earlier.stuck.take(), &own.replication);
@@ -126,10 +126,10 @@ impl Mysql {
             let is_restored = self.earlier.in_maintenance && own.read_only;
             self.supervisor.fence_due |= !is_restored;
             self.journal.note(|notes| {
-                notes.doubt = notes
-                    .doubt
+                notes.suspicion = notes
+                    .suspicion
                     .take()
-                    .or((!is_restored).then_some(Doubt::Shrunk));
+                    .or((!is_restored).then_some(Suspicion::Shrunk));
                 notes.next_run();
             });
         }
@@ -162,7 +162,7 @@ impl Mysql {
             self.journal.open().is_some_and(|it| it.what == COPY) && self.copier.told().is_none();
         let is_copied = || swap::copied_up_to(Path::new(own.values.text("datadir"))).is_some();
         (was_copying && own.replication.done.is_empty() && is_copied())
-            || (self.journal.notes().doubt.is_some()
+            || (self.journal.notes().suspicion.is_some()
                 && own.lineage.epoch().is_none()
                 && own.replica().is_none())
     }
@@ -172,7 +172,7 @@ impl Mysql {
         self.saving.forget();
         self.journal.close();
         self.journal.note(|notes| {
-            (notes.doubt, notes.lacks_for_good, notes.had) = (None, None, String::new());
+            (notes.suspicion, notes.lacks_for_good, notes.had) = (None, None, String::new());
             notes.next_run();
         });
     }
@@ -254,7 +254,7 @@ impl Mysql {
             let fault = self.fault_of_copy(&facts.own, primary).await?;
             self.journal.note(|notes| {
                 notes.is_copy_unverified = false;
-                notes.doubt = notes.doubt.take().or(fault.map(Doubt::BadCopy));
+                notes.suspicion = notes.suspicion.take().or(fault.map(Suspicion::BadCopy));
             });
             facts.notes = self.journal.notes().clone();
         }

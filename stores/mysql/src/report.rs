@@ -14,7 +14,7 @@ use super::checks::{self, Checks};
 use super::connection::at_login;
 use super::connections::On;
 use super::dialect::Dialect;
-use super::facts::{Doubt, Facts, Role};
+use super::facts::{Facts, Role, Suspicion};
 use super::gtid::BinlogState;
 use super::plan::{COPY, filtered};
 use super::process::is_same;
@@ -397,14 +397,14 @@ impl Mysql {
             .earlier
             .done_when_observed
             .replace(own.replication.done.clone());
-        match &facts.notes.doubt {
-            Some(Doubt::Shrunk) => {
+        match &facts.notes.suspicion {
+            Some(Suspicion::Shrunk) => {
                 return Some(
                     "somebody has reset its GTID set, so it needs a copy of all data".to_owned(),
                 );
             }
-            Some(Doubt::BadCopy(why)) => return Some(why.clone()),
-            Some(Doubt::Filtered(_)) | None => {}
+            Some(Suspicion::BadCopy(why)) => return Some(why.clone()),
+            Some(Suspicion::Filtered(_)) | None => {}
         }
         // The agent does not begin the copy by itself. One that is made during an import would lack the rest of it unnoticed.
         if let Some(gtids) = &facts.notes.lacks_for_good {
@@ -521,8 +521,8 @@ impl Mysql {
 
 fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
     let (own, replica) = (&facts.own, facts.replica());
-    let has_bad_copy =
-        facts.notes.is_copy_unverified || matches!(facts.notes.doubt, Some(Doubt::BadCopy(_)));
+    let has_bad_copy = facts.notes.is_copy_unverified
+        || matches!(facts.notes.suspicion, Some(Suspicion::BadCopy(_)));
     InstanceFacts {
         version: Some(Note::truncated(own.values.text("version"))),
         // Among replicas that are equally complete, the leader prefers the one that can serve soonest.

@@ -16,7 +16,7 @@ use super::connection::{Statement, quoted, rows, unlogged};
 use super::connections::{NO_TABLE, On};
 use super::copy::{self, Job};
 use super::dialect::Dialect;
-use super::facts::{Doubt, Facts, PrimaryRole, Role};
+use super::facts::{Facts, PrimaryRole, Role, Suspicion};
 use super::fence::{BACKUP_LOCK, HELD_UP_AFTER};
 use super::gtid::{BinlogState, Gtids};
 use super::pause::Pause;
@@ -356,7 +356,7 @@ impl Mysql {
     async fn resume(&mut self, own: &Status) -> Result<(), DriverError> {
         // After a pause that never began, a stall must go on counting. Otherwise no failover would follow.
         if self.pause.is_some() {
-            self.supervisor.probe().forgive();
+            self.supervisor.probe().reset();
         }
         let is_ended = self.end_pause_with("DO 0").await;
         let abandoned = own.pause().filter(|_| !is_ended);
@@ -658,7 +658,7 @@ impl Mysql {
             return Box::pin(self.take(&Step::StopApplier, facts)).await;
         }
         // No tail was saved, so these logs are the only record of the commits after the reset.
-        let needs_logs = facts.was_primary() && facts.notes.doubt == Some(Doubt::Shrunk);
+        let needs_logs = facts.was_primary() && facts.notes.suspicion == Some(Suspicion::Shrunk);
         match (facts.settings.keeps_old_data, needs_logs) {
             (true, _) => {}
             (false, true) => drop(self.keep_logs(own).await?),

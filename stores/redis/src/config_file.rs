@@ -34,7 +34,7 @@ pub(crate) enum Restart {
     /// It takes writes at once. The text says why, and follows the name of the configuration file in a
     /// sentence.
     Unfenced(String),
-    /// The same, and `CONFIG REWRITE` would spoil the file. It replaces a link, and repeats the users of an included
+    /// The same, and `CONFIG REWRITE` would corrupt the file. It replaces a link, and repeats the users of an included
     /// file, after which Redis does not start.
     Fragile(String),
     /// The agent has not read the file yet.

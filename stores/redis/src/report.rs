@@ -220,7 +220,7 @@ impl Redis {
         (seen.facts, seen.attributes) = (reported, Attributes::new(attributes).unwrap_or_default());
         if let Some(busy) = self.supervisor.saw(&seen, self.checks.process.flatten()) {
             // The probe's write has waited for the same command.
-            self.supervisor.probe().forgive();
+            self.supervisor.probe().reset();
             seen.stalled = Millis(0);
             self.checks
                 .name_slow_command(&mut self.connections, busy)

@@ -134,7 +134,7 @@ impl Redis {
             }
             Step::Unpause => {
                 self.supervisor.quiesced_until = None;
-                self.supervisor.probe().forgive();
+                self.supervisor.probe().reset();
                 pipe.cmd("CLIENT").arg("UNPAUSE");
             }
             Step::AbortFailover => pipe = commands(&["FAILOVER ABORT"]),

@@ -25,7 +25,7 @@ pub struct Follower {
     /// The latest announcement.
     pub named: watch::Receiver<Named>,
     /// A writer signals this to make the follower ask for the primary again. Only Sentinel needs this.
-    pub doubt: Arc<Notify>,
+    pub suspect: Arc<Notify>,
     /// Dropping these tasks ends the subscription.
     _tasks: JoinSet<()>,
 }
@@ -33,10 +33,10 @@ pub struct Follower {
 impl Follower {
     /// Wraps `tasks` that update `named`.
     #[must_use]
-    pub fn new(named: watch::Receiver<Named>, doubt: Arc<Notify>, tasks: JoinSet<()>) -> Self {
+    pub fn new(named: watch::Receiver<Named>, suspect: Arc<Notify>, tasks: JoinSet<()>) -> Self {
         Self {
             named,
-            doubt,
+            suspect,
             _tasks: tasks,
         }
     }

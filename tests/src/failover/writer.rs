@@ -49,7 +49,7 @@ pub(super) struct Writer<P: Protocol> {
     pub name: String,
     pub named: watch::Receiver<Named>,
     /// Notified when the named primary does not take a write.
-    pub doubt: Arc<Notify>,
+    pub suspect: Arc<Notify>,
     /// The pause after an acknowledged write.
     pub pace: Duration,
     /// How many more attempts the group makes at `pace`. Afterwards the writers slow down to one attempt per [`REST`].
@@ -98,7 +98,7 @@ impl<P: Protocol> Writer<P> {
         self.connection = (outcome != Outcome::Unknown).then_some((address, open));
         match outcome {
             Outcome::Acknowledged | Outcome::Unreplicated => {}
-            Outcome::Unknown if !P::PAUSES_AFTER_UNKNOWN => self.doubt.notify_one(),
+            Outcome::Unknown if !P::PAUSES_AFTER_UNKNOWN => self.suspect.notify_one(),
             Outcome::Unknown | Outcome::Refused(_) => self.pause().await,
         }
         Some(outcome)
@@ -125,7 +125,7 @@ impl<P: Protocol> Writer<P> {
 
     /// Asks the follower for the primary, and waits for a change or for the next retry.
     async fn pause(&mut self) {
-        self.doubt.notify_one();
+        self.suspect.notify_one();
         let pause = if self.take_turn() { RETRY } else { REST };
         tokio::select! {
             Ok(()) = self.named.changed() => {}

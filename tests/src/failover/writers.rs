@@ -101,7 +101,7 @@ impl Writers {
             protocol,
             name,
             named: self.follower.named.clone(),
-            doubt: self.follower.doubt.clone(),
+            suspect: self.follower.suspect.clone(),
             pace,
             busy_for: self.busy_for.clone(),
             trace,

@@ -64,11 +64,11 @@ function Services({ list, name }) {
   if (!list.length) return html`<${Head} above="Copies" title="No service keeps copies" />`;
   const sum = (of) => list.reduce((total, it) => total + (of(it) ?? 0), 0);
   const [unreadable, lacking] = [sum((it) => it.by_fresh_copies[0]), sum((it) => it.under_replicated)];
-  const isInDoubt = !unreadable && findings().some((it) => it.what.code === 'items_in_doubt' && (!name || it.subject.values === name));
-  const title = isInDoubt ? 'Not every item is known to be readable' : unreadable ? `${say.count(unreadable, 'item has', 'items have')} no readable copy`
+  const isSuspect = !unreadable && findings().some((it) => it.what.code === 'items_suspect' && (!name || it.subject.values === name));
+  const title = isSuspect ? 'Not every item is known to be readable' : unreadable ? `${say.count(unreadable, 'item has', 'items have')} no readable copy`
     : lacking ? `${say.count(lacking, 'item lacks', 'items lack')} copies` : 'Every item has its copies';
   return html`
-    <${Head} above=${name ? html`<a href="/copies">Copies</a> · ${name}` : 'Copies'} level=${isInDoubt ? 'unknown' : levelOf(shown[0])} title=${title}>
+    <${Head} above=${name ? html`<a href="/copies">Copies</a> · ${name}` : 'Copies'} level=${isSuspect ? 'unknown' : levelOf(shown[0])} title=${title}>
       ${say.count(sum((it) => it.items), 'item')} in ${say.count(list.length, 'service')}, ${say.bytes(sum((it) => it.bytes))}.
     <//>
     ${shown.map((it) => html`<${OfService} key=${it.service} it=${it} />`)}${more}

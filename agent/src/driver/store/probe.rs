@@ -264,7 +264,7 @@ impl Probe {
                 return false;
             }
             if mode.is_none() {
-                self.forgive();
+                self.reset();
                 lock(&self.progress).writes = Writes::Unknown;
             }
             *mode = epoch;
@@ -274,7 +274,7 @@ impl Probe {
 
     /// Resets the stall timer. Call this when writes were held back on purpose, so that the pause does not count as a
     /// stall.
-    pub fn forgive(&self) {
+    pub fn reset(&self) {
         let mut progress = lock(&self.progress);
         progress.since = Instant::now();
         progress.outcome = ProbeOutcome::Written;

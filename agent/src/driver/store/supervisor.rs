@@ -160,7 +160,7 @@ impl Supervisor {
             .take_if(|until| Instant::now() >= *until);
         self.probe().turn(epoch);
         if self.quiesced_until.is_some() {
-            self.probe().forgive();
+            self.probe().reset();
         }
     }
 
@@ -177,7 +177,7 @@ impl Supervisor {
     pub fn unseen(&mut self, run: u64, trouble: &StoreError) -> Observation {
         if let Some(unseen) = self.last_seen.instead(trouble, self.presence.exits()) {
             // The agent cannot tell whether writes work, so this time must not count as a stall.
-            self.probe().forgive();
+            self.probe().reset();
             return unseen;
         }
         let presence = match trouble.is_answer() {

@@ -107,7 +107,7 @@ fn an_order_withdrawn_early_is_never_handed_out() {
 #[test]
 fn a_doubt_is_reported_until_an_order_names_its_item() {
     let book = OrderBook::new(7);
-    book.doubt(&order("a", 1).item);
+    book.suspect(&order("a", 1).item);
     book.take(Vec::new());
     assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Missing)]);
     book.take(vec![order("a", 1)]);

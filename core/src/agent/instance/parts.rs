@@ -87,7 +87,7 @@ impl Link {
     }
 
     /// Notes that something may have changed the link.
-    pub fn doubt(&mut self) {
+    pub fn suspect(&mut self) {
         if *self != Self::Untouched {
             *self = Self::Unknown;
         }

@@ -69,7 +69,7 @@ impl CopiesState {
         for report in &status.orders {
             let Some((key, ordered)) = self.orders.answered(node, report) else {
                 if (report.kind, &report.progress) == (OrderKind::Verify, &OrderProgress::Missing) {
-                    self.scrub.doubt_copy(catalog, node, &report.item);
+                    self.scrub.suspect_copy(catalog, node, &report.item);
                 }
                 self.claim(ctx, node, report, effects);
                 continue;
@@ -307,7 +307,7 @@ impl CopiesState {
         }
         self.news.insert(node);
         if matches!(answer, Err(CopiesRefusal::ChecksumDiffers { .. })) {
-            self.scrub.doubt_storage_node(node);
+            self.scrub.suspect_storage_node(node);
         }
         match self.verification.as_mut().filter(|it| it.running) {
             Some(verification) => {

@@ -1,4 +1,4 @@
-//! Has storage nodes read their copies in the background: all of them by schedule, and sooner those that are in doubt.
+//! Has storage nodes read their copies in the background: all of them by schedule, and sooner those that are suspect.
 //!
 //! A new leader forgets the doubts. It takes its place in the schedule from the wall clock, so elections do not keep
 //! the last items from being read.
@@ -11,32 +11,32 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Most copies that one node reads at a time. Its disk also serves clients and repair.
 const READS_PER_NODE: usize = 2;
-/// Most items that one step looks at, for the schedule and for each storage node in doubt.
+/// Most items that one step looks at, for the schedule and for each storage node suspect.
 const LOOK: usize = 64;
-/// Most single copies in doubt. Beyond that, reports of storage nodes must be repeated.
-const DOUBTS_MAX: usize = 1_024;
+/// Most single copies suspect. Beyond that, reports of storage nodes must be repeated.
+const SUSPECTS_MAX: usize = 1_024;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Scrub {
     /// The slot that the schedule reads next, and when the one before was due.
     schedule: Option<(u32, Moment)>,
-    /// Storage nodes whose copies are all in doubt, each with the slot to read next.
+    /// Storage nodes whose copies are all suspect, each with the slot to read next.
     storage_nodes: BTreeMap<NodeId, u32>,
-    /// Single copies in doubt.
+    /// Single copies suspect.
     pub(super) copies: BTreeSet<(NodeId, ItemId)>,
     /// A storage node in another incarnation may have started from a snapshot of its disk.
     incarnations: BTreeMap<NodeId, Incarnation>,
 }
 
 impl Scrub {
-    pub(super) fn doubt_copy(&mut self, catalog: &Catalog, node: NodeId, item: &ItemName) {
-        if self.copies.len() < DOUBTS_MAX {
+    pub(super) fn suspect_copy(&mut self, catalog: &Catalog, node: NodeId, item: &ItemName) {
+        if self.copies.len() < SUSPECTS_MAX {
             self.copies.extend(catalog.find(item).map(|id| (node, id)));
         }
     }
 
     /// One bad copy casts doubt on the others of its disk.
-    pub(super) fn doubt_storage_node(&mut self, node: NodeId) {
+    pub(super) fn suspect_storage_node(&mut self, node: NodeId) {
         self.storage_nodes.entry(node).or_default();
     }
 

@@ -95,7 +95,7 @@ pub fn hand_over(world: &mut World, server: u64) {
 /// for this, which do not check for lost writes.
 pub fn name_primary(world: &mut World, node: u64) {
     if is_named_by_hand(world.seed) && has_leader(world) {
-        world.checks.forgiven = true;
+        world.checks.loss_allowed = true;
         let _ = world.set_primary(node, true);
     }
 }

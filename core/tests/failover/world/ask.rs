@@ -186,7 +186,7 @@ impl World {
     /// Changes the loss policy of the first service.
     pub fn set_loss(&mut self, loss: LossPolicy) {
         let (known, policy) = self.first_policy();
-        self.checks.forgiven |= loss != LossPolicy::Never;
+        self.checks.loss_allowed |= loss != LossPolicy::Never;
         self.must(Command::UpdateService {
             name: known.name.clone(),
             expected: known.modified,

@@ -49,7 +49,7 @@ pub struct Checks {
     /// How many leases began.
     pub primary_epochs: u64,
     /// An operator accepted that something may be lost.
-    pub forgiven: bool,
+    pub loss_allowed: bool,
     /// A clock has jumped, so checks that depend on clocks are off.
     pub clocks_broken: bool,
 }
@@ -148,7 +148,7 @@ impl World {
             && ack.number > latest.number
             && self.client_acks > 0
             && !self.checks.clocks_broken
-            && !self.checks.forgiven
+            && !self.checks.loss_allowed
             && self.was_proven(service, ack.epoch, latest.epoch)
         {
             let what = format!("{ack:?} was acknowledged after {latest:?}");
@@ -160,7 +160,7 @@ impl World {
 
     /// Promise 3: a store that begins to take writes has every acknowledged write.
     pub(super) fn check_promoted(&mut self, node: u64, service: usize) {
-        if self.checks.clocks_broken || self.checks.forgiven {
+        if self.checks.clocks_broken || self.checks.loss_allowed {
             return;
         }
         if !self.claims_no_loss(node, service) {

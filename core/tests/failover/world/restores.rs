@@ -44,7 +44,7 @@ impl World {
             .apply(&mut state, ServerId(1), at(1), at(2))
             .expect("restored");
         // The receipts that admitted a loss are gone.
-        self.checks.forgiven |= !self.is_strict();
+        self.checks.loss_allowed |= !self.is_strict();
         self.count("restored");
         self.note(&format!("RESTORED from entry {}", state.applied()));
         let term = state.era().floor();

@@ -14,7 +14,7 @@ use tenure_core::agent::ActionResult;
 
 use super::{Step, await_applied, reset, still_applying};
 use crate::dialect::Dialect;
-use crate::facts::{Doubt, Facts, PrimaryRole};
+use crate::facts::{Facts, PrimaryRole, Suspicion};
 
 /// How long the agent holds writes back until a replica acknowledges. Commits would wait for that replica anyway.
 pub(super) const ADOPTION_PAUSE: Duration = Duration::from_secs(5);
@@ -37,7 +37,7 @@ pub(super) fn as_primary(
             )),
         };
     }
-    if facts.notes.doubt == Some(Doubt::Shrunk) {
+    if facts.notes.suspicion == Some(Suspicion::Shrunk) {
         return Next::Blocked(
             "its GTID set was reset, so no replica could follow it: fail over to another instance"
                 .to_owned(),

@@ -13,7 +13,7 @@ use super::{COPY, REWIND, Step, await_applied, destroy, reset, still_applying};
 use crate::comparison::{Comparison, compare};
 use crate::connection::Statement;
 use crate::dialect::Dialect;
-use crate::facts::{Doubt, Facts, Primary};
+use crate::facts::{Facts, Primary, Suspicion};
 use crate::gtid::Gtids;
 use crate::status::Replica;
 use crate::tail::Tail;
@@ -75,7 +75,7 @@ pub(super) fn as_replica(
     let is_promoted = |it: &Primary| !it.status.read_only && it.status.lineage.epoch().is_some();
     let attached = facts
         .attached_to(primary)
-        .filter(|_| facts.notes.doubt.is_none());
+        .filter(|_| facts.notes.suspicion.is_none());
     match (&facts.primary, attached) {
         (Some(Ok(theirs)), _) if is_promoted(theirs) => Choice {
             facts,
@@ -149,8 +149,8 @@ impl Choice<'_> {
         if !theirs.has_account {
             return Next::Step(Step::CreateAccountAt(primary.clone()));
         }
-        if let Some(doubt) = &facts.notes.doubt {
-            return self.with_doubt(doubt);
+        if let Some(suspicion) = &facts.notes.suspicion {
+            return self.with_suspicion(suspicion);
         }
         // MySQL's clone sets the position by itself.
         if own.replication.done.is_empty() && own.lineage.epoch().is_some() {
@@ -209,23 +209,23 @@ impl Choice<'_> {
         ))
     }
 
-    fn with_doubt(&self, doubt: &Doubt) -> Next<Step> {
+    fn with_suspicion(&self, suspicion: &Suspicion) -> Next<Step> {
         let (facts, primary) = (self.facts, self.primary);
         let never_waited = facts.notes.primary_role().is_some_and(|it| it.acks == 0);
-        match doubt {
-            Doubt::Filtered(filter) => {
+        match suspicion {
+            Suspicion::Filtered(filter) => {
                 self.copying(&format!("its filter {filter} left transactions out"), None)
             }
             // The reset has deleted the logs, so nothing shows which commits never reached a replica.
-            Doubt::Shrunk if never_waited && !facts.settings.keeps_old_data => {
+            Suspicion::Shrunk if never_waited && !facts.settings.keeps_old_data => {
                 Next::Blocked(format!(
                     "somebody has reset the GTID set of {}, and it may have commits that {primary} lacks: save what you \
                  need, and set it up as a new server",
                     facts.settings.endpoint
                 ))
             }
-            Doubt::Shrunk => self.copy("somebody has reset its GTID set"),
-            Doubt::BadCopy(why) => self.copy(why),
+            Suspicion::Shrunk => self.copy("somebody has reset its GTID set"),
+            Suspicion::BadCopy(why) => self.copy(why),
         }
     }
 

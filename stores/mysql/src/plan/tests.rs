@@ -8,7 +8,7 @@ use super::*;
 use crate::connection::Row;
 use crate::dialect::Dialect;
 use crate::errant::ErrantTransactions;
-use crate::facts::{Doubt, NonMember, Notes, PlanSettings, Primary, Role, Source};
+use crate::facts::{NonMember, Notes, PlanSettings, Primary, Role, Source, Suspicion};
 use crate::lineage::Lineage;
 use crate::semisync::SemiSync;
 use crate::status::{Replica, Replication, Status};
@@ -240,7 +240,7 @@ fn data_are_destroyed_only_with_proof() {
             (link(it).received, it.own.replication.done) = (gtids(""), gtids("A:1-4:6-10"));
         }, "Step(RestartReceiver"),
         ("a reset primary whose commits never waited", |it| {
-            (it.notes.doubt, it.notes.role) = (Some(Doubt::Shrunk), Some(Role::Primary(PrimaryRole { acks: 0, ..PRIMARY_ROLE })));
+            (it.notes.suspicion, it.notes.role) = (Some(Suspicion::Shrunk), Some(Role::Primary(PrimaryRole { acks: 0, ..PRIMARY_ROLE })));
         }, "Held … save what you need"),
         ("it changed nothing", |it| errant(it, 0, true), "Step(CommitEmpty"),
         ("it changed data", |it| errant(it, 1, true), "Destroy … Copy("),
@@ -252,7 +252,7 @@ fn data_are_destroyed_only_with_proof() {
             stop_receiver(it);
             (link(it).applies, theirs(it).status.semi.clients) = (false, 0);
         }, "Destroy … Rewind("),
-        ("its set has shrunk", |it| it.notes.doubt = Some(Doubt::Shrunk), "Destroy … reset its GTID set"),
+        ("its set has shrunk", |it| it.notes.suspicion = Some(Suspicion::Shrunk), "Destroy … reset its GTID set"),
         ("the primary has purged", |it| { stop_receiver(it); link(it).receive_error = "purged".to_owned(); }, "Destroy … purged"),
         ("a broken link", |it| {
             (link(it).receiving, link(it).receive_error) = ("Connecting".to_owned(), "lost".to_owned());
@@ -299,7 +299,7 @@ fn towards_a_primary() {
         ("their wait can end", |it| it.own.semi.timeout = 10_000, "Step(WaitForReplicas"),
         ("half a fence", |it| it.own.offline = true, "Step(Close"),
         ("a pause", |it| it.own.values = Row::of(&[("pause", "7")]), "Step(Resume"),
-        ("its set has shrunk", |it| it.notes.doubt = Some(Doubt::Shrunk), "Held … was reset"),
+        ("its set has shrunk", |it| it.notes.suspicion = Some(Suspicion::Shrunk), "Held … was reset"),
         ("it serves already", |it| (it.notes.role, it.own.semi.enabled) = (None, false), "Assume … is_adopting: true"),
     ];
     check(primary, &promote(1), of_primary);
@@ -346,7 +346,7 @@ fn towards_the_other_goals() {
             stop_receiver(it);
             (link(it).received, it.own.replication.done) = (gtids(""), gtids("A:1-4:6-10"));
         }, "Reached(At(Unknown"),
-        ("a set that has shrunk", |it| { stop_receiver(it); it.notes.doubt = Some(Doubt::Shrunk); }, "Reached(At(Unknown"),
+        ("a set that has shrunk", |it| { stop_receiver(it); it.notes.suspicion = Some(Suspicion::Shrunk); }, "Reached(At(Unknown"),
     ];
     check(replica, &StoreGoal::Detached, detached);
 }

@@ -122,7 +122,7 @@ fn the_schedule_reads_each_copy_in_its_period_although_leaders_change() {
 }
 
 #[test]
-fn a_copy_that_its_storage_node_doubts_is_replaced_and_so_is_the_other_rot_on_that_disk() {
+fn a_copy_that_its_storage_node_suspects_is_replaced_and_so_is_the_other_rot_on_that_disk() {
     let mut bench = begun(20, 600_000);
     let bad = copies(&bench, 0, CopyState::InSync)[0];
     let held_there = bench
@@ -131,13 +131,13 @@ fn a_copy_that_its_storage_node_doubts_is_replaced_and_so_is_the_other_rot_on_th
         .expect("it exists")
         .items_on(NodeId(bad))
         .len();
-    let doubt = OrderReport {
+    let suspect = OrderReport {
         kind: OrderKind::Verify,
         item: item(0),
         version: 0,
         progress: OrderProgress::Missing,
     };
-    bench.beat(bad, Presence::Running, vec![doubt]);
+    bench.beat(bad, Presence::Running, vec![suspect]);
     let orders = serve(&mut bench, &ALL, 10, |node, order| match order.kind {
         OrderKind::Verify if node == bad => stored(1, 9),
         OrderKind::Verify | OrderKind::Fetch | OrderKind::Drop => well(node, order),
