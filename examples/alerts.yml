@@ -61,7 +61,7 @@ groups:
           summary: No recent evidence shows that {{ $labels.service }} serves.
           description: See `tenure status`.
 
-      - alert: TenureDiskTrouble
+      - alert: TenureDiskProblem
         expr: max by (cluster, subject, code) (tenure_findings{code=~"disk_low|disk_full|directory_lost"})
         for: 10s
         labels: { severity: critical }

@@ -108,8 +108,8 @@ async fn inflict(cluster: &mut Cluster, load: &Load, chance: &mut Chance, fault:
         Fault::FreezeFollower => freeze(cluster, load, follower).await,
         Fault::Transfer => {
             let to = cluster.servers()[follower].listed.id;
-            let told = cluster.calls(leader).transfer_leader(to).await;
-            told.expect("a transfer of leadership between healthy servers");
+            let message = cluster.calls(leader).transfer_leader(to).await;
+            message.expect("a transfer of leadership between healthy servers");
         }
     }
 }

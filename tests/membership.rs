@@ -220,7 +220,7 @@ async fn refuse_the_removed_server(cluster: &mut Cluster, pump: &Pump) {
     let leader = cluster.wait_for_leader().await.expect("a leader");
     let term = status(cluster, leader).await.term;
     cluster.launch(0).expect("started again");
-    let told = until(
+    let message = until(
         "the refusal of the removed server",
         SETTLE_BOUND,
         async || {
@@ -232,7 +232,7 @@ async fn refuse_the_removed_server(cluster: &mut Cluster, pump: &Pump) {
             }
         },
     );
-    told.await.expect("it is told that it was removed");
+    message.await.expect("it is told that it was removed");
     pump.progress(300)
         .await
         .expect("writes beside the removed server");
@@ -271,12 +271,15 @@ async fn a_wiped_server_is_refused_and_told_what_to_do() {
     assert_eq!(code, Some(2), "it could not start");
     let log = cluster.servers()[wiped].log();
     let id = cluster.servers()[wiped].listed.id;
-    for told in [
+    for message in [
         "by another data directory",
         &format!("tenure raft remove {id}"),
         "never used",
     ] {
-        assert!(log.contains(told), "the log should say {told:?}:\n{log}");
+        assert!(
+            log.contains(message),
+            "the log should say {message:?}:\n{log}"
+        );
     }
     pump.progress(200).await.expect("writes with two servers");
 
@@ -341,12 +344,12 @@ async fn leadership_is_handed_over_on_request_and_before_a_leader_exits() {
         let to = a_follower(&mut cluster).await;
         let leader = cluster.wait_for_leader().await.expect("a leader");
         let to = cluster.servers()[to].listed.id;
-        let told = cluster
+        let message = cluster
             .calls(leader)
             .transfer_leader(to)
             .await
             .expect("handed over");
-        assert_eq!(told.leader, to, "the one that was named should lead");
+        assert_eq!(message.leader, to, "the one that was named should lead");
     }
     for _ in 0..3 {
         pump.progress(100).await.expect("writes");

@@ -189,7 +189,7 @@ impl Startup {
         let heartbeat = start.heartbeat;
         let machine = Agent::new(start, clock::now());
         let shared = Arc::new(SharedState::new(machine, services.iter().cloned()));
-        let (tell, told) = mpsc::channel(MESSAGES_MAX);
+        let (tell, messages) = mpsc::channel(MESSAGES_MAX);
         let (set_pace, paced) = watch::channel(pace(heartbeat));
         let (answer, answers) = mpsc::channel(ANSWERS_MAX);
         let channels = Channels {
@@ -235,7 +235,7 @@ impl Startup {
                 pledges,
             },
             effect_runner: EffectRunner::new(effects).asking_as(client.credentials()),
-            told,
+            messages,
             questions,
             answers,
             controls: self.controls,

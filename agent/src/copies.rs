@@ -49,7 +49,7 @@ impl CopyWorker {
                     let (service, copy_driver) = (self.service.clone(), self.copy_driver.clone());
                     looking.spawn(look(service, copy_driver, self.book.clone()));
                 }
-                () = self.book.told() => {}
+                () = self.book.changed() => {}
             }
             if let Some(storage_node) = self.book.news() {
                 let service = self.service.clone();

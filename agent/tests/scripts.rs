@@ -77,7 +77,7 @@ fn store(text: &str, settings: &str) -> Store {
 
 impl Store {
     /// The verb and its variables, without those that the script has inherited from this test.
-    fn told(&self, verb: &str) -> String {
+    fn message(&self, verb: &str) -> String {
         let text =
             std::fs::read_to_string(self.directory.path().join(format!("told-{verb}"))).unwrap();
         let inherited =
@@ -127,7 +127,7 @@ async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
     assert_eq!(fetched, Ok(Some(stored)));
     let facts = "fetch\nTENURE_CHECKSUM=ab01\nTENURE_ENDPOINT=10.0.0.1:7000\nTENURE_FROM=10.0.0.2:7000\n\
                  TENURE_ITEM=a b/c\nTENURE_SERVICE=store\nTENURE_SIZE=9\nTENURE_VERSION=7\n";
-    assert_eq!(store.told("fetch"), facts);
+    assert_eq!(store.message("fetch"), facts);
     assert_eq!(
         copy_driver.carry_out(order(OrderKind::Drop)).await,
         Ok(None)
@@ -159,7 +159,7 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
     assert_eq!(store.driver.act(promote).await, Ok(ActionResult::Done));
     let facts = "promote\nTENURE_ENDPOINT=10.0.0.1:7000\nTENURE_EPOCH=7\nTENURE_SERVICE=store\n\
                  TENURE_STRICT=1\nTENURE_WRITE_ACKS=1\n";
-    assert_eq!(store.told("promote"), facts);
+    assert_eq!(store.message("promote"), facts);
     let seen = store.driver.observe().await;
     assert_eq!(
         (seen.role, seen.health),
@@ -175,12 +175,12 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
     assert_eq!(at(store.driver.act(Action::Permit { members }).await), 42);
     assert!(
         store
-            .told("permit")
+            .message("permit")
             .contains("TENURE_MEMBERS=2=10.0.0.2:7000 3=10.0.0.2:7000\n")
     );
     let lasting = Millis(250);
     assert_eq!(at(store.driver.act(Action::Quiesce { lasting }).await), 42);
-    assert!(store.told("quiesce").contains("TENURE_LASTING_MS=250\n"));
+    assert!(store.message("quiesce").contains("TENURE_LASTING_MS=250\n"));
     assert_eq!(
         store.driver.act(Action::Resume).await,
         Ok(ActionResult::Done)
@@ -189,7 +189,7 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
         at(store.driver.act(Action::Fence { orderly: true }).await),
         42
     );
-    assert!(store.told("fence").contains("TENURE_ORDERLY=1\n"));
+    assert!(store.message("fence").contains("TENURE_ORDERLY=1\n"));
     assert_eq!(store.driver.observe().await.role, Observed::Fenced);
     let follow = Action::Follow {
         epoch: Epoch(8),
@@ -202,7 +202,7 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
     assert_eq!(tail.as_str(), "nothing");
     assert!(
         store
-            .told("follow")
+            .message("follow")
             .contains("TENURE_PRIMARY=10.0.0.2:7000\n")
     );
     assert_eq!(at(store.driver.act(Action::Detach).await), 42);
@@ -337,8 +337,8 @@ async fn the_exit_of_the_named_process_is_reported() {
     assert_eq!(watch.changed().await, Presence::Running);
     child.kill().unwrap();
     child.wait().unwrap();
-    let told = tokio::time::timeout(BOUND, watch.changed()).await;
-    assert_eq!(told, Ok(Presence::Exited));
+    let message = tokio::time::timeout(BOUND, watch.changed()).await;
+    assert_eq!(message, Ok(Presence::Exited));
 }
 
 #[tokio::test]

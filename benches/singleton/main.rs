@@ -149,13 +149,13 @@ async fn bench(options: &Options, data: &Path) -> Result<(), Error> {
     ]
     .map(str::to_owned);
     let (etcd, table) = (version_of("etcd".as_ref())?, summary::table(&head, &rows));
-    let told = writeln!(
+    let message = writeln!(
         std::io::stdout(),
         "{etcd}; medians of {}; outage={}ms\n{table}",
         options.rounds,
         options.outage_ms
     );
-    told.map_err(Error::failed("printing"))
+    message.map_err(Error::failed("printing"))
 }
 
 fn row(fault: Fault, times: &[Vec<f64>; 2]) -> Vec<String> {

@@ -43,7 +43,7 @@ impl Global {
     }
 
     /// How long a command waits for work in the cluster, such as a move of a primary.
-    pub fn patience(&self) -> Duration {
+    pub fn time_limit(&self) -> Duration {
         self.deadline.unwrap_or(Duration::from_secs(120))
     }
 }

@@ -49,7 +49,7 @@ impl Context {
         let user = || Note::new(&std::env::var("USER").ok()?).ok();
         Ok(Options::default()
             .with_deadline(self.global.deadline())
-            .with_change_deadline(self.global.patience())
+            .with_change_deadline(self.global.time_limit())
             .with_actor(
                 self.global
                     .actor
@@ -149,7 +149,7 @@ impl Context {
 
     /// Pauses before the next look of a command that waits. False when the command's time is up.
     pub async fn looks_again(&self) -> bool {
-        let has_time = self.began.elapsed() + LOOK_EVERY < self.global.patience();
+        let has_time = self.began.elapsed() + LOOK_EVERY < self.global.time_limit();
         if has_time {
             sleep(LOOK_EVERY).await;
         }

@@ -209,12 +209,12 @@ impl Discovery {
             services,
             consistency: consistency.to_wire(),
         };
-        let patience = self.shared.options.attempt;
+        let time_limit = self.shared.options.attempt;
         let plan = Plan {
             attempt: self.shared.options.deadline,
             ..read_plan(&self.shared, consistency)
         };
-        let send = |server| list_at(server, request.clone(), patience);
+        let send = |server| list_at(server, request.clone(), time_limit);
         let answer = call::call(&self.shared, &plan, send).await;
         let (header, records) = answer.map_err(|failure| failure.error)?;
         let known = records.into_iter().filter(|record| record.kind.is_some());
@@ -228,11 +228,11 @@ impl Discovery {
 /// The latest header of a list, and the records of all its parts.
 type Parts = (Option<v1::Header>, Vec<v1::Record>);
 
-/// Reads all parts of a list. `patience` is the timeout of each part.
+/// Reads all parts of a list. `time_limit` is the timeout of each part.
 fn list_at(
     server: Arc<Server>,
     request: v1::ListRequest,
-    patience: Duration,
+    time_limit: Duration,
 ) -> BoxFuture<'static, Result<Parts, Status>> {
     Box::pin(async move {
         let silent = |_| {
@@ -240,10 +240,10 @@ fn list_at(
             Status::deadline_exceeded(format!("server {} does not answer", server.api()))
         };
         let mut client = server.discovery();
-        let answer = tokio::time::timeout(patience, client.list(request)).await;
+        let answer = tokio::time::timeout(time_limit, client.list(request)).await;
         let mut parts = answer.map_err(silent)??.into_inner();
         let (mut header, mut records) = (None, Vec::new());
-        while let Some(part) = tokio::time::timeout(patience, parts.message())
+        while let Some(part) = tokio::time::timeout(time_limit, parts.message())
             .await
             .map_err(silent)??
         {

@@ -83,7 +83,7 @@ async fn a_primary_is_followed_across_servers_and_counts_when_it_confirms() {
     ]);
     let client = Client::connect([cluster.api(0)], options()).await.unwrap();
     let mut follow = client.follow(redis()).await.unwrap();
-    let told = async {
+    let message = async {
         loop {
             match follow.primacy() {
                 Primacy::Nobody => panic!("there always is one"),
@@ -101,7 +101,7 @@ async fn a_primary_is_followed_across_servers_and_counts_when_it_confirms() {
             follow.changed().await.unwrap();
         }
     };
-    let now = tokio::time::timeout(Duration::from_secs(30), told)
+    let now = tokio::time::timeout(Duration::from_secs(30), message)
         .await
         .expect("the watcher reports the change");
     assert_eq!(now.endpoint.as_str(), "10.0.0.2:6379");
@@ -138,12 +138,12 @@ async fn a_frozen_server_delays_no_update() {
     let options = options().with_watch_twice(true);
     let client = Client::connect([cluster.api(0)], options).await.unwrap();
     let mut follow = client.follow(redis()).await.unwrap();
-    let told = async {
+    let message = async {
         while follow.current().is_none_or(|now| now.epoch != Epoch(2)) {
             follow.changed().await.unwrap();
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), told)
+    tokio::time::timeout(Duration::from_secs(20), message)
         .await
         .expect("the change arrives long before the silence timeout");
     let watched = cluster.lock().watched.clone();
@@ -171,7 +171,7 @@ async fn a_lagging_watch_delivers_no_stale_update() {
     let client = Client::connect([cluster.api(0)], options).await.unwrap();
     let mut follow = client.follow(redis()).await.unwrap();
     let mut epochs = Vec::new();
-    let told = async {
+    let message = async {
         loop {
             match follow.primacy() {
                 Primacy::Moved(now) if now.epoch == Epoch(2) => break,
@@ -181,7 +181,7 @@ async fn a_lagging_watch_delivers_no_stale_update() {
             follow.changed().await.unwrap();
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), told)
+    tokio::time::timeout(Duration::from_secs(20), message)
         .await
         .expect("the watcher reports the later change");
     assert!(epochs.is_sorted(), "{epochs:?}");

@@ -129,7 +129,7 @@ async fn every_server_hears_every_heartbeat_and_may_grant() {
     }
     let attended: Vec<_> = sessions.session_states().now();
     assert_eq!(attended.len(), 3);
-    assert!(attended.iter().all(|one| one.trouble.is_none()));
+    assert!(attended.iter().all(|one| one.error.is_none()));
     drop(sessions);
     until(&cluster, "all sessions closed", |inner| {
         inner.sayings.values().all(|saying| saying.is_closed())
@@ -198,8 +198,8 @@ async fn a_refused_session_is_reported_and_retried() {
     let mut sessions = sessions(&cluster).await;
     until(&cluster, "three hellos", |inner| inner.hellos.len() >= 3).await;
     let attended = sessions.session_states().now();
-    let trouble = attended[0].trouble.as_deref().unwrap();
-    assert!(trouble.contains(why), "{trouble}");
+    let error = attended[0].error.as_deref().unwrap();
+    assert!(error.contains(why), "{error}");
     assert_eq!(attended[0].server, None);
     cluster.lock().refused.clear();
     until(&cluster, "a session", |inner| !inner.sayings.is_empty()).await;
@@ -315,16 +315,16 @@ async fn a_client_starts_while_no_server_answers() {
     let (_held, api) = refusing();
     let client = Client::new([api], options()).unwrap();
     let sessions = Sessions::start(&client, member(), SESSION, "c");
-    let told = async {
+    let message = async {
         while !sessions.session_states().now().iter().any(|one| {
-            one.trouble
+            one.error
                 .as_ref()
                 .is_some_and(|why| why.contains("refused"))
         }) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(BOUND, told)
+    tokio::time::timeout(BOUND, message)
         .await
         .expect("the error is reported");
 }

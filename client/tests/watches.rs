@@ -132,9 +132,9 @@ async fn a_compacted_watch_says_so_and_starts_over_and_never_goes_backwards() {
     ]);
     let mut watch = watch(&cluster).await;
     assert_eq!(revision(&next(&mut watch).await.unwrap()), 6);
-    let told = next(&mut watch).await.unwrap();
+    let message = next(&mut watch).await.unwrap();
     assert_eq!(
-        told,
+        message,
         WatchEvent::Compacted {
             oldest: Revision(50)
         }

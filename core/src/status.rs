@@ -16,7 +16,7 @@ use crate::{
     Millis, NodeId, NodeName, NodeRef, Note, PinKind, Scope, ServerId, ServerStatus, ServiceName,
     State, Subject, Timestamp,
     access::AccessProblem,
-    decision::{Activity, Blocker, NodeTrouble},
+    decision::{Activity, Blocker, NodeProblem},
     wording::Unknown,
 };
 use Severity::{Critical, Warning};
@@ -177,7 +177,7 @@ pub enum Problem {
     /// The primary serves, but no other instance could take over.
     Unguarded(Blocker),
     /// A node is silent, or two agents report for it.
-    Unheard(NodeTrouble),
+    Unheard(NodeProblem),
     /// No operator has acknowledged the latest failover.
     FailedOver {
         service: ServiceName,

@@ -18,7 +18,7 @@ use tokio::{
 /// How long a process stays away. It gives a person the time to see the effect.
 const AGAIN_AFTER: Duration = Duration::from_secs(3);
 /// How many lines of its log an error shows when a process does not start.
-const LINES_TOLD: usize = 8;
+const LINES_SHOWN: usize = 8;
 
 /// The id of each process by its name. None while the process is away.
 type Pids = BTreeMap<String, Option<u32>>;
@@ -86,7 +86,7 @@ impl Processes {
             let name = ended.ok().and_then(|pids| away(&pids)).unwrap_or_default();
             let text = fs::read_to_string(log(&directory, &name)).unwrap_or_default();
             let lines: Vec<&str> = text.lines().collect();
-            let log = lines[lines.len().saturating_sub(LINES_TOLD)..].join("\n");
+            let log = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
             Error::NotStarted { name, log }
         }
     }

@@ -141,9 +141,9 @@ mod tests {
         let sent = blocked(&Blocker::SwitchoverOvertaken);
         assert_eq!(sent.detail, "cancelled: the primary was changed meanwhile");
         let status = status(Code::FailedPrecondition, sent.clone());
-        let told = refusal(&status);
-        assert_eq!(told.as_ref(), Some(&sent));
-        assert_eq!(told.as_ref().and_then(blocker), Some((15, why)));
+        let message = refusal(&status);
+        assert_eq!(message.as_ref(), Some(&sent));
+        assert_eq!(message.as_ref().and_then(blocker), Some((15, why)));
         let newer = v1::Refusal {
             blocker: Some(v1::Blocker {
                 code: 9_999,

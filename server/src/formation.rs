@@ -116,7 +116,7 @@ async fn ask(own: u64, servers: &[Peer], links: &Arc<Links>) -> Vec<(u64, Hello)
         match links.hello(peer.id.0, &peer.raft).await {
             Ok(hello) => Some((peer.id.0, hello)),
             Err(error) => {
-                links.peers.log_trouble(peer.id.0, &error.to_string());
+                links.peers.log_error(peer.id.0, &error.to_string());
                 None
             }
         }

@@ -116,14 +116,14 @@ impl Sender {
 
     async fn send(&self, event: &Event<'_>) -> Result<(), String> {
         let hook = &self.hook;
-        let patience = if hook.sends_traces() {
+        let time_limit = if hook.sends_traces() {
             TRACED_WITHIN
         } else {
             CONFIRMED_WITHIN
         };
         let age = Duration::from_millis(clock::wall().0.saturating_sub(event.entry.stamp.0));
         let settled = self.until(|state| event.is_settled(state));
-        let _unconfirmed = timeout(patience.saturating_sub(age), settled).await;
+        let _unconfirmed = timeout(time_limit.saturating_sub(age), settled).await;
         let message = self
             .consensus
             .reader()

@@ -35,9 +35,9 @@ async fn every_server_locates_placed_and_written_items() {
     );
     let [a, b] = [&placed.items[0].writable, &placed.items[1].writable];
     let written = vec![wrote("a", 0, a), wrote("b", 0, &b[..2])];
-    let told = leader.report(reports(written)).await.expect("reported");
-    let told = told.into_inner().items;
-    let numbers: Vec<_> = told.iter().map(|it| (it.usable, it.missing)).collect();
+    let message = leader.report(reports(written)).await.expect("reported");
+    let message = message.into_inner().items;
+    let numbers: Vec<_> = message.iter().map(|it| (it.usable, it.missing)).collect();
     assert_eq!(numbers, [(3, 0), (2, 1)]);
     for server in 1..=3 {
         let mut there = copies_at(&cluster, server).await;
@@ -99,8 +99,8 @@ async fn invalid_items_are_refused_one_by_one_and_requests_are_bounded() {
         (long, "checksum_length"),
     ];
     let (items, expected): (Vec<_>, Vec<_>) = table.into_iter().unzip();
-    let told = leader.report(reports(items)).await.expect("answers");
-    let codes = told.into_inner().items.into_iter().map(|it| {
+    let message = leader.report(reports(items)).await.expect("answers");
+    let codes = message.into_inner().items.into_iter().map(|it| {
         let refusal = it.refusal.expect("refused");
         assert!(!refusal.sentence.is_empty());
         refusal.code
@@ -117,13 +117,13 @@ async fn invalid_items_are_refused_one_by_one_and_requests_are_bounded() {
         ..wrote("a", 0, &on)
     };
     let again = vec![wrote("a", 0, &on), other];
-    let told = leader.report(reports(again)).await.expect("answers");
-    let told = told.into_inner().items;
+    let message = leader.report(reports(again)).await.expect("answers");
+    let message = message.into_inner().items;
     assert!(
-        told[0].refusal.is_none(),
+        message[0].refusal.is_none(),
         "the same report again is harmless"
     );
-    let differs = told[1].refusal.clone().expect("other data");
+    let differs = message[1].refusal.clone().expect("other data");
     assert_eq!(differs.code, "checksum_differs");
     let names: Vec<String> = (0..5_000).map(|n| format!("i{n}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();

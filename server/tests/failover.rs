@@ -90,9 +90,9 @@ async fn a_follower_names_the_leader_instead_of_moving_primaries() {
             other.what_if(lost(1)).await.map(drop),
         ];
         let named = |answer: &Result<(), Status>| {
-            let told = answer.as_ref().err().and_then(refusal)?;
-            let leader = told.leader.as_ref().map(|leader| leader.id)?;
-            (told.reason() == Reason::NotLeader).then_some(leader)
+            let message = answer.as_ref().err().and_then(refusal)?;
+            let leader = message.leader.as_ref().map(|leader| leader.id)?;
+            (message.reason() == Reason::NotLeader).then_some(leader)
         };
         let named: Vec<Option<u64>> = answers.iter().map(named).collect();
         (named == [Some(leader); 3]).then_some(())

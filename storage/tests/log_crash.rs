@@ -279,13 +279,13 @@ fn operations_queued_together_keep_their_order_through_a_cut() {
         let mut log = open(Arc::new(disk.clone()), &dir());
         let mut random = Random(seed);
         runtime().block_on(async {
-            let mut told = Vec::new();
+            let mut results = Vec::new();
             for index in 0..60 {
                 let size = random.below(900) as usize;
-                told.push(start_append(&mut log, vec![entry(1, index, size)]).await);
+                results.push(start_append(&mut log, vec![entry(1, index, size)]).await);
             }
-            for told in told {
-                told.await.expect("told").expect("durable");
+            for results in results {
+                results.await.expect("results").expect("durable");
             }
         });
         let changes = disk.recorded();
@@ -313,17 +313,17 @@ fn the_committed_position_never_goes_beyond_the_entries() {
     let mut log = open(Arc::new(disk.clone()), &dir());
     runtime().block_on(async {
         let slow = disk.hold();
-        let mut told = Vec::new();
+        let mut results = Vec::new();
         // The large ones fill a batch each, so that the last entry is not in the first batch.
         for (index, size) in [(0, 10), (1, 17_000), (2, 17_000), (3, 10)] {
-            told.push(start_append(&mut log, vec![entry(1, index, size)]).await);
+            results.push(start_append(&mut log, vec![entry(1, index, size)]).await);
         }
         log.save_committed(Some(log_id(1, 3)))
             .await
             .expect("committed");
         drop(slow);
-        for durable in told {
-            durable.await.expect("told").expect("durable");
+        for durable in results {
+            durable.await.expect("results").expect("durable");
         }
     });
     drop(log);

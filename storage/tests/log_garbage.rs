@@ -361,10 +361,10 @@ proptest! {
         if let Some(next) = last.map_or(Some(0), |last| last.index.checked_add(1)) {
             let wanted = vec![entry(4, next, 10)];
             // A log whose numbers are exhausted may return an error, but must not panic.
-            let told = runtime().block_on(async {
+            let results = runtime().block_on(async {
                 common::start_append(&mut log, wanted).await.await
             });
-            drop(told);
+            drop(results);
         }
     }
 

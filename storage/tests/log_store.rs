@@ -279,11 +279,11 @@ fn after_a_failed_write_or_sync_nothing_is_acknowledged_any_more() {
             runtime().block_on(async {
                 append(&mut log, vec![entry(1, 0, 10)]).await;
                 disk.fail_after(healthy, kind);
-                let told = start_append(&mut log, vec![entry(1, 1, 10)])
+                let results = start_append(&mut log, vec![entry(1, 1, 10)])
                     .await
                     .await
-                    .expect("told");
-                let error = told.expect_err("not durable");
+                    .expect("results");
+                let error = results.expect_err("not durable");
                 assert_eq!(error.kind(), kind);
                 let inner = error.get_ref().and_then(|e| e.downcast_ref::<LogError>());
                 let Some(LogError::Disk(disk_error)) = inner else {
@@ -325,16 +325,16 @@ fn appends_queued_behind_a_slow_disk_share_a_few_batches() {
         append(&mut log, vec![entry(1, 0, 20)]).await;
         let before = log.stats().batches;
         let slow = disk.hold();
-        let mut told = Vec::new();
+        let mut results = Vec::new();
         for index in 1..=300 {
-            told.push(start_append(&mut log, vec![entry(1, index, 20)]).await);
+            results.push(start_append(&mut log, vec![entry(1, index, 20)]).await);
         }
         // The writer may have evicted entry 0 by now. Reading it from the held disk would deadlock.
         let queued = log.reader().try_get_log_entries(1..).await;
         assert_eq!(queued.expect("read").len(), 300);
         drop(slow);
-        for durable in told {
-            durable.await.expect("told").expect("durable");
+        for durable in results {
+            durable.await.expect("results").expect("durable");
         }
         // One batch was in progress, and one takes the whole queue.
         let batches = log.stats().batches - before;

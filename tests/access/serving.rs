@@ -140,12 +140,12 @@ async fn no_write_fails_through_a_forged_exit_and_a_rotation() {
         }
         rounds
     };
-    let trouble = async {
+    let error = async {
         forge_exit(cluster).await;
         rotate(cluster).await;
         is_over.set(true);
     };
-    let (rounds, ()) = tokio::join!(load, trouble);
+    let (rounds, ()) = tokio::join!(load, error);
     println!("{rounds} rounds of a write to Redis, a read and a write to the log; none failed");
     assert_eq!(
         deployment.latest_receipt().await.expect("a receipt").epoch,

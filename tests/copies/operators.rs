@@ -8,13 +8,14 @@ use tenure_core::copies::ItemName;
 use super::{MORE, judge, set_up};
 use testkit::deployment::storage_nodes::{Deployment, FILES, Wanted};
 
-fn told(output: &Output) -> String {
+fn message(output: &Output) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     format!("{}{}", text(&output.stdout), text(&output.stderr))
 }
 
 fn json(output: &Output) -> Value {
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|why| panic!("{why}: {}", told(output)))
+    serde_json::from_slice(&output.stdout)
+        .unwrap_or_else(|why| panic!("{why}: {}", message(output)))
 }
 
 /// Runs a command, and checks its exit code.
@@ -25,7 +26,7 @@ async fn tenure(deployment: &Deployment, args: &[&str], code: i32) -> Output {
         ended,
         Some(code),
         "{args:?}: {}\n{}",
-        told(&output),
+        message(&output),
         deployment.story()
     );
     output
@@ -48,7 +49,7 @@ async fn a_drained_node_holds_nothing_and_a_removed_one_is_gone() {
     let drain = deployment.begin(&["node", "drain", "store-1", "--json"]);
     deployment.lose_leader().await;
     let drain = drain.await.expect("nothing panics");
-    assert_eq!(drain.status.code(), Some(0), "{}", told(&drain));
+    assert_eq!(drain.status.code(), Some(0), "{}", message(&drain));
     assert_eq!(json(&drain)["copies"], serde_json::json!({}));
     let empty = held(&deployment).await;
     assert!(empty.contains(&("store-1".to_owned(), 0)), "{empty:?}");
@@ -61,7 +62,7 @@ async fn a_drained_node_holds_nothing_and_a_removed_one_is_gone() {
     let remove = deployment.begin(&["node", "remove", "store-2", "--reason", "sold"]);
     deployment.lose_leader().await;
     let remove = remove.await.expect("nothing panics");
-    assert_eq!(remove.status.code(), Some(0), "{}", told(&remove));
+    assert_eq!(remove.status.code(), Some(0), "{}", message(&remove));
     let left = held(&deployment).await;
     assert_eq!(left.len(), 4, "{left:?}");
     assert!(left.iter().all(|(name, _)| name != "store-2"), "{left:?}");
@@ -76,11 +77,15 @@ async fn a_drained_node_holds_nothing_and_a_removed_one_is_gone() {
 async fn a_drain_that_leaves_too_few_nodes_is_refused_with_the_items() {
     let (deployment, traffic) = set_up(Wanted::THREE).await;
     let refused = tenure(&deployment, &["node", "drain", "store-3"], 1).await;
-    let sentence = told(&refused);
+    let sentence = message(&refused);
     assert!(sentence.contains("box-0/item"), "{sentence}");
     assert!(sentence.contains("--accept-loss"), "{sentence}");
     let refused = tenure(&deployment, &["node", "remove", "store-3"], 1).await;
-    assert!(told(&refused).contains("box-0/item"), "{}", told(&refused));
+    assert!(
+        message(&refused).contains("box-0/item"),
+        "{}",
+        message(&refused)
+    );
     let obstacles = tenure(
         &deployment,
         &["copies", "obstacles", "store-3", "--json"],
@@ -107,7 +112,7 @@ async fn a_node_that_joins_is_given_its_share() {
     )
     .await;
     let moves = json(&dry)["moves"].as_u64().expect("a number");
-    assert!(moves > 0, "{}", told(&dry));
+    assert!(moves > 0, "{}", message(&dry));
     let untouched = held(&deployment).await;
     assert!(
         untouched.contains(&("store-6".to_owned(), 0)),
@@ -150,11 +155,16 @@ async fn a_corrupt_copy_is_found_and_replaced() {
     let item = ItemName::new("box-1/item").expect("a name");
     assert_eq!(deployment.stores[0].rot(FILES, item.as_str()), 1);
     let found = tenure(&deployment, &["copies", "verify", "--json"], 1).await;
-    assert_eq!(json(&found)["differ"], 1, "{}", told(&found));
+    assert_eq!(json(&found)["differ"], 1, "{}", message(&found));
     deployment.whole(FILES).await;
     tenure(&deployment, &["copies", "verify"], 0).await;
     let shown = tenure(&deployment, &["copies", "list", item.as_str(), "--json"], 0).await;
-    assert_eq!(json(&shown)["items"][0]["counted"], 3, "{}", told(&shown));
+    assert_eq!(
+        json(&shown)["items"][0]["counted"],
+        3,
+        "{}",
+        message(&shown)
+    );
     super::oracle::all_is_there(&deployment, &acknowledged).await;
     deployment.stop().await;
 }

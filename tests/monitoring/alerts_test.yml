@@ -131,7 +131,7 @@ tests:
         eval_time: 75s
         exp_samples:
           - { labels: '{alertname="TenureServiceUnknown", service="db"}', value: 1 }
-          - { labels: '{alertname="TenureDiskTrouble", subject="server 2", code="disk_low"}', value: 1 }
+          - { labels: '{alertname="TenureDiskProblem", subject="server 2", code="disk_low"}', value: 1 }
 
   - name: a failover would fail, and that is no choice
     interval: 15s

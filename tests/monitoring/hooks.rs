@@ -80,8 +80,8 @@ async fn a_failover_reaches_a_program_and_is_one_trace() {
     let event = WAIT.eventually("the event", async || read("event")).await;
     let event: Value = serde_json::from_str(&event).expect("JSON");
     let (change, service) = (&event["change"], deployment.service());
-    let told = json!([change["from"], change["cause"], change["lossless"]]);
-    assert_eq!(told, json!([format!("db-{}", old + 1), "exited", true]));
+    let message = json!([change["from"], change["cause"], change["lossless"]]);
+    assert_eq!(message, json!([format!("db-{}", old + 1), "exited", true]));
     let now = operator::resolve(&deployment.client, &service)
         .await
         .expect("an answer");

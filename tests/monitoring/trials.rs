@@ -251,7 +251,7 @@ async fn each_alert_fires_on_its_fault() {
 
     let log = trial.deployment.cluster.servers()[0].data().join("log");
     fs::rename(&log, log.with_extension("away")).expect("moved");
-    trial.fires(&["DiskTrouble"]).await;
+    trial.fires(&["DiskError"]).await;
     fs::rename(log.with_extension("away"), &log).expect("moved back");
 
     for _ in 0..4 {

@@ -143,8 +143,8 @@ pub async fn a_primary_stopped_while_its_replicas_are_away_confirms_nothing(dial
         .expect("answers");
     let mut confirmed = Vec::new();
     while let Some(ended) = waiting.join_next().await {
-        let (number, told) = ended.expect("asked");
-        confirmed.extend(told.is_ok().then_some(number));
+        let (number, message) = ended.expect("asked");
+        confirmed.extend(message.is_ok().then_some(number));
     }
     confirmed.retain(|number| !there.contains(number));
     assert_eq!(

@@ -31,8 +31,8 @@ impl Deployment {
         let latest = logs().await.pop().expect("it has a log");
         let purge = format!("PURGE BINARY LOGS TO '{latest}'");
         self.until("no replica needs it any more", || async {
-            let told = link::tell(address, OPERATOR, &[&purge]).await;
-            told.expect("purged");
+            let message = link::tell(address, OPERATOR, &[&purge]).await;
+            message.expect("purged");
             (logs().await.len() == 1).then_some(())
         })
         .await;

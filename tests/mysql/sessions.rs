@@ -30,13 +30,13 @@ impl Session {
     }
 
     pub async fn tell(&self, statement: &str) {
-        let told = self.run(statement).await;
-        told.unwrap_or_else(|error| panic!("{statement}: {error}"));
+        let message = self.run(statement).await;
+        message.unwrap_or_else(|error| panic!("{statement}: {error}"));
     }
 
     /// Runs a statement that must fail, and returns the error.
     pub async fn refused(&self, statement: &str) -> String {
-        let told = self.run(statement).await;
-        told.expect_err("it fails").to_string()
+        let message = self.run(statement).await;
+        message.expect_err("it fails").to_string()
     }
 }

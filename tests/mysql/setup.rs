@@ -115,8 +115,8 @@ async fn an_instance_without_a_role_takes_no_writes() {
 impl Deployment {
     /// Runs statements at a node's server as an operator.
     pub async fn tell(&self, node: u64, statements: &[&str]) {
-        let told = link::tell(self.address(node), OPERATOR, statements).await;
-        told.unwrap_or_else(|error| panic!("{statements:?}: {error}"));
+        let message = link::tell(self.address(node), OPERATOR, statements).await;
+        message.unwrap_or_else(|error| panic!("{statements:?}: {error}"));
     }
 
     /// Runs a statement that makes the agent fence the server. A fence ends the sessions, also one that awaits its answer.

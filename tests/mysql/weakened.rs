@@ -49,8 +49,8 @@ async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
             let (primary, epoch) = deployment.primary().await;
             let firm = deployment.wait_of(primary).await;
             assert_eq!(firm, ["ON", "4294967295", "ON", "AFTER_SYNC"]);
-            let told = link::tell(deployment.address(primary), OPERATOR, &[statement]).await;
-            told.expect("set");
+            let message = link::tell(deployment.address(primary), OPERATOR, &[statement]).await;
+            message.expect("set");
             let facts = deployment
                 .until("the agent reports the change", || async {
                     let facts =

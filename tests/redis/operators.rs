@@ -58,11 +58,11 @@ impl operators::Act<Redis> for Act {
             Self::DeleteAccounts => delete_accounts(deployment.port(primary)).await,
             Self::RewriteConfig => {
                 for node in 1..=3 {
-                    told(deployment.port(node), &["CONFIG", "REWRITE"]).await;
+                    message(deployment.port(node), &["CONFIG", "REWRITE"]).await;
                 }
             }
             Self::CutReplicas => {
-                told(
+                message(
                     deployment.port(primary),
                     &["CLIENT", "KILL", "TYPE", "replica"],
                 )
@@ -70,16 +70,18 @@ impl operators::Act<Redis> for Act {
             }
             Self::CutClients => {
                 for node in 1..=3 {
-                    told(deployment.port(node), &["CLIENT", "KILL", "TYPE", "normal"]).await;
+                    message(deployment.port(node), &["CLIENT", "KILL", "TYPE", "normal"]).await;
                 }
             }
             Self::ChangeSettings => change_settings(deployment, primary, replica).await,
             Self::PromoteByHand => {
-                told(deployment.port(replica), &["REPLICAOF", "NO", "ONE"]).await
+                message(deployment.port(replica), &["REPLICAOF", "NO", "ONE"]).await
             }
-            Self::LongCommand => told(deployment.port(primary), &["DEBUG", "SLEEP", "0.7"]).await,
+            Self::LongCommand => {
+                message(deployment.port(primary), &["DEBUG", "SLEEP", "0.7"]).await
+            }
             Self::KillBoth => {
-                told(deployment.port(primary), &["CONFIG", "REWRITE"]).await;
+                message(deployment.port(primary), &["CONFIG", "REWRITE"]).await;
                 deployment.drop_agent(primary);
                 deployment.kill(primary);
                 deployment.start_store(primary);
@@ -94,16 +96,16 @@ impl operators::Act<Redis> for Act {
     }
 }
 
-async fn told(port: u16, words: &[&str]) {
-    let told = ask(port, words).await;
-    told.unwrap_or_else(|error| panic!("{words:?}: {error}"));
+async fn message(port: u16, words: &[&str]) {
+    let message = ask(port, words).await;
+    message.unwrap_or_else(|error| panic!("{words:?}: {error}"));
 }
 
 async fn delete_accounts(port: u16) {
     let users = ask(port, &["ACL", "USERS"]).await.expect("users");
     let users: Vec<String> = redis::from_redis_value(users).expect("names");
     for user in users.iter().filter(|user| user.as_str() != "default") {
-        told(port, &["ACL", "DELUSER", user]).await;
+        message(port, &["ACL", "DELUSER", user]).await;
     }
 }
 
@@ -123,7 +125,7 @@ async fn change_settings(deployment: &Deployment, primary: u64, replica: u64) {
         .await
         .expect("set");
     // The wrong password matters once the replica has to log in again.
-    told(
+    message(
         deployment.port(primary),
         &["CLIENT", "KILL", "TYPE", "replica"],
     )

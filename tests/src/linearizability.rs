@@ -112,7 +112,7 @@ fn versions(initial: (Version, Value), operations: &[Operation]) -> BTreeMap<Val
 
 /// The versions that were named without a value. Unknown writes may have made them.
 fn untold(versions: &BTreeMap<Value, Version>, operations: &[Operation]) -> BTreeSet<Version> {
-    let told: BTreeSet<Version> = versions.values().copied().collect();
+    let message: BTreeSet<Version> = versions.values().copied().collect();
     let named = operations.iter().flat_map(|operation| match operation.op {
         Op::Read(version, _) => [version, version],
         Op::Wrote {
@@ -121,7 +121,7 @@ fn untold(versions: &BTreeMap<Value, Version>, operations: &[Operation]) -> BTre
         Op::Refused { expected, actual } => [expected, actual],
         Op::Unknown { expected, .. } => [expected, expected],
     });
-    named.filter(|version| !told.contains(version)).collect()
+    named.filter(|version| !message.contains(version)).collect()
 }
 
 impl Search<'_> {

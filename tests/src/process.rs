@@ -354,7 +354,7 @@ mod tests {
         let mut process = Process::new("member", Path::new("sh"), args, dir.path().join("log"));
         process.start().expect("sh starts");
         let deadline = Instant::now() + Duration::from_secs(10);
-        let told = loop {
+        let message = loop {
             if let Err(error) = process.check() {
                 break error.to_string();
             }
@@ -365,8 +365,8 @@ mod tests {
             tokio::time::sleep(POLL).await;
         };
         assert!(
-            told.contains("disk on fire") && told.contains("exit status: 3"),
-            "{told}"
+            message.contains("disk on fire") && message.contains("exit status: 3"),
+            "{message}"
         );
     }
 
@@ -379,7 +379,10 @@ mod tests {
             vec![],
             dir.path().join("log"),
         );
-        let told = process.start().expect_err("there is no such program");
-        assert!(told.to_string().contains("/nonexistent/etcd"), "{told}");
+        let message = process.start().expect_err("there is no such program");
+        assert!(
+            message.to_string().contains("/nonexistent/etcd"),
+            "{message}"
+        );
     }
 }

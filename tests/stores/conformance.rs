@@ -50,7 +50,7 @@ pub trait Conforms: Kind {
 
 /// What corrupts each change of goal in a lap.
 #[derive(Debug, Clone, Copy)]
-enum Trouble {
+enum Disruption {
     /// The fault, and the number of requests before it.
     Request(Fault, usize),
     /// The agent ends while that request is under way.
@@ -68,7 +68,7 @@ struct Trio<S> {
     nodes: Vec<Node<S>>,
     primary: usize,
     epoch: Epoch,
-    trouble: Option<Trouble>,
+    disruption: Option<Disruption>,
     /// How many changes of goal met their fault.
     struck: usize,
     acknowledged: Vec<u64>,
@@ -139,7 +139,7 @@ impl<S: Conforms> Trio<S> {
             nodes,
             primary: 0,
             epoch: Epoch(0),
-            trouble: None,
+            disruption: None,
             struck: 0,
             acknowledged: Vec::new(),
             writes: 0,
@@ -183,10 +183,10 @@ impl<S: Conforms> Trio<S> {
     /// Tries an action once, with the trouble of this lap. None unless it has succeeded.
     async fn attempt(&mut self, at: usize, action: &Action) -> Option<ActionResult> {
         let node = &mut self.nodes[at];
-        let (fault, passing) = match self.trouble {
-            Some(Trouble::Request(fault, passing)) => (fault, passing),
-            Some(Trouble::Restart(passing)) => (Fault::Delay, passing),
-            Some(Trouble::ByHand(commands))
+        let (fault, passing) = match self.disruption {
+            Some(Disruption::Request(fault, passing)) => (fault, passing),
+            Some(Disruption::Restart(passing)) => (Fault::Delay, passing),
+            Some(Disruption::ByHand(commands))
                 if matches!(action, Action::Promote { .. } | Action::Follow { .. }) =>
             {
                 for command in commands {
@@ -194,7 +194,9 @@ impl<S: Conforms> Trio<S> {
                 }
                 return node.driver.act(action.clone()).await.ok();
             }
-            Some(Trouble::ByHand(_)) | None => return node.driver.act(action.clone()).await.ok(),
+            Some(Disruption::ByHand(_)) | None => {
+                return node.driver.act(action.clone()).await.ok();
+            }
         };
         node.proxy.arm(fault, passing);
         // A delay lasts until the caller gives up.
@@ -205,7 +207,7 @@ impl<S: Conforms> Trio<S> {
         };
         let is_struck = node.proxy.disarm();
         self.struck += usize::from(is_struck);
-        if is_struck && matches!(self.trouble, Some(Trouble::Restart(_))) {
+        if is_struck && matches!(self.disruption, Some(Disruption::Restart(_))) {
             node.driver = driver_of(&node.store, &node.proxy, &self.directory);
             node.driver.observe().await;
             return None;
@@ -217,7 +219,7 @@ impl<S: Conforms> Trio<S> {
     async fn reach(&mut self, at: usize, action: Action) {
         let before = self.nodes[at].store.truth().await.offset;
         let result = self.attempt(at, &action).await;
-        let (node, trouble) = (&mut self.nodes[at], self.trouble);
+        let (node, disruption) = (&mut self.nodes[at], self.disruption);
         let retry = async || {
             node.driver.observe().await;
             node.driver
@@ -225,7 +227,7 @@ impl<S: Conforms> Trio<S> {
                 .await
                 .map_err(|error| error.to_string())
         };
-        let what = format!("{action:?} after {trouble:?}");
+        let what = format!("{action:?} after {disruption:?}");
         let result = match result {
             Some(result) => result,
             None => S::WAIT
@@ -245,24 +247,24 @@ impl<S: Conforms> Trio<S> {
             Action::Permit { members } => truth.replicas <= members.len() as u64,
             Action::Measure | Action::Probe { .. } => true,
         };
-        assert!(holds, "{action:?} after {trouble:?}: {truth:?}");
+        assert!(holds, "{action:?} after {disruption:?}: {truth:?}");
         if let ActionResult::At(position) | ActionResult::Permits(position) = result {
             // A position that is too low is the dangerous one: a failover passes over the instance that has the writes.
             let is_quiet = matches!(action, Action::Detach | Action::Fence { orderly: false });
             // MySQL logs this statement as a transaction of the replica, which is none of the service's writes.
-            let is_errant = matches!(trouble, Some(Trouble::ByHand(typed)) if typed.contains(&"FLUSH PRIVILEGES"));
+            let is_errant = matches!(disruption, Some(Disruption::ByHand(typed)) if typed.contains(&"FLUSH PRIVILEGES"));
             let least = if is_quiet { truth.offset } else { before } - u64::from(is_errant);
             assert!(
                 position
                     .offset()
                     .is_some_and(|it| (least..=truth.offset).contains(&it)),
-                "{action:?} after {trouble:?}: {position:?}, but {truth:?}, and offset {before} before"
+                "{action:?} after {disruption:?}: {position:?}, but {truth:?}, and offset {before} before"
             );
         }
         if action == QUIESCE {
             assert!(
                 !self.writes_within(Duration::from_millis(30)).await,
-                "a write during a pause, after {trouble:?}"
+                "a write during a pause, after {disruption:?}"
             );
         }
     }
@@ -304,7 +306,7 @@ impl<S: Conforms> Trio<S> {
     /// Waits until a new write is acknowledged, and every store has all acknowledged writes.
     async fn settle(&mut self) {
         let (what, before) = (
-            format!("a write everywhere after {:?}", self.trouble),
+            format!("a write everywhere after {:?}", self.disruption),
             self.acknowledged.len(),
         );
         let settled = S::WAIT.until(what, async || {
@@ -339,8 +341,8 @@ impl<S: Conforms> Trio<S> {
         self.settle().await;
     }
 
-    async fn lap(&mut self, trouble: Trouble) {
-        self.trouble = Some(trouble);
+    async fn lap(&mut self, disruption: Disruption) {
+        self.disruption = Some(disruption);
         // A switchover is cancelled, and a replica is left out for a while.
         let (primary, [next, third]) = (self.primary, self.others());
         self.attempt(primary, &QUIESCE).await;
@@ -375,25 +377,25 @@ pub async fn a_driver_reaches_each_goal_whichever_request_is_corrupted<S: Confor
     } else {
         SAMPLE_EVERY
     };
-    let troubles: [fn(usize) -> Trouble; 4] = [
-        |k| Trouble::Request(Fault::DropAnswer, k),
-        |k| Trouble::Request(Fault::Delay, k),
-        Trouble::Restart,
-        |k| Trouble::Request(Fault::DropRequest, k),
+    let disruptions: [fn(usize) -> Disruption; 4] = [
+        |k| Disruption::Request(Fault::DropAnswer, k),
+        |k| Disruption::Request(Fault::Delay, k),
+        Disruption::Restart,
+        |k| Disruption::Request(Fault::DropRequest, k),
     ];
-    for (kind, trouble) in troubles.into_iter().enumerate() {
+    for (kind, disruption) in disruptions.into_iter().enumerate() {
         let (first, before) = (kind % every, trio.struck);
         // Beyond this, an action only repeats its reads while it waits for a link.
         for k in (first..32).step_by(every) {
             let struck = trio.struck;
-            trio.lap(trouble(k)).await;
+            trio.lap(disruption(k)).await;
             if trio.struck == struck {
                 break;
             }
         }
         println!(
             "{:?} and on: {} faults",
-            trouble(first),
+            disruption(first),
             trio.struck - before
         );
         assert!(trio.struck > before, "no fault has struck");
@@ -403,6 +405,6 @@ pub async fn a_driver_reaches_each_goal_whichever_request_is_corrupted<S: Confor
 pub async fn a_driver_reaches_each_goal_from_a_state_made_by_hand<S: Conforms>(plan: Plan) {
     let mut trio = Trio::<S>::start(plan).await;
     for commands in S::BY_HAND {
-        trio.lap(Trouble::ByHand(commands)).await;
+        trio.lap(Disruption::ByHand(commands)).await;
     }
 }

@@ -28,7 +28,7 @@ struct Running {
     frozen_since: Option<Instant>,
     follows: Option<SocketAddr>,
     permitted: Option<BTreeSet<SocketAddr>>,
-    told: Vec<Action>,
+    message: Vec<Action>,
 }
 
 type Stores = BTreeMap<SocketAddr, Running>;
@@ -53,11 +53,11 @@ pub struct Memory {
 
 impl Memory {
     /// The actions that the store received, except those that change nothing for a primary that serves.
-    pub fn told(&self) -> Vec<Action> {
+    pub fn message(&self) -> Vec<Action> {
         use Action::{Measure, Permit, Probe};
-        let mut told = stores()[&self.at].told.clone();
-        told.retain(|it| !matches!(it, Measure | Probe { .. } | Permit { .. }));
-        told
+        let mut message = stores()[&self.at].message.clone();
+        message.retain(|it| !matches!(it, Measure | Probe { .. } | Permit { .. }));
+        message
     }
 
     fn set_frozen(&self, since: Option<Instant>) -> Result<(), ProcessError> {
@@ -262,7 +262,7 @@ impl Driver for Memory {
                     why: "it does not answer".to_owned(),
                 });
             };
-            store.told.push(action.clone());
+            store.message.push(action.clone());
             Ok(obey(store, action, source))
         })
     }

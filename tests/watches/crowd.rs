@@ -103,9 +103,9 @@ async fn look_on(
                     advanced = Instant::now();
                 }
             }
-            told = last.changed() => told.map_err(|error| error.to_string())?,
+            received = last.changed() => received.map_err(|error| error.to_string())?,
         }
-        if picture.told.snapshots > 0
+        if picture.received.snapshots > 0
             && let Some(begun) = begun.take()
         {
             begun.send(()).await.map_err(|error| error.to_string())?;

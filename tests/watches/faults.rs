@@ -72,7 +72,7 @@ async fn watchers_miss_nothing_and_never_go_back_while_servers_fail() {
     let acknowledged = writers.finish().await;
     cluster.wait_for_leader().await.expect("a leader");
     let (revision, expected) = list(&client).await.expect("a list");
-    let mut told = vec![];
+    let mut received = vec![];
     for watcher in watchers {
         reached(&watcher.revision, revision).await;
         watcher.stop.store(true, Ordering::Release);
@@ -89,12 +89,15 @@ async fn watchers_miss_nothing_and_never_go_back_while_servers_fail() {
         acknowledged
             .check(&picture)
             .expect("every acknowledged write");
-        told.push(picture.told);
+        received.push(picture.received);
     }
-    let interrupted = told.iter().filter(|told| told.interrupted > 0).count();
+    let interrupted = received
+        .iter()
+        .filter(|received| received.interrupted > 0)
+        .count();
     assert_eq!(
         interrupted, WATCHERS,
-        "each of the servers was lost once, so each watcher switched servers: {told:?}"
+        "each of the servers was lost once, so each watcher switched servers: {received:?}"
     );
     assert!(
         acknowledged.count() > 10 * WRITES_BETWEEN,

@@ -80,14 +80,14 @@ async fn a_watch_waits_for_a_server_that_is_behind() {
         .expect("the watch goes on once the server has caught up");
     settle(&mut watch, &client).await;
     assert_eq!(
-        watch.picture.told.snapshots, 0,
+        watch.picture.received.snapshots, 0,
         "the watch resumed without a snapshot"
     );
     cluster.stop().await.expect("a clean end");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_that_was_away_too_long_is_told_and_starts_over() {
+async fn a_watch_that_was_away_too_long_is_received_and_starts_over() {
     let cluster = one_server(1_000).await;
     let client = patient(&cluster).await.expect("a client");
     let api = cluster.endpoints()[0].clone();
@@ -107,7 +107,7 @@ async fn a_watch_that_was_away_too_long_is_told_and_starts_over() {
         .await
         .expect("1,000 events are still kept");
     settle(&mut watch, &client).await;
-    assert_eq!(watch.picture.told.compacted, 0);
+    assert_eq!(watch.picture.received.compacted, 0);
 
     execute(&client, join(0..200, 5))
         .await

@@ -158,7 +158,7 @@ async fn one_revision_of_many_megabytes_is_cut_into_messages() {
             );
         }
         assert_eq!(watch.picture.revision, revision);
-        assert_eq!(watch.picture.told.changes, 1);
+        assert_eq!(watch.picture.received.changes, 1);
         println!(
             "{LARGE} events in {messages} messages, the longest of {} bytes",
             watch.longest

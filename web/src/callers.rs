@@ -24,7 +24,7 @@ use tokio::{
 };
 
 /// How long a request waits for its turn, and how long a read tries.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIME_LIMIT: Duration = Duration::from_secs(5);
 /// With more callers than this, the clients of idle callers are closed.
 const CALLERS_KEPT: usize = 32;
 /// The maximum number of feeds. Each feed holds a copy of the records.
@@ -72,7 +72,7 @@ impl Callers {
     pub(crate) fn of_server(credentials: PathBuf) -> Self {
         let options = Options::default()
             .with_actor("web".to_owned())
-            .with_deadline(2 * PATIENCE);
+            .with_deadline(2 * TIME_LIMIT);
         Self {
             server_credentials: Some(credentials),
             ..Self::of_person(Vec::new(), options)
@@ -123,7 +123,9 @@ impl Caller {
     }
 
     async fn client(&self) -> Result<&Client, Error> {
-        self.client.get_or_try_init(|| self.connect(PATIENCE)).await
+        self.client
+            .get_or_try_init(|| self.connect(TIME_LIMIT))
+            .await
     }
 
     /// Runs an operation with this caller's rights, once it has its turn.
@@ -135,7 +137,7 @@ impl Caller {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let turn = timeout(PATIENCE, self.all.turns[lane as usize].acquire()).await;
+        let turn = timeout(TIME_LIMIT, self.all.turns[lane as usize].acquire()).await;
         let _turn = turn.map_err(|_| busy())?;
         if !matches!(lane, Lane::Change) {
             return Ok(operation(self.client().await?.ops()).await?);
@@ -172,7 +174,9 @@ impl Caller {
         };
         let may_act = match name {
             // The web UI must also open while no leader answers.
-            Some(_) => timeout(PATIENCE / 2, client.access().may_operate()).await != Ok(Ok(false)),
+            Some(_) => {
+                timeout(TIME_LIMIT / 2, client.access().may_operate()).await != Ok(Ok(false))
+            }
             None => client.credentials().is_none(),
         };
         Ok(json!({ "name": name, "may_act": may_act, "is_server": self.sender.is_some() }))

@@ -54,11 +54,11 @@ function Dialog({ title, verb, path, body, line, obstacle, effects, told = (it) 
     <dialog ref=${dialog} aria-label=${title} onClose=${closed}>
       <form onSubmit=${submit}>
         <h2>${title}</h2>
-        ${run.done ? html`<p role="status">${told(run.done)}</p>` : html`
+        ${run.done ? html`<p role="status">${message(run.done)}</p>` : html`
           ${children}
           <div><h3>What will happen</h3><ul class="effects">${effects.filter(Boolean).map((it) => html`<li>${it}</li>`)}</ul></div>
           <${Command} line=${line} />
-          <${Trouble} error=${run.error ?? (!run.busy && blocked && { message: blocked })} />`}
+          <${Error} error=${run.error ?? (!run.busy && blocked && { message: blocked })} />`}
         <div class="buttons">
           <button type="button" onClick=${() => dialog.current.close()}>${run.done || run.busy ? 'Close' : 'Cancel'}</button>
           ${!run.done && html`<button class="main" disabled=${Boolean(blocked || run.busy)}>${run.busy ? 'Working…' : verb}</button>`}
@@ -115,7 +115,7 @@ function Rehearse({ name }) {
       ${summary.map((it) => html`<small>${sentence(it)}</small>`)}
     <//>`;
   return html`
-    <${Dialog} title="Rehearse a change of primary for ${name}" verb="Rehearse" obstacle=${obstacle} told=${told}
+    <${Dialog} title="Rehearse a change of primary for ${name}" verb="Rehearse" obstacle=${obstacle} told=${message}
       path="/v1/rehearse/${name}" body=${{}} line="rehearse ${name}"
       effects=${[
         `A switchover moves the primary from ${seen.primary.node} to the replica that would take over. It stays there.`,
@@ -131,7 +131,7 @@ function Balance({ move: { service, from, to } }) {
   const obstacle = plan && (plan[0]?.service !== service || plan[0].to !== to) && 'The plan has changed since you opened this dialog.';
   const told = (it) => (it.primary ? moved(it) : html`<${Mark} level="neutral">No move was left, so nothing has moved.<//>`);
   return html`
-    <${Dialog} title="Spread the primaries" verb="Move ${service} to ${to}" obstacle=${obstacle} told=${told}
+    <${Dialog} title="Spread the primaries" verb="Move ${service} to ${to}" obstacle=${obstacle} told=${message}
       path="/v1/balance/step" body=${{}} line="cluster balance --yes"
       effects=${[
         `A switchover moves the primary of ${service} from ${from} to ${to}.`,

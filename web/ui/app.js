@@ -43,9 +43,9 @@ function App() {
     </header>
     ${isOld && html`<${CutOff} />`}
     <main id="main" tabindex="-1" class=${isOld ? 'old' : ''}>
-      <${Trouble} error=${failed && { message: `Findings and forecasts may be missing: ${failed}` }} />
+      <${Error} error=${failed && { message: `Findings and forecasts may be missing: ${failed}` }} />
       ${deployment.loaded ? html`<${VIEWS[view] ?? Now} key=${location.pathname} name=${name} epoch=${Number(epoch)} />`
-        : html`<${Head} title="Connecting…" /><${Trouble} error=${deployment.error} />`}
+        : html`<${Head} title="Connecting…" /><${Error} error=${deployment.error} />`}
     </main>
     <${Action} />`;
 }

@@ -45,7 +45,7 @@ export const Trouble = ({ error }) => error && html`
 
 // Shows the answer of `useRead`. After a failed refresh, the old answer is shown in grey.
 export const Answer = ({ of, children }) => html`
-  <${Trouble} error=${of.error} />
+  <${Error} error=${of.error} />
   ${of.data ? html`<div class=${of.error ? 'old' : ''}>${children(of.data)}</div>` : !of.error && html`<p class="empty" aria-busy="true">Loading…</p>`}`;
 
 // Shows the first items of a long list, and a button for more. A full list would slow the web UI down.

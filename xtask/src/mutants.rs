@@ -183,21 +183,21 @@ fn accepted(text: &str) -> Result<Counts, String> {
 
 /// Fails if a surviving mutant has no listed reason. With `whole`, also fails if a listed mutant no longer survives.
 fn judge(survived: &Counts, accepted: &Counts, whole: bool) -> Result<(), String> {
-    let mut troubles = Vec::new();
+    let mut errors = Vec::new();
     for (name, &places) in survived {
         let reasons = accepted.get(name).copied().unwrap_or(0);
         if places > reasons {
-            troubles.push(format!("no quick test notices: {name}"));
+            errors.push(format!("no quick test notices: {name}"));
         } else if whole && places < reasons {
-            troubles.push(format!(
+            errors.push(format!(
                 "a test notices it, so take it out of {ACCEPTED}: {name}"
             ));
         }
     }
-    if troubles.is_empty() {
+    if errors.is_empty() {
         Ok(())
     } else {
-        Err(troubles.join("\n"))
+        Err(errors.join("\n"))
     }
 }
 

@@ -240,18 +240,18 @@ impl CheckContext {
             node: &self.node,
             version: env!("CARGO_PKG_VERSION"),
             member: None,
-            troubles: Vec::new(),
+            errors: Vec::new(),
             servers: Vec::new(),
             services: Default::default(),
             proxies: &self.proxies,
         };
         let Some(joined) = self.joined.get() else {
-            let trouble = "the node has not joined the cluster yet";
-            status.troubles.push(trouble.to_owned());
+            let error = "the node has not joined the cluster yet";
+            status.errors.push(error.to_owned());
             return status;
         };
         status.member = Some(joined.member);
-        status.troubles = joined
+        status.errors = joined
             .problems
             .borrow()
             .iter()
@@ -261,7 +261,7 @@ impl CheckContext {
         status.servers = servers.map(Server::from).collect();
         let inner = joined.shared.lock();
         if let Some(why) = &inner.unkept {
-            status.troubles.push(format!(
+            status.errors.push(format!(
                 "the agent cannot save its state, so it takes no new role and pledges nothing: {why}"
             ));
         }

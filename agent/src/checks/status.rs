@@ -22,7 +22,7 @@ pub(super) struct Status<'a> {
     /// None until the node has joined.
     pub(super) member: Option<Member>,
     /// The present problems, one sentence each.
-    pub(super) troubles: Vec<String>,
+    pub(super) errors: Vec<String>,
     pub(super) servers: Vec<Server>,
     pub(super) services: BTreeMap<ServiceName, Service>,
     pub(super) proxies: &'a [Arc<Counters>],
@@ -34,7 +34,7 @@ pub(super) struct Server {
     api: String,
     /// The server's id. None while the agent has no session with the server.
     server: Option<u64>,
-    trouble: Option<String>,
+    error: Option<String>,
 }
 
 impl From<SessionState> for Server {
@@ -42,7 +42,7 @@ impl From<SessionState> for Server {
         Self {
             api: attended.api.to_string(),
             server: attended.server.map(|id| id.0),
-            trouble: attended.trouble,
+            error: attended.error,
         }
     }
 }

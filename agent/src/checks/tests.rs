@@ -207,14 +207,14 @@ async fn the_status_shows_the_agents_view() {
     let (at, serving) = serving(context(Some(shared(&[("a", writable)], clock::now())))).await;
     let (status, body) = get(at, "/status").await;
     assert_eq!(status, 200);
-    let told: serde_json::Value = serde_json::from_str(&body).unwrap();
-    assert_eq!(told["node"], "db-1");
-    assert_eq!(told["member"]["incarnation"], 2);
-    assert_eq!(told["services"]["a"]["primary_by"], 4);
-    assert_eq!(told["services"]["a"]["role"], "primary");
-    assert_eq!(told["services"]["a"]["attributes"]["version"], "7");
+    let message: serde_json::Value = serde_json::from_str(&body).unwrap();
+    assert_eq!(message["node"], "db-1");
+    assert_eq!(message["member"]["incarnation"], 2);
+    assert_eq!(message["services"]["a"]["primary_by"], 4);
+    assert_eq!(message["services"]["a"]["role"], "primary");
+    assert_eq!(message["services"]["a"]["attributes"]["version"], "7");
     assert_eq!(
-        told["services"]["f"]["seen_ms_ago"],
+        message["services"]["f"]["seen_ms_ago"],
         serde_json::Value::Null
     );
     serving.abort();

@@ -16,7 +16,7 @@ struct ProcessState {
 #[derive(Debug, Clone)]
 pub struct PresenceWatch {
     seen: watch::Receiver<ProcessState>,
-    told: Presence,
+    reported: Presence,
     exits: u64,
 }
 
@@ -48,7 +48,7 @@ impl PresenceSender {
     pub fn watch(&self) -> PresenceWatch {
         PresenceWatch {
             seen: self.said.subscribe(),
-            told: Presence::Unknown,
+            reported: Presence::Unknown,
             exits: self.said.borrow().exits,
         }
     }
@@ -89,19 +89,19 @@ impl PresenceWatch {
     /// Waits for a change that this watch has not returned yet. Returns an exit even if the process is
     /// already back. May be cancelled and called again. Waits forever once the driver is gone.
     pub async fn changed(&mut self) -> Presence {
-        let (told, exits) = (self.told, self.exits);
-        let news = |seen: &ProcessState| seen.exits != exits || seen.presence != told;
+        let (reported, exits) = (self.reported, self.exits);
+        let news = |seen: &ProcessState| seen.exits != exits || seen.presence != reported;
         let seen = self.seen.wait_for(news).await.map(|seen| *seen);
         let Ok(seen) = seen else {
             return std::future::pending().await;
         };
-        self.told = if seen.exits == self.exits {
+        self.reported = if seen.exits == self.exits {
             seen.presence
         } else {
             self.exits = seen.exits;
             Presence::Exited
         };
-        self.told
+        self.reported
     }
 
     /// Waits until [`PresenceWatch::changed`] returns an exit.

@@ -25,9 +25,9 @@ use super::{CopyDriver, Driver, DriverError, DriverFuture, Inspection, PresenceW
 /// An action ends after this many steps, because its steps have no effect then.
 const STEPS_MAX: usize = 64;
 /// How long the instance's remark names a repair, so that an operator can see it.
-const DONE_TOLD_FOR: Duration = Duration::from_secs(60);
+const DONE_LOGGED_FOR: Duration = Duration::from_secs(60);
 /// How long it names a repair that has failed. A store lists each repair at least once a second.
-const FAILED_TOLD_FOR: Duration = Duration::from_secs(3);
+const FAILED_LOGGED_FOR: Duration = Duration::from_secs(3);
 
 /// What must hold for an instance. Each goal is that of the [`Action`] with the same fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,20 +115,20 @@ pub struct Repair<Step> {
     /// The step.
     pub step: Step,
     /// What is wrong. The remark puts the error after it if the step fails.
-    pub trouble: String,
+    pub error: String,
     /// What operators read after the step. Empty for routine.
-    pub told: Vec<String>,
+    pub logged: Vec<String>,
     /// Whether the step keeps writes or acknowledgements out. Only such steps run in maintenance.
     pub is_fence: bool,
 }
 
 impl<Step> Repair<Step> {
     /// A routine repair that does not run in maintenance.
-    pub fn new(trouble: impl Into<String>, step: Step) -> Self {
+    pub fn new(error: impl Into<String>, step: Step) -> Self {
         Self {
             step,
-            trouble: trouble.into(),
-            told: Vec::new(),
+            error: error.into(),
+            logged: Vec::new(),
             is_fence: false,
         }
     }
@@ -144,8 +144,8 @@ impl<Step> Repair<Step> {
 
     /// Adds sentences for operators.
     #[must_use]
-    pub fn telling(mut self, told: impl IntoIterator<Item = String>) -> Self {
-        self.told.extend(told);
+    pub fn telling(mut self, logged: impl IntoIterator<Item = String>) -> Self {
+        self.logged.extend(logged);
         self
     }
 }
@@ -186,7 +186,7 @@ pub trait ReconciledStore: Send + 'static {
     ) -> impl Future<Output = Result<(), DriverError>> + Send;
 
     /// What operators read after a step towards a goal, if it affects somebody else. This is a pure function.
-    fn told(_step: &Self::Step, _facts: &Self::Facts) -> Vec<String> {
+    fn notices(_step: &Self::Step, _facts: &Self::Facts) -> Vec<String> {
         Vec::new()
     }
 
@@ -282,7 +282,7 @@ pub struct Reconciler<S> {
     store: S,
     in_maintenance: bool,
     /// The sentences on recent repairs and destructions, each with its end.
-    told: BTreeMap<String, Instant>,
+    logged: BTreeMap<String, Instant>,
     /// By trouble: the error of its repair, and when that was.
     failed: BTreeMap<String, (String, Instant)>,
 }
@@ -293,7 +293,7 @@ impl<S: ReconciledStore> Reconciler<S> {
         Self {
             store,
             in_maintenance: false,
-            told: BTreeMap::new(),
+            logged: BTreeMap::new(),
             failed: BTreeMap::new(),
         }
     }
@@ -371,7 +371,7 @@ impl<S: ReconciledStore> Reconciler<S> {
         loop {
             let facts = self.store.read(goal).await?;
             (attempt.waited, attempt.since_step) = (began.elapsed(), stepped.elapsed());
-            let mut told = None;
+            let mut logged = None;
             let step = match S::next_step(&facts, goal, attempt) {
                 Next::Reached(result) => return Ok((result, facts)),
                 Next::NotYet(what) => return Err(DriverError::UnderWay { what }),
@@ -389,7 +389,7 @@ impl<S: ReconciledStore> Reconciler<S> {
                 }
                 Next::Destroy(intent, step) => {
                     let is_new = self.store.journal().begin(&intent).await?;
-                    told = is_new.then(|| format!("{}, because {}", intent.what, intent.why));
+                    logged = is_new.then(|| format!("{}, because {}", intent.what, intent.why));
                     step
                 }
             };
@@ -401,14 +401,14 @@ impl<S: ReconciledStore> Reconciler<S> {
             tracing::debug!(?step, after_us = attempt.waited.as_micros(), "step");
             let ran = self.store.run(&step, &facts).await;
             if ran.is_ok() {
-                S::told(&step, &facts)
+                S::notices(&step, &facts)
                     .into_iter()
                     .for_each(|it| self.tell(it));
             }
             attempt.taken.push(step);
-            match (told, &ran) {
+            match (logged, &ran) {
                 (Some(_), Err(DriverError::Blocked(_))) => self.store.journal().withdraw(),
-                (Some(told), _) => self.tell(told),
+                (Some(logged), _) => self.tell(logged),
                 (None, _) => {}
             }
             ran?;
@@ -424,15 +424,18 @@ impl<S: ReconciledStore> Reconciler<S> {
         let has_changed = !repairs.is_empty();
         for repair in repairs {
             let Err(error) = self.store.run(&repair.step, &facts).await else {
-                self.failed.remove(&repair.trouble);
-                repair.told.into_iter().for_each(|told| self.tell(told));
+                self.failed.remove(&repair.error);
+                repair
+                    .logged
+                    .into_iter()
+                    .for_each(|logged| self.tell(logged));
                 continue;
             };
             let is_silent = matches!(error, DriverError::TimedOut { .. });
-            let said = format!("{}: {error}", repair.trouble);
+            let said = format!("{}: {error}", repair.error);
             if self
                 .failed
-                .insert(repair.trouble, (said.clone(), Instant::now()))
+                .insert(repair.error, (said.clone(), Instant::now()))
                 .is_none()
             {
                 tracing::warn!("{said}");
@@ -447,26 +450,26 @@ impl<S: ReconciledStore> Reconciler<S> {
         }
         let mut seen = self.store.report(facts, in_maintenance).await;
         self.failed
-            .retain(|_, (_, at)| at.elapsed() < FAILED_TOLD_FOR);
+            .retain(|_, (_, at)| at.elapsed() < FAILED_LOGGED_FOR);
         for (said, _) in self.failed.values() {
             warn(&mut seen, Some(said.clone()));
         }
-        self.told.retain(|_, until| Instant::now() < *until);
-        if !self.told.is_empty() {
+        self.logged.retain(|_, until| Instant::now() < *until);
+        if !self.logged.is_empty() {
             let said = [seen.note.as_str()].into_iter().filter(|it| !it.is_empty());
-            let said: Vec<&str> = said.chain(self.told.keys().map(String::as_str)).collect();
+            let said: Vec<&str> = said.chain(self.logged.keys().map(String::as_str)).collect();
             seen.note = Note::truncated(&said.join("; "));
         }
         Ok(seen)
     }
 
-    fn tell(&mut self, told: String) {
+    fn tell(&mut self, logged: String) {
         if self
-            .told
-            .insert(told.clone(), Instant::now() + DONE_TOLD_FOR)
+            .logged
+            .insert(logged.clone(), Instant::now() + DONE_LOGGED_FOR)
             .is_none()
         {
-            tracing::warn!("{told}");
+            tracing::warn!("{logged}");
         }
     }
 }

@@ -286,7 +286,7 @@ impl Proxy {
             let (mut passing, began) = (std::pin::pin!(output_commit.pass()), Instant::now());
             loop {
                 if began.elapsed() >= STALLED_AFTER {
-                    self.counters.note_stall(output_commit.trouble());
+                    self.counters.note_stall(output_commit.error());
                 }
                 match timeout(AGAIN_AFTER, &mut passing).await {
                     Ok(Some(())) => {
@@ -294,7 +294,7 @@ impl Proxy {
                         return Ok(output_commit.clone());
                     }
                     Ok(None) => break,
-                    Err(_) => *obstacle = Some(format!("{target}: {}", output_commit.trouble())),
+                    Err(_) => *obstacle = Some(format!("{target}: {}", output_commit.error())),
                 }
             }
         }
@@ -366,7 +366,7 @@ impl Proxy {
             let why = match timeout(self.config.wait, output_commit.pass()).await {
                 Ok(Some(())) => return Ok(()),
                 Ok(None) => "the primary was restarted or replaced".to_owned(),
-                Err(_) => output_commit.trouble(),
+                Err(_) => output_commit.error(),
             };
             let why = format!("an answer is not confirmed: {why}");
             self.counters.note_failure(&self.counters.unconfirmed, &why);

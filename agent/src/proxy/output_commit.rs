@@ -35,7 +35,7 @@ struct Shared {
     next: AtomicU64,
     wanted: Notify,
     /// Why the latest barrier has failed.
-    trouble: Mutex<Option<String>>,
+    error: Mutex<Option<String>>,
     expects_pause: AtomicBool,
     /// How many answers have waited here.
     answers: AtomicU64,
@@ -64,7 +64,7 @@ impl OutputCommit {
         let shared = Arc::new(Shared {
             next: 1.into(),
             wanted: Notify::new(),
-            trouble: Mutex::new(None),
+            error: Mutex::new(None),
             expects_pause: false.into(),
             answers: 0.into(),
         });
@@ -100,9 +100,9 @@ impl OutputCommit {
     }
 
     /// Why answers wait.
-    pub(super) fn trouble(&self) -> String {
-        let trouble = lock(&self.shared.trouble).clone();
-        trouble.unwrap_or_else(|| "the primary has not confirmed a barrier".to_owned())
+    pub(super) fn error(&self) -> String {
+        let error = lock(&self.shared.error).clone();
+        error.unwrap_or_else(|| "the primary has not confirmed a barrier".to_owned())
     }
 }
 
@@ -155,12 +155,12 @@ async fn send_barriers(
             match barrier.confirm(needed.acks, &needed.instances).await {
                 Ok(()) => break number,
                 Err(Unconfirmed::Ended) => return,
-                Err(Unconfirmed::NotYet(why)) => *lock(&shared.trouble) = Some(why),
+                Err(Unconfirmed::NotYet(why)) => *lock(&shared.error) = Some(why),
             }
             sleep(pause).await;
             pause = most.min(pause * 2);
         };
-        *lock(&shared.trouble) = None;
+        *lock(&shared.error) = None;
         confirmed.send_replace(number);
     }
 }

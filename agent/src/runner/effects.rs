@@ -81,9 +81,9 @@ impl EffectRunner {
     }
 
     /// Why the agent cannot save its state. None if it can.
-    pub(crate) fn trouble(&self) -> Option<String> {
+    pub(crate) fn error(&self) -> Option<String> {
         let silent = || self.behind.then(|| "the disk does not answer".to_owned());
-        self.effects.writer.trouble().or_else(silent)
+        self.effects.writer.error().or_else(silent)
     }
 
     /// Starts to save new state. Returns the outputs that can be carried out now, in order.

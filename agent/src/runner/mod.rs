@@ -117,7 +117,7 @@ pub(crate) struct RunnerParts<L> {
     pub(crate) shared: Arc<SharedState>,
     pub(crate) link: L,
     pub(crate) effect_runner: EffectRunner,
-    pub(crate) told: mpsc::Receiver<InstanceMessage>,
+    pub(crate) messages: mpsc::Receiver<InstanceMessage>,
     pub(crate) questions: Option<PledgeListener>,
     pub(crate) answers: mpsc::Receiver<AgentInput>,
     pub(crate) controls: mpsc::Receiver<Control>,
@@ -132,7 +132,7 @@ pub(crate) struct Runner<L> {
     next_ask: u64,
 }
 
-fn told(InstanceMessage { service, what }: InstanceMessage) -> AgentInput {
+fn to_input(InstanceMessage { service, what }: InstanceMessage) -> AgentInput {
     match what {
         InstanceEvent::TimedObservation(seen) => AgentInput::Observed { service, seen },
         InstanceEvent::Done { action, result } => AgentInput::Acted {
@@ -194,7 +194,7 @@ impl<L: Link> Runner<L> {
         Ok(tokio::select! {
             biased;
             rang = self.alarm.rings() => rang.map(|()| Event::Rang)?,
-            Some(told) = parts.told.recv() => Event::InstanceMessage(told),
+            Some(messages) = parts.messages.recv() => Event::InstanceMessage(messages),
             Some(grant) = parts.link.grant() => Event::Granted(grant),
             Some(question) = asked => Event::PledgeHandler(question),
             Some(answer) = parts.answers.recv() => Event::Answered(answer),
@@ -205,7 +205,7 @@ impl<L: Link> Runner<L> {
 
     fn take(&mut self, event: Event) {
         let input = match event {
-            Event::InstanceMessage(told) => return self.take_told(told),
+            Event::InstanceMessage(messages) => return self.take_messages(messages),
             Event::Granted(grant) => {
                 self.keep_pace(grant.heartbeat);
                 AgentInput::Granted(grant)
@@ -226,11 +226,11 @@ impl<L: Link> Runner<L> {
     }
 
     /// Processes an instance's message, together with those of other instances that are waiting.
-    fn take_told(&mut self, first: InstanceMessage) {
+    fn take_messages(&mut self, first: InstanceMessage) {
         let mut services = BTreeSet::from([first.service.clone()]);
-        let mut inputs = vec![told(first)];
+        let mut inputs = vec![to_input(first)];
         for _ in 1..MESSAGES_MAX {
-            let Ok(next) = self.parts.told.try_recv() else {
+            let Ok(next) = self.parts.messages.try_recv() else {
                 break;
             };
             if !services.insert(next.service.clone()) {
@@ -238,7 +238,7 @@ impl<L: Link> Runner<L> {
                 self.feed_all(clock::now(), std::mem::take(&mut inputs));
                 services = BTreeSet::from([next.service.clone()]);
             }
-            inputs.push(told(next));
+            inputs.push(to_input(next));
         }
         self.feed_all(clock::now(), inputs);
     }
@@ -277,7 +277,7 @@ impl<L: Link> Runner<L> {
                 }
             }
         }
-        self.parts.shared.lock().unkept = self.parts.effect_runner.trouble();
+        self.parts.shared.lock().unkept = self.parts.effect_runner.error();
     }
 
     fn keep_pace(&self, heartbeat: Millis) {

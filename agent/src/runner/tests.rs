@@ -229,7 +229,7 @@ async fn a_full_disk_prevents_pledges_but_not_fences() {
     assert!(!asker.ask(&there, &request, BOUND).await);
     let follows = |action: &Action| matches!(action, Action::Follow { .. });
     assert!(!rig.actions().iter().any(follows), "{:?}", rig.actions());
-    assert!(rig.trouble().is_some_and(|why| why.contains("full")));
+    assert!(rig.error().is_some_and(|why| why.contains("full")));
     rig.stop().await;
 }
 
@@ -246,7 +246,7 @@ async fn a_full_disk_stops_no_primary_that_gets_grants() {
         let status = rig.beat(|_| true).await;
         assert_eq!(status.primary_state, PrimaryState::Primary(Epoch(1)));
     }
-    assert!(rig.trouble().is_some_and(|why| why.contains("full")));
+    assert!(rig.error().is_some_and(|why| why.contains("full")));
     rig.acts(|action| matches!(action, Action::Fence { .. }))
         .await;
     assert_eq!(rig.store().role, Observed::Fenced);

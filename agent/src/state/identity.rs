@@ -158,11 +158,11 @@ mod tests {
             damaged[at] ^= 0x10;
             fs::write(&path, &damaged).unwrap();
             let error = read().unwrap_err();
-            let told = matches!(
+            let message = matches!(
                 error,
                 StateError::Damaged { .. } | StateError::UnknownVersion { .. }
             );
-            assert!(told, "byte {at}: {error}");
+            assert!(message, "byte {at}: {error}");
         }
         for length in 0..whole.len() {
             fs::write(&path, &whole[..length]).unwrap();

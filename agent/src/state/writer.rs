@@ -46,7 +46,7 @@ struct Queue {
     /// The latest state, if it is not written yet. It replaces all earlier ones.
     wanted: Option<(u64, PersistentState)>,
     written: u64,
-    trouble: Option<String>,
+    error: Option<String>,
     closed: bool,
 }
 
@@ -91,7 +91,7 @@ impl StateWriter {
     /// Whether the state with this number, or a later one, is written. Waits at most `within` for it.
     pub(crate) fn is_kept(&self, number: u64, within: Duration) -> bool {
         let queue = self.shared.queue();
-        let open = |queue: &mut Queue| queue.written < number && queue.trouble.is_none();
+        let open = |queue: &mut Queue| queue.written < number && queue.error.is_none();
         let waited = self.shared.done.wait_timeout_while(queue, within, open);
         let (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
         queue.written >= number
@@ -105,8 +105,8 @@ impl StateWriter {
     }
 
     /// Why the latest write failed. None if it succeeded.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.shared.queue().trouble.clone()
+    pub(crate) fn error(&self) -> Option<String> {
+        self.shared.queue().error.clone()
     }
 }
 
@@ -128,7 +128,7 @@ fn work(mut write: impl Write, shared: &Shared, tell: &watch::Sender<u64>) {
         let mut queue = shared.queue();
         match written {
             Ok(()) => {
-                if queue.trouble.take().is_some() {
+                if queue.error.take().is_some() {
                     tracing::info!("the agent can save its state again");
                 }
                 queue.written = number;
@@ -138,13 +138,13 @@ fn work(mut write: impl Write, shared: &Shared, tell: &watch::Sender<u64>) {
             }
             Err(why) => {
                 let why = why.to_string();
-                if queue.trouble.as_ref() != Some(&why) {
+                if queue.error.as_ref() != Some(&why) {
                     tracing::error!(
                         %why,
                         "the agent cannot save its state: it takes no new role and pledges nothing"
                     );
                 }
-                queue.trouble = Some(why);
+                queue.error = Some(why);
                 queue.wanted.get_or_insert((number, kept));
                 shared.done.notify_all();
                 if queue.closed {
@@ -233,12 +233,12 @@ mod tests {
         };
         let number = writer.keep(huge);
         assert!(!writer.is_kept(number, Duration::from_secs(30)));
-        assert!(writer.trouble().unwrap().contains("its place"));
+        assert!(writer.error().unwrap().contains("its place"));
         let number = writer.keep(kept(2));
         let bound = std::time::Instant::now() + Duration::from_secs(30);
         while !writer.is_kept(number, Duration::from_millis(1)) {
             assert!(std::time::Instant::now() < bound, "never written");
         }
-        assert_eq!(writer.trouble(), None);
+        assert_eq!(writer.error(), None);
     }
 }

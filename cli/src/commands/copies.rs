@@ -177,8 +177,8 @@ pub(super) async fn run(
                 true => format!("{} holds no copies of items", of.node),
                 false => format!(
                     "drain:\n{}\nremoval:\n{}",
-                    told(&all, Step::Drain),
-                    told(&all, Step::Removal)
+                    describe_obstacles(&all, Step::Drain),
+                    describe_obstacles(&all, Step::Removal)
                 ),
             })?;
             Ok(Exit::ok_if(
@@ -309,7 +309,7 @@ fn verification(it: &VerifyStatus) -> String {
 async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let copies = ops.copies_of(args.of.service).await?;
-    let (action, told) = match (args.pause, args.cancel, args.resume) {
+    let (action, message) = match (args.pause, args.cancel, args.resume) {
         (true, _, _) => (RebalanceAction::Pause, "rebalancing is paused"),
         (_, true, _) => (RebalanceAction::Cancel, "rebalancing is cancelled"),
         (_, _, true) => (RebalanceAction::Resume, "rebalancing continues"),
@@ -339,7 +339,7 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Comma
     drop(bar);
     context.out.show(&now, || match waits && has_ended {
         true => "every copy is where it belongs".to_owned(),
-        false => format!("{told}; `tenure copies status` shows the progress"),
+        false => format!("{message}; `tenure copies status` shows the progress"),
     })?;
     Ok(Exit::ok_if(has_ended || !waits))
 }
@@ -400,7 +400,7 @@ impl Step {
 }
 
 /// One line for each service.
-pub(super) fn told(all: &[ObstacleReport], step: Step) -> String {
+pub(super) fn describe_obstacles(all: &[ObstacleReport], step: Step) -> String {
     lines(all.iter().map(|of| match step.of(of) {
         (0, ..) => format!(
             "  {}: no obstacle; the node has copies of {} items",

@@ -203,7 +203,8 @@ impl<'a> Changing<'a> {
 
     /// Prints each move and each blocker, until `is_done` or the deadline.
     async fn wait(&mut self, is_done: fn(&Progress) -> bool) -> Result<Progress, CommandError> {
-        let (mut told, mut total, mut bar) = (BTreeSet::new(), 0, Bar::new(self.context.out.json));
+        let (mut printed, mut total, mut bar) =
+            (BTreeSet::new(), 0, Bar::new(self.context.out.json));
         loop {
             let progress = self.look().await?;
             let moved = progress.moved.iter().map(|it| {
@@ -225,7 +226,7 @@ impl<'a> Changing<'a> {
                 ))
             });
             for (key, line) in moved.chain(blocked) {
-                if told.insert(key) && !self.context.out.json {
+                if printed.insert(key) && !self.context.out.json {
                     remark(&line);
                 }
             }
@@ -272,7 +273,7 @@ impl<'a> Changing<'a> {
         match all.is_empty() {
             true => refused,
             false => refused
-                .and(&copies::told(&all, step))
+                .and(&copies::describe_obstacles(&all, step))
                 .and("repeat with --accept-loss to proceed anyway"),
         }
     }

@@ -233,12 +233,12 @@ async fn start(
     accept_loss: bool,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let mut told = String::new();
+    let mut printed = String::new();
     let waiting = |why: String| {
-        if why != told && !context.out.json {
+        if why != printed && !context.out.json {
             remark(&format!("waiting: {why}"));
         }
-        told = why;
+        printed = why;
     };
     let started = context
         .ops()

@@ -110,7 +110,7 @@ impl WatchedState {
         what: ChangeKind,
         changes: Vec<(Key, Option<Record>)>,
     ) -> Result<(), CommandError> {
-        let mut told = Vec::new();
+        let mut message = Vec::new();
         for (key, after) in changes {
             let before = self.state.get(&key);
             if before == after {
@@ -122,10 +122,10 @@ impl WatchedState {
                 Some(record) => self.state.put(record.clone()),
                 None => self.state.delete(&key),
             }
-            told.push((key, name, before, after));
+            message.push((key, name, before, after));
         }
-        for (key, name, before, after) in told {
-            let named = NamedRecord::of(&self.state, &key).filter(|_| self.is_told(what, &key));
+        for (key, name, before, after) in message {
+            let named = NamedRecord::of(&self.state, &key).filter(|_| self.is_reported(what, &key));
             let Some((mut named, name)) = named.zip(name) else {
                 continue;
             };
@@ -151,7 +151,7 @@ impl WatchedState {
     /// Whether a change is printed. With named services, changes of nodes are left out, but every pause is
     /// printed because it may concern them. The first snapshot is long, so people see only its primaries and
     /// pauses.
-    fn is_told(&self, what: ChangeKind, key: &Key) -> bool {
+    fn is_reported(&self, what: ChangeKind, key: &Key) -> bool {
         let is_pause = matches!(key, Key::Pause(_));
         let is_asked = self.services.is_empty() || key.service().is_some() || is_pause;
         let is_beginning = what == ChangeKind::Present && !self.out.json;

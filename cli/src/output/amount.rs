@@ -42,12 +42,12 @@ mod tests {
             (1_048_576, "1.0 MiB"),
             (u64::MAX, "15.9 EiB"),
         ];
-        for (amount, told) in table {
-            assert_eq!(bytes(amount), told);
+        for (amount, message) in table {
+            assert_eq!(bytes(amount), message);
         }
         let table = [(0, "0 s"), (61, "1 min 1 s"), (4_320, "1 h 12 min")];
-        for (seconds, told) in table {
-            assert_eq!(length(Duration::from_secs(seconds)), told);
+        for (seconds, message) in table {
+            assert_eq!(length(Duration::from_secs(seconds)), message);
         }
     }
 }

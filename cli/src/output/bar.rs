@@ -8,7 +8,7 @@ use std::io::{self, IsTerminal, Write};
 const CELLS: u64 = 24;
 
 /// Without a terminal, a new line is printed each time the progress passes this many percent.
-const TOLD_EVERY: u64 = 10;
+const PRINTED_EVERY: u64 = 10;
 
 /// A progress bar.
 pub struct Bar {
@@ -20,7 +20,7 @@ enum How {
     Silent,
     Live,
     /// The step that was printed last.
-    Told(Option<u64>),
+    Printed(Option<u64>),
 }
 
 impl Bar {
@@ -29,7 +29,7 @@ impl Bar {
         let how = match (json, io::stderr().is_terminal()) {
             (true, _) => How::Silent,
             (false, true) => How::Live,
-            (false, false) => How::Told(None),
+            (false, false) => How::Printed(None),
         };
         Self { how }
     }
@@ -40,8 +40,8 @@ impl Bar {
         match &mut self.how {
             How::Silent => {}
             How::Live => write(&format!("\r\x1b[2K{}", escape(&line))),
-            How::Told(last) => {
-                let now = hundredths(done, total) / TOLD_EVERY;
+            How::Printed(last) => {
+                let now = hundredths(done, total) / PRINTED_EVERY;
                 if *last != Some(now) {
                     *last = Some(now);
                     remark(&line);
@@ -87,11 +87,15 @@ mod tests {
 
     #[test]
     fn the_bar_grows_with_what_is_done() {
-        let told = |done, total| line(done, total, "x");
-        assert_eq!(told(0, 10), "[------------------------]   0 %  x");
-        assert_eq!(told(5, 10), "[############------------]  50 %  x");
-        assert_eq!(told(10, 10), "[########################] 100 %  x");
-        assert_eq!(told(11, 10), told(10, 10), "never more than all");
-        assert_eq!(told(0, 0), told(10, 10), "an empty task counts as done");
+        let printed = |done, total| line(done, total, "x");
+        assert_eq!(printed(0, 10), "[------------------------]   0 %  x");
+        assert_eq!(printed(5, 10), "[############------------]  50 %  x");
+        assert_eq!(printed(10, 10), "[########################] 100 %  x");
+        assert_eq!(printed(11, 10), printed(10, 10), "never more than all");
+        assert_eq!(
+            printed(0, 0),
+            printed(10, 10),
+            "an empty task counts as done"
+        );
     }
 }

@@ -210,10 +210,10 @@ fn a_store_that_does_not_start_ends_the_demo_with_its_log() {
     assert!(install.status().expect("install runs").success());
     let mut demo = Demo::start(|it| it.env("PATH", path.path()).stderr(Stdio::piped()));
     let stderr = demo.child.stderr.take().expect("stderr is piped");
-    let told = std::io::read_to_string(stderr).expect("a text");
+    let message = std::io::read_to_string(stderr).expect("a text");
     assert!(
-        told.contains("did not start") && told.contains("no luck"),
-        "{told}"
+        message.contains("did not start") && message.contains("no luck"),
+        "{message}"
     );
     assert_eq!(demo.child.wait().expect("it ends").code(), Some(3));
     assert!(demo.is_gone(), "left: {:?}", demo.processes());

@@ -3,15 +3,15 @@
 use crate::launch::{run, tenure};
 use std::{path::Path, process::Output};
 
-fn told(output: &Output) -> String {
+fn message(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]
 fn an_unreachable_cluster_gives_exit_code_3() {
     let output = run(&["--server", "127.0.0.1:1", "--deadline", "1s", "status"]);
-    assert_eq!(output.status.code(), Some(3), "{}", told(&output));
-    assert!(told(&output).starts_with("error: no server could be reached, tried 127.0.0.1:1"));
+    assert_eq!(output.status.code(), Some(3), "{}", message(&output));
+    assert!(message(&output).starts_with("error: no server could be reached, tried 127.0.0.1:1"));
     assert!(output.stdout.is_empty());
 }
 
@@ -24,10 +24,10 @@ fn errors_are_json_for_programs() {
         "primary",
         "redis-server",
     ]);
-    let error: serde_json::Value = serde_json::from_str(&told(&output)).unwrap();
+    let error: serde_json::Value = serde_json::from_str(&message(&output)).unwrap();
     assert_eq!(output.status.code(), Some(3));
     assert_eq!(error["error"], "unreachable", "{error}");
-    let error = serde_json::from_str::<serde_json::Value>(&told(&run(&["stauts", "--json"])));
+    let error = serde_json::from_str::<serde_json::Value>(&message(&run(&["stauts", "--json"])));
     assert_eq!(error.unwrap()["error"], "invalid");
 }
 
@@ -61,7 +61,7 @@ fn an_invalid_topology_file_is_reported_before_any_request() {
     let sentence = format!(
         "error: {path}: services.s: kind=primry: a service needs the kind primary, peers or copies\n"
     );
-    assert_eq!(told(&output), sentence);
+    assert_eq!(message(&output), sentence);
 }
 
 fn server(config: &Path) -> Output {
@@ -80,11 +80,15 @@ fn a_server_that_cannot_start_says_why() {
     let config = directory.path().join("server.toml");
     let missing = server(&config);
     assert_eq!(missing.status.code(), Some(3));
-    assert!(told(&missing).contains("server.toml"), "{}", told(&missing));
+    assert!(
+        message(&missing).contains("server.toml"),
+        "{}",
+        message(&missing)
+    );
 
     std::fs::write(&config, "cluster = 7\n").unwrap();
     let wrong = server(&config);
-    assert_eq!(wrong.status.code(), Some(3), "{}", told(&wrong));
+    assert_eq!(wrong.status.code(), Some(3), "{}", message(&wrong));
 
     let foreign = directory.path().join("data");
     std::fs::create_dir(&foreign).unwrap();
@@ -95,8 +99,8 @@ fn a_server_that_cannot_start_says_why() {
     );
     std::fs::write(&config, text).unwrap();
     let refused = server(&config);
-    assert_eq!(refused.status.code(), Some(2), "{}", told(&refused));
-    assert!(told(&refused).contains("data"), "{}", told(&refused));
+    assert_eq!(refused.status.code(), Some(2), "{}", message(&refused));
+    assert!(message(&refused).contains("data"), "{}", message(&refused));
 }
 
 fn agent(config: &Path) -> Output {
@@ -115,7 +119,11 @@ fn an_agent_that_cannot_start_says_why() {
     let config = directory.path().join("agent.toml");
     let missing = agent(&config);
     assert_eq!(missing.status.code(), Some(3));
-    assert!(told(&missing).contains("agent.toml"), "{}", told(&missing));
+    assert!(
+        message(&missing).contains("agent.toml"),
+        "{}",
+        message(&missing)
+    );
 
     let letter = directory.path().join("letter.txt");
     std::fs::write(&letter, "dear").unwrap();
@@ -127,13 +135,17 @@ fn an_agent_that_cannot_start_says_why() {
     };
     std::fs::write(&config, text("Db 1")).unwrap();
     let wrong = agent(&config);
-    assert_eq!(wrong.status.code(), Some(3), "{}", told(&wrong));
-    assert!(told(&wrong).contains("node"), "{}", told(&wrong));
+    assert_eq!(wrong.status.code(), Some(3), "{}", message(&wrong));
+    assert!(message(&wrong).contains("node"), "{}", message(&wrong));
 
     std::fs::write(&config, text("db-1")).unwrap();
     let refused = agent(&config);
-    assert_eq!(refused.status.code(), Some(2), "{}", told(&refused));
-    assert!(told(&refused).contains("letter.txt"), "{}", told(&refused));
+    assert_eq!(refused.status.code(), Some(2), "{}", message(&refused));
+    assert!(
+        message(&refused).contains("letter.txt"),
+        "{}",
+        message(&refused)
+    );
 }
 
 #[test]
@@ -151,5 +163,9 @@ fn an_end_time_in_the_past_is_reported_before_any_request() {
     let output = run(&line);
     assert_eq!(output.status.code(), Some(3));
     let sentence = "error: the end 2000-02-29T00:00:00Z has passed: it is ";
-    assert!(told(&output).starts_with(sentence), "{}", told(&output));
+    assert!(
+        message(&output).starts_with(sentence),
+        "{}",
+        message(&output)
+    );
 }

@@ -27,7 +27,7 @@ use crate::{Credentials, Error};
 /// The shortest pause between two checks of [`Access::keep_credentials`]. The leader may ask for a longer pause.
 const ASK_EVERY: Duration = Duration::from_secs(3);
 /// The pause after a file error. Each attempt may add an entry to the log.
-const AFTER_TROUBLE: Duration = Duration::from_secs(60);
+const AFTER_ERROR: Duration = Duration::from_secs(60);
 
 impl Access {
     /// Keeps the credentials file current until the future is dropped: see [`Access::renew`]. A failure is logged, and
@@ -46,7 +46,7 @@ impl Access {
                             why,
                             "the credentials file was not renewed; its old key is still valid"
                         );
-                        sleep(AFTER_TROUBLE).await;
+                        sleep(AFTER_ERROR).await;
                     }
                     Err(why) => tracing::debug!(%why, "the credentials file was not checked"),
                 }
@@ -146,10 +146,10 @@ fn with_new_trust(
 
 /// Locks the credentials file. Two concurrent renewals could leave it with a key that the cluster has replaced.
 fn lock_file(file: &Path) -> io::Result<FileLock> {
-    let trouble = |why: &str| io::Error::other(format!("{} {why}", file.display()));
+    let error = |why: &str| io::Error::other(format!("{} {why}", file.display()));
     let found = fs::symlink_metadata(file)?;
     if found.permissions().readonly() || found.is_symlink() {
-        return Err(trouble("is read-only or a link, so its key is not renewed"));
+        return Err(error("is read-only or a link, so its key is not renewed"));
     }
     // The file is replaced during the renewal, so a lock on it would not last.
     let lock = tenure_proto::secret::beside(file, "lock");
@@ -158,5 +158,5 @@ fn lock_file(file: &Path) -> io::Result<FileLock> {
         File::create_new(&lock).and_then(|new| fchown(&new, Some(found.uid()), None).map(|()| new))
     };
     let lock = File::open(&lock).or_else(create)?;
-    FileLock::acquire(lock).map_err(|_| trouble("is being renewed by another process"))
+    FileLock::acquire(lock).map_err(|_| error("is being renewed by another process"))
 }

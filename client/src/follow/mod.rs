@@ -154,9 +154,9 @@ async fn follow(mut pair: Pair, tell: &watch::Sender<Primacy>) -> Error {
             Ok(records) => primacy_of(records),
             Err(error) => return error,
         };
-        tell.send_if_modified(|told| {
-            let differs = *told != primacy;
-            *told = primacy;
+        tell.send_if_modified(|current| {
+            let differs = *current != primacy;
+            *current = primacy;
             differs
         });
     }

@@ -268,7 +268,7 @@ impl Instance {
             sleep(AGAIN_AFTER).await;
         };
         let why = facts
-            .trouble
+            .error
             .as_ref()
             .filter(|_| !facts.has_resigned)
             .map(|it| format!(": {it}"));
@@ -329,7 +329,7 @@ fn observation(facts: &Facts, is_peer: bool) -> Observation {
             Presence::Running
         },
         run: facts.run,
-        health: if is_gone || facts.trouble.is_some() {
+        health: if is_gone || facts.error.is_some() {
             Health::Failing
         } else {
             Health::Healthy
@@ -337,7 +337,7 @@ fn observation(facts: &Facts, is_peer: bool) -> Observation {
         role,
         position: facts.position.clone(),
         writes,
-        note: Note::truncated(facts.trouble.as_deref().unwrap_or_default()),
+        note: Note::truncated(facts.error.as_deref().unwrap_or_default()),
         facts: InstanceFacts {
             resigned: facts.has_resigned,
             // A store acknowledges a write only after `write_acks` replicas have it.

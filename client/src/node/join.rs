@@ -119,7 +119,7 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Runner, Registrar
     let joined = joined.map_err(|why| NodeError::of_join(why, &name, &services))?;
     tracing::info!(member = %joined.member, node = %name, "joined");
 
-    let (tell, told) = mpsc::unbounded_channel();
+    let (tell, messages) = mpsc::unbounded_channel();
     let (mut instances, mut specs) = (Vec::new(), Vec::new());
     for ((service, wanted), is_peer) in config.instances.into_iter().zip(are_peers) {
         wanted
@@ -155,7 +155,7 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Runner, Registrar
     };
     let sessions = Sessions::start(&client, start.member, start.session, "");
     let pledges = (questions, PledgeSender::of(&client));
-    let runner = Runner::new(start, sessions, (instances, told), pledges);
+    let runner = Runner::new(start, sessions, (instances, messages), pledges);
     let registrar = Registrar {
         client,
         member: joined.member,

@@ -77,7 +77,7 @@ impl Node {
     /// [`NodeError::Invalid`] as for [`next_role`](Self::next_role).
     pub fn set_failing(&self, service: &str, why: Option<&str>) -> Result<(), NodeError> {
         self.slot(service)?
-            .send_modify(|it| it.trouble = why.map(str::to_owned));
+            .send_modify(|it| it.error = why.map(str::to_owned));
         Ok(())
     }
 

@@ -82,7 +82,7 @@ pub(super) struct RoleSlot {
     /// Whether the program has received `offer`.
     is_taken: bool,
     lease_state: LeaseState,
-    pub(super) trouble: Option<String>,
+    pub(super) error: Option<String>,
     /// Whether the program has ended its latest lease on purpose, and without trouble.
     has_resigned: bool,
 }
@@ -150,7 +150,7 @@ impl RoleSlot {
     }
 
     pub(super) fn resign(&mut self) {
-        self.has_resigned = self.trouble.is_none() && !std::thread::panicking();
+        self.has_resigned = self.error.is_none() && !std::thread::panicking();
     }
 
     pub(super) fn make_peer(&mut self) {
@@ -193,15 +193,15 @@ impl Program {
 impl Store for Program {
     async fn read(&mut self) -> io::Result<Facts> {
         let slot = self.changes.borrow_and_update();
-        let mut trouble = slot.trouble.as_deref();
+        let mut error = slot.error.as_deref();
         let mode = match (&slot.offer, &slot.lease_state) {
             (_, LeaseState::Withdrawn) => {
-                trouble = trouble.or(Some("the program has given up the role"));
+                error = error.or(Some("the program has given up the role"));
                 Mode::Gone
             }
             (Offer::Primary(_), _) => {
-                trouble = trouble
-                    .or((!slot.is_taken).then_some("the program does not ask for its lease"));
+                error =
+                    error.or((!slot.is_taken).then_some("the program does not ask for its lease"));
                 Mode::Primary { confirms: true }
             }
             (Offer::Replica(_), _) => Mode::Replica { linked: true },
@@ -211,7 +211,7 @@ impl Store for Program {
             has_resigned: slot.has_resigned,
             ..Facts::new(mode).in_run(self.run)
         };
-        Ok(trouble.into_iter().fold(facts, Facts::failing))
+        Ok(error.into_iter().fold(facts, Facts::failing))
     }
 
     async fn run(&mut self, goal: &Goal) -> io::Result<()> {

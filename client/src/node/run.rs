@@ -34,7 +34,7 @@ pub(super) struct Runner {
     links: BTreeMap<ServiceName, Link>,
     /// The task of each instance that has not stopped for good.
     instances: JoinSet<()>,
-    told: mpsc::UnboundedReceiver<Vec<AgentInput>>,
+    messages: mpsc::UnboundedReceiver<Vec<AgentInput>>,
     pace: watch::Sender<Duration>,
     questions: Option<PledgeListener>,
     asker: Arc<PledgeSender>,
@@ -51,7 +51,7 @@ impl Runner {
     pub(super) fn new(
         start: Start,
         sessions: Sessions,
-        (instances, told): (Vec<Instance>, mpsc::UnboundedReceiver<Vec<AgentInput>>),
+        (instances, messages): (Vec<Instance>, mpsc::UnboundedReceiver<Vec<AgentInput>>),
         (questions, asker): (Option<PledgeListener>, PledgeSender),
     ) -> Self {
         let now = clock::now();
@@ -77,7 +77,7 @@ impl Runner {
             sessions,
             links,
             instances: tasks,
-            told,
+            messages,
             pace,
             questions,
             asker: Arc::new(asker),
@@ -114,7 +114,7 @@ impl Runner {
         drop(
             timeout(
                 STOPPED_WITHIN,
-                self.until(|it| it.instances.is_empty() && it.told.is_empty()),
+                self.until(|it| it.instances.is_empty() && it.messages.is_empty()),
             )
             .await,
         );
@@ -133,7 +133,7 @@ impl Runner {
             };
             tokio::select! {
                 biased;
-                Some(inputs) = self.told.recv() => self.feed_all(inputs, None),
+                Some(inputs) = self.messages.recv() => self.feed_all(inputs, None),
                 Some(grant) = self.sessions.next() => {
                     self.answered = self.answered.max(grant.answers);
                     self.pace.send_replace(Duration::from_millis(grant.heartbeat.0 / 2).max(SHORTEST));

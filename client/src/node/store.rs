@@ -98,7 +98,7 @@ pub struct Facts {
     pub(super) mode: Mode,
     pub(super) position: Position,
     pub(super) run: u64,
-    pub(super) trouble: Option<String>,
+    pub(super) error: Option<String>,
     pub(super) rejoin: Option<Rejoin>,
     pub(super) has_resigned: bool,
 }
@@ -112,7 +112,7 @@ impl Facts {
             mode,
             position: Position::Unknown,
             run: 1,
-            trouble: None,
+            error: None,
             rejoin: None,
             has_resigned: false,
         }
@@ -144,7 +144,7 @@ impl Facts {
     /// Says why the instance cannot serve, such as a full disk. It counts as failing then.
     #[must_use]
     pub fn failing(mut self, why: impl ToString) -> Self {
-        self.trouble = Some(why.to_string());
+        self.error = Some(why.to_string());
         self
     }
 

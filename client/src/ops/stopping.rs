@@ -4,7 +4,7 @@ use super::{OF_SERVICES, Ops, StatusView, find_node, not_found};
 use crate::Error;
 use schemars::JsonSchema;
 use serde::Serialize;
-use tenure_core::decision::NodeTrouble;
+use tenure_core::decision::NodeProblem;
 use tenure_core::{
     Instance, InstanceRole, NodeId, NodeRef, Policy, Problem, ServerId, Service, Severity, State,
     Subject,
@@ -35,7 +35,7 @@ impl Ops {
                 it.what.reason,
                 Problem::NoQuorum
                     | Problem::Incomplete
-                    | Problem::Unheard(NodeTrouble::LostService)
+                    | Problem::Unheard(NodeProblem::LostService)
             )
         };
         let mut obstacles = Vec::from_iter(

@@ -51,13 +51,13 @@ pub(super) struct SessionTask {
 
 impl SessionTask {
     /// Records the state of the session with a server. Ignores a server that was removed.
-    fn note(&self, api: &Endpoint, server: Option<ServerId>, trouble: Option<String>) {
+    fn note(&self, api: &Endpoint, server: Option<ServerId>, error: Option<String>) {
         let mut attended = self.session_states.lock();
         if let Some(now) = attended.get_mut(api) {
             if let Some(before) = std::mem::replace(&mut now.server, server) {
                 lock(&self.route).lost(before);
             }
-            now.trouble = trouble;
+            now.error = error;
         }
     }
 

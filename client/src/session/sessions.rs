@@ -216,7 +216,7 @@ impl Group {
             let now = SessionState {
                 api: api.clone(),
                 server: None,
-                trouble: Some("not connected yet".to_owned()),
+                error: Some("not connected yet".to_owned()),
             };
             attended.insert(api.clone(), now);
             let session = self.attending.clone().attend(server.clone());

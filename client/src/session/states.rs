@@ -55,5 +55,5 @@ pub struct SessionState {
     /// The id of the server while the session is open.
     pub server: Option<ServerId>,
     /// Why there is no session. None while the session is open.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
 }

@@ -38,7 +38,7 @@ pub struct OrderBook {
     /// Notified when there is a new order.
     ordered: Notify,
     /// Notified when there is an urgent report for the servers.
-    told: Notify,
+    changed: Notify,
 }
 
 #[derive(Debug)]
@@ -106,7 +106,7 @@ impl OrderBook {
                 news: true,
             }),
             ordered: Notify::new(),
-            told: Notify::new(),
+            changed: Notify::new(),
         }
     }
 
@@ -206,7 +206,7 @@ impl OrderBook {
         state.news = true;
         drop(state);
         if is_over {
-            self.told.notify_one();
+            self.changed.notify_one();
         }
     }
 
@@ -220,7 +220,7 @@ impl OrderBook {
         }
         state.news = true;
         drop(state);
-        self.told.notify_one();
+        self.changed.notify_one();
     }
 
     /// Sets the number that identifies the data: see [`OrderBook::new`].
@@ -254,12 +254,12 @@ impl OrderBook {
         (state.health, state.note) = (health, note);
         state.news = true;
         drop(state);
-        self.told.notify_one();
+        self.changed.notify_one();
     }
 
     /// Waits until there is a report that the servers should get at once.
-    pub async fn told(&self) {
-        self.told.notified().await;
+    pub async fn changed(&self) {
+        self.changed.notified().await;
     }
 
     /// The report about the storage node and its orders. None if nothing has changed since the last call.

@@ -16,7 +16,7 @@ pub struct Order {
     serial: u64,
     book: Arc<OrderBook>,
     wanted: watch::Receiver<bool>,
-    is_told: bool,
+    is_reported: bool,
 }
 
 impl OrderBook {
@@ -33,7 +33,7 @@ impl OrderBook {
             serial,
             book: this.clone(),
             wanted,
-            is_told: false,
+            is_reported: false,
         }
     }
 }
@@ -82,7 +82,7 @@ impl Order {
     }
 
     fn finish(mut self, outcome: OrderProgress) {
-        self.is_told = true;
+        self.is_reported = true;
         self.book.tell(&self.name(), self.serial, outcome);
     }
 
@@ -93,7 +93,7 @@ impl Order {
 
 impl Drop for Order {
     fn drop(&mut self) {
-        if !self.is_told {
+        if !self.is_reported {
             let why = "the process dropped the order without a reason".to_owned();
             let failed = OrderProgress::Failed(why);
             self.book.tell(&self.name(), self.serial, failed);

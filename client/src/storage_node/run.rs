@@ -70,7 +70,7 @@ impl Runner {
                     Some(grant) => AgentInput::Granted(grant),
                     None => return,
                 },
-                () = self.book.told() => AgentInput::Tick,
+                () = self.book.changed() => AgentInput::Tick,
             };
             self.tell();
             self.feed(input);

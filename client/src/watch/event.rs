@@ -285,11 +285,11 @@ mod tests {
             key: Key::Node(NodeId(3)),
             after: None,
         };
-        let told = WatchEvent::Changes {
+        let message = WatchEvent::Changes {
             revision: Revision(9),
             events: vec![gone],
         };
-        assert_eq!(cursor.take(changes(9)).unwrap(), Some(told));
+        assert_eq!(cursor.take(changes(9)).unwrap(), Some(message));
         let lagging = WatchEvent::Progress {
             revision: Revision(9),
             age: Millis(0),
@@ -307,11 +307,11 @@ mod tests {
         let mut cursor = Cursor::default();
         cursor.take(snapshot(7, true, true)).unwrap();
         let compacted = v1::watch_response::Compacted { oldest: 20 };
-        let told = cursor
+        let message = cursor
             .take(message(20, Some(Kind::Compacted(compacted))))
             .unwrap();
         assert_eq!(
-            told,
+            message,
             Some(WatchEvent::Compacted {
                 oldest: Revision(20)
             })
@@ -344,12 +344,12 @@ mod tests {
             last: true,
             gone,
         };
-        let told = cursor.take(message(8, Some(Kind::Snapshot(last)))).unwrap();
+        let message = cursor.take(message(8, Some(Kind::Snapshot(last)))).unwrap();
         let empty = WatchEvent::Snapshot {
             revision: Revision(8),
             records: vec![],
         };
-        assert_eq!(told, Some(empty));
+        assert_eq!(message, Some(empty));
     }
 
     #[test]
@@ -368,11 +368,11 @@ mod tests {
             key: Key::Node(NodeId(id)),
             after: None,
         };
-        let told = WatchEvent::Changes {
+        let message = WatchEvent::Changes {
             revision: Revision(9),
             events: vec![gone(1), gone(2)],
         };
-        assert_eq!(cursor.take(portion(9, 2, false)).unwrap(), Some(told));
+        assert_eq!(cursor.take(portion(9, 2, false)).unwrap(), Some(message));
         assert_eq!(cursor.resume_after(), Some(9));
     }
 }

@@ -178,7 +178,7 @@ impl Watch {
 
     fn take(&mut self, message: v1::WatchResponse) -> Result<Option<WatchEvent>, Lost> {
         self.heard = Instant::now();
-        let event = self.cursor.take(message).map_err(|trouble| match trouble {
+        let event = self.cursor.take(message).map_err(|error| match error {
             StreamError::Elsewhere(why) => Lost::Elsewhere(why),
             StreamError::End(error) => Lost::End(error),
         })?;

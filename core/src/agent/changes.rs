@@ -67,7 +67,7 @@ impl Agent {
             self.due.set(service, instance.due());
             if !self.has_news {
                 let news = essence(&instance.status(service, now));
-                self.has_news = self.told.get(service) != Some(&news);
+                self.has_news = self.reported.get(service) != Some(&news);
             }
         }
     }
@@ -82,8 +82,8 @@ impl Agent {
         let statuses: Vec<InstanceStatus> = statuses
             .map(|(service, instance)| instance.status(service, now))
             .collect();
-        let told = statuses.iter();
-        self.told = told
+        let reported = statuses.iter();
+        self.reported = reported
             .map(|status| (status.service.clone(), essence(status)))
             .collect();
         self.next_beat = now.after(self.rules.heartbeat);

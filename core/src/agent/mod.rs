@@ -39,7 +39,7 @@ pub struct Agent {
     sent: VecDeque<(u64, Moment)>,
     next_beat: Moment,
     /// The reports of the latest heartbeat, reduced to the parts whose change triggers a heartbeat at once.
-    told: BTreeMap<ServiceName, InstanceStatus>,
+    reported: BTreeMap<ServiceName, InstanceStatus>,
     /// Whether a report changed, so that a heartbeat is due at once.
     has_news: bool,
     /// When the agent must look at each instance again, earliest first.
@@ -111,7 +111,7 @@ impl Agent {
             sequence: 1,
             sent: VecDeque::new(),
             next_beat: now,
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             has_news: true,
             due: Due::default(),
             heard: (0, 0),

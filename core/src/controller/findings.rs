@@ -173,15 +173,15 @@ impl<'a> Heard<'a> {
             .as_ref()
             .filter(|it| it.has_extra_writes())?;
         let receipt = self.ctx.state.receipt(&self.service.name, returned.epoch);
-        let is_told = receipt
+        let is_reported = receipt
             .and_then(|it| it.from)
             .is_some_and(|from| from.node == node);
         let (node, tail) = (self.ctx.name_of(node), returned.tail.clone());
-        (!is_told).then_some(Problem::DataReplaced { node, tail })
+        (!is_reported).then_some(Problem::DataReplaced { node, tail })
     }
 
     fn of_instances(&self) -> impl Iterator<Item = Problem> {
-        let mut troubles = self.heard().flat_map(|(node, status)| {
+        let mut problems = self.heard().flat_map(|(node, status)| {
             let report = &status.report;
             let is_unwell = matches!(report.health, Health::Degraded | Health::Failing);
             let unwell = is_unwell.then(|| Problem::InstanceUnhealthy {
@@ -200,8 +200,8 @@ impl<'a> Heard<'a> {
                 .chain(warns)
                 .chain(self.replaced(node, status))
         });
-        let named: Vec<Problem> = troubles.by_ref().take(NAMED_MAX).collect();
-        let more = count(troubles);
+        let named: Vec<Problem> = problems.by_ref().take(NAMED_MAX).collect();
+        let more = count(problems);
         named
             .into_iter()
             .chain((more > 0).then_some(Problem::MoreInstances(more)))

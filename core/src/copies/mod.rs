@@ -33,6 +33,7 @@ mod item;
 mod names;
 pub mod placement;
 mod planned;
+mod query;
 pub mod rebalance;
 mod records;
 mod refusal;
@@ -42,7 +43,6 @@ mod salvage;
 mod slots;
 mod storage_nodes;
 mod tidy;
-mod told;
 mod writes;
 
 pub use attempts::Attempts;
@@ -54,9 +54,9 @@ pub use item::{
     CHECKSUM_BYTES_MAX, COPIES_MAX, Checksum, CopyState, ITEM_NAME_BYTES_MAX,
     ITEMS_PER_REQUEST_MAX, ItemId, ItemName, Stage, WANTED_MAX,
 };
+pub use query::{Item, Located, Reader};
 pub use records::{Floor, ItemRecord, Rebalance, StorageNodeRecord};
 pub use refusal::{CopiesRefusal, Counted, NameFault, Obstacles};
 pub(crate) use row::STORAGE_NODES_MAX;
 pub use storage_nodes::StorageNodeState;
-pub use told::{Item, Located, Reader};
 pub use writes::{Accepted, Checked, Reported};

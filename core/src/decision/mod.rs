@@ -6,13 +6,13 @@ mod blocker;
 mod evidence;
 mod explanation;
 mod plan;
-mod trouble;
+mod problem;
 
 pub use blocker::{Blocker, BlockerKind, Excluded, Missing, ProofGap, Unusable};
 pub use evidence::{Evidence, PassedOver};
 pub use explanation::{Activity, Fact, LeaseLimit, Pledge, SwitchoverStep};
 pub use plan::{Obstacle, PlanBlocker, PlanStep};
-pub use trouble::NodeTrouble;
+pub use problem::NodeProblem;
 
 use crate::{Cause, NodeId, ServiceName, copies::ItemName};
 

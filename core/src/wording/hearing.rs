@@ -1,9 +1,9 @@
 //! The sentences about how recently the leader heard a node.
 
-use crate::{Millis, controller::Hearing, decision::NodeTrouble};
+use crate::{Millis, controller::Hearing, decision::NodeProblem};
 use std::fmt;
 
-impl fmt::Display for NodeTrouble {
+impl fmt::Display for NodeProblem {
     /// Continues a sentence that begins with the node's name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {

@@ -191,7 +191,7 @@ impl fmt::Display for Problem {
             Self::MoreInstances(count) => {
                 write!(
                     f,
-                    "{count} more trouble(s) of instances; `tenure service show` lists them"
+                    "{count} more problem(s) of instances; `tenure service show` lists them"
                 )
             }
             Self::InstanceWarns { node, warning } => write!(f, "{node}: {warning}"),

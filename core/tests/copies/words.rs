@@ -8,9 +8,9 @@ fn item() -> ItemName {
 }
 
 /// A refusal, and the texts that its message must contain.
-type Told = (CopiesRefusal, &'static [&'static str]);
+type Message = (CopiesRefusal, &'static [&'static str]);
 
-fn with_values() -> Vec<Told> {
+fn with_values() -> Vec<Message> {
     let (node, obstacles) = (
         NodeId(7),
         Obstacles {
@@ -58,7 +58,7 @@ fn with_values() -> Vec<Told> {
     ]
 }
 
-fn without_values() -> Vec<Told> {
+fn without_values() -> Vec<Message> {
     let node = NodeId(7);
     let never = CopiesRefusal::NotACopy { item: item(), node };
     let already = CopiesRefusal::AlreadyACopy { item: item(), node };

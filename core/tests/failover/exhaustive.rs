@@ -159,7 +159,7 @@ struct Reached {
 /// A sequence of faults, and the check that it broke.
 type Broken = String;
 
-fn told(path: &[(usize, u64)], what: &str) -> Broken {
+fn message(path: &[(usize, u64)], what: &str) -> Broken {
     let step = |(letter, span): &(usize, u64)| format!("{}, then {span} ms", LETTERS[*letter].0);
     let steps: Vec<String> = path.iter().map(step).collect();
     format!("{what}\n  after: {}", steps.join("\n  and: "))
@@ -222,7 +222,7 @@ fn explore(
 ) -> Result<(), Broken> {
     if left == 0 {
         reached.sequences += 1;
-        return ends_well(world.clone()).map_err(|what| told(path, &what));
+        return ends_well(world.clone()).map_err(|what| message(path, &what));
     }
     for (letter, (_, happen)) in LETTERS.iter().enumerate() {
         let mut after = world.clone();
@@ -234,7 +234,7 @@ fn explore(
             path.push((letter, *span));
             reached.shapes.insert(shape(&after));
             if let Some(what) = after.checks.broken.first() {
-                return Err(told(path, what));
+                return Err(message(path, what));
             }
             explore(&after, (left - 1, spans), path, reached)?;
             path.pop();

@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Display};
 use tenure_core::access::{AccessProblem, Denied};
 use tenure_core::decision::{
-    Activity, Blocker, Evidence, Fact, NodeTrouble, Obstacle, PassedOver, PlanBlocker, PlanStep,
+    Activity, Blocker, Evidence, Fact, NodeProblem, Obstacle, PassedOver, PlanBlocker, PlanStep,
     ProofGap,
 };
 use tenure_core::{
@@ -67,7 +67,7 @@ fn every_reason_keeps_its_json_and_its_bytes() {
     check::<Evidence>("evidence", stored);
     check::<PassedOver>("passed-over", stored);
     check::<Blocker>("blocker", |_| String::new());
-    check::<NodeTrouble>("node-trouble", |_| String::new());
+    check::<NodeProblem>("node-problem", |_| String::new());
     check::<PlanStep>("plan-step", |_| String::new());
     check::<PlanBlocker>("plan-blocker", |_| String::new());
     check::<Obstacle>("obstacle", |_| String::new());

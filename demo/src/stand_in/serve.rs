@@ -162,7 +162,7 @@ impl Connection {
         if matches!(words, ["FOLLOW", _]) {
             until(&self.shared, LINK_WITHIN, |state| state.linked).await;
         }
-        Ok(format!("+{}", self.shared.borrow().told()))
+        Ok(format!("+{}", self.shared.borrow().reply()))
     }
 
     fn detach(&self) {

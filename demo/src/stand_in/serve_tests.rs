@@ -26,11 +26,11 @@ async fn said(line: &mut StoreConnection, command: &str) -> String {
 async fn becomes(line: &mut StoreConnection, wanted: &str) {
     let until = Instant::now() + WITHIN;
     loop {
-        let told = said(line, "STATE").await;
-        if told.starts_with(wanted) {
+        let reply = said(line, "STATE").await;
+        if reply.starts_with(wanted) {
             return;
         }
-        assert!(Instant::now() < until, "not {wanted}, but {told}");
+        assert!(Instant::now() < until, "not {wanted}, but {reply}");
         sleep(Duration::from_millis(1)).await;
     }
 }
@@ -63,8 +63,8 @@ async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
 
     said(&mut two, "FENCE").await;
     said(&mut two, &format!("PROMOTE 2 0 false {first}")).await;
-    let told = said(&mut one, &format!("FOLLOW {second}")).await;
-    assert!(told.ends_with(" identical"), "{told}");
+    let reply = said(&mut one, &format!("FOLLOW {second}")).await;
+    assert!(reply.ends_with(" identical"), "{reply}");
     let mut client = StoreConnection::connect(&second).await.unwrap();
     assert_eq!(said(&mut client, "GET k").await, "1");
     assert_eq!(said(&mut client, "SET k 3").await, "OK");

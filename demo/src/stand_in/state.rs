@@ -161,7 +161,7 @@ impl StandInState {
     }
 
     /// The state for the node: role, process id, history or `-`, offset, result of the rejoin or `-`.
-    pub fn told(&self) -> String {
+    pub fn reply(&self) -> String {
         let role = match self.role {
             StandInRole::Fenced | StandInRole::HandsOver => "fenced",
             StandInRole::Primary if self.admit().is_ok() => "primary",

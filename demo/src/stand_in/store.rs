@@ -33,9 +33,9 @@ impl StandIn {
             None => StoreConnection::connect(&self.address).await?,
         };
         match line.ask(words, ANSWER_WITHIN).await? {
-            Answer::Done(told) => {
+            Answer::Done(reply) => {
                 self.line = Some(line);
-                Ok(told)
+                Ok(reply)
             }
             other @ (Answer::Refused(_) | Answer::Number(_) | Answer::Value(_)) => {
                 Err(io::Error::other(format!("{words}: {other:?}")))
@@ -46,24 +46,24 @@ impl StandIn {
 
 impl Store for StandIn {
     async fn read(&mut self) -> io::Result<Facts> {
-        let mut told = self.ask("STATE").await;
+        let mut reply = self.ask("STATE").await;
         // Only a new connection tells whether the process is gone.
-        if told
+        if reply
             .as_ref()
             .is_err_and(|why| why.kind() != io::ErrorKind::TimedOut)
         {
-            told = self.ask("STATE").await;
+            reply = self.ask("STATE").await;
         }
-        let told = match told {
+        let reply = match reply {
             Err(why) if why.kind() == io::ErrorKind::ConnectionRefused => {
                 return Ok(Facts::new(Mode::Gone).in_run(0).failing(why));
             }
-            told => told?,
+            reply => reply?,
         };
         if self.canary.is_none() {
             self.canary = StoreConnection::connect(&self.address).await.ok();
         }
-        facts(&told).ok_or_else(|| io::Error::other(format!("no state: {told:?}")))
+        facts(&reply).ok_or_else(|| io::Error::other(format!("no state: {reply:?}")))
     }
 
     async fn run(&mut self, goal: &Goal) -> io::Result<()> {
@@ -111,9 +111,9 @@ impl Store for StandIn {
     }
 }
 
-/// Parses what `State::told` has written.
-fn facts(told: &str) -> Option<Facts> {
-    let words: Vec<&str> = told.split(' ').collect();
+/// Parses what `State::reply` has written.
+fn facts(reply: &str) -> Option<Facts> {
+    let words: Vec<&str> = reply.split(' ').collect();
     let [role, run, history, offset, rejoin] = words[..] else {
         return None;
     };

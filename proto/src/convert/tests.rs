@@ -42,9 +42,9 @@ where
     for (change, field) in table {
         let mut wire = W::from(value);
         change(&mut wire);
-        let told = format!("{wire:?}");
+        let message = format!("{wire:?}");
         let error = T::try_from(wire).unwrap_err();
-        assert_eq!(error.field, field, "{error}: {told}");
+        assert_eq!(error.field, field, "{error}: {message}");
     }
 }
 

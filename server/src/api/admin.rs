@@ -17,7 +17,7 @@ pub(super) use status::HealthRounds;
 const HISTORY_DEFAULT: usize = 100;
 const HISTORY_MAX: usize = 10_000;
 /// How long the reader of a backup may pause.
-const BACKUP_PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
+const BACKUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub(super) struct Service {
     consensus: Consensus,
@@ -219,7 +219,7 @@ impl v1::admin_server::Admin for Service {
         let (send, mut chunks) = tokio::sync::mpsc::channel(1);
         tokio::spawn(async move {
             while let Some(chunk) = file.next().await
-                && send.send_timeout(chunk, BACKUP_PATIENCE).await.is_ok()
+                && send.send_timeout(chunk, BACKUP_TIMEOUT).await.is_ok()
             {}
         });
         let chunks = futures::stream::poll_fn(move |context| chunks.poll_recv(context));

@@ -68,9 +68,9 @@ pub(super) fn denied(
     } else {
         (Code::Unauthenticated, Reason::UnknownCaller)
     };
-    let mut told = refusal::rejected(&Reject::denied(who, why));
-    told.set_reason(reason);
-    status(code, told)
+    let mut details = refusal::rejected(&Reject::denied(who, why));
+    details.set_reason(reason);
+    status(code, details)
 }
 
 /// Refuses unless the caller's key is valid and the caller has the right.
@@ -110,12 +110,12 @@ pub(super) fn too_stale(age_ms: u64, max_ms: u64, leader: Option<Peer>) -> Statu
     } else {
         format!("this server's state is {age_ms} ms old; the read allows {max_ms} ms")
     };
-    let told = v1::Refusal {
+    let details = v1::Refusal {
         age_ms,
         leader: leader.map(hint),
         ..because(Reason::TooStale, detail)
     };
-    status(Code::Unavailable, told)
+    status(Code::Unavailable, details)
 }
 
 /// Why a proposal was not carried out.
@@ -165,11 +165,11 @@ pub(super) fn blocked(blocker: &Blocker) -> Status {
     if matches!(blocker, Blocker::NoQuorum) {
         return no_quorum(blocker);
     }
-    let told = v1::Refusal {
+    let details = v1::Refusal {
         blocker: Some(blocker.into()),
         ..because(Reason::Blocked, blocker.to_string())
     };
-    status(Code::FailedPrecondition, told)
+    status(Code::FailedPrecondition, details)
 }
 
 /// Refuses when this server does not lead. The refusal names the leader's address.
@@ -207,11 +207,11 @@ fn not_leader(detail: String, leader: Option<Peer>) -> Status {
     match leader {
         None => no_leader(detail),
         Some(leader) => {
-            let told = v1::Refusal {
+            let details = v1::Refusal {
                 leader: Some(hint(leader)),
                 ..because(Reason::NotLeader, detail)
             };
-            status(Code::FailedPrecondition, told)
+            status(Code::FailedPrecondition, details)
         }
     }
 }

@@ -57,7 +57,7 @@ impl Ends {
 pub(crate) async fn run(consensus: Consensus) {
     let mut changes = consensus.raft().server_metrics();
     let mut links_up = consensus.links().peers.ups();
-    let (mut told_retired, mut ends) = (false, Ends::new(clock::wall()));
+    let (mut has_logged_retirement, mut ends) = (false, Ends::new(clock::wall()));
     loop {
         let leads = {
             let metrics = changes.borrow_and_update();
@@ -74,8 +74,8 @@ pub(crate) async fn run(consensus: Consensus) {
             if let Err(error) = lead(&consensus, &ends).await {
                 tracing::debug!(server = %consensus.id(), %error, "a background task of the leader failed; retrying");
             }
-        } else if !told_retired && is_retired(&consensus) {
-            told_retired = true;
+        } else if !has_logged_retirement && is_retired(&consensus) {
+            has_logged_retirement = true;
             tracing::error!(
                 server = %consensus.id(),
                 "this server was removed from the cluster and its id is never used again: stop it, or add it \

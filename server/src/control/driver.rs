@@ -49,7 +49,7 @@ enum TaskResult {
 /// Whether the state has changed since the last `Applied` input, and the time of that input.
 struct Applied {
     pending: bool,
-    told: Instant,
+    reported: Instant,
 }
 
 pub(super) struct ControlDriver {
@@ -95,7 +95,7 @@ impl ControlDriver {
             ticked: Instant::now(),
             applied: Applied {
                 pending: false,
-                told: Instant::now(),
+                reported: Instant::now(),
             },
             out: Vec::new(),
             pending: FuturesUnordered::new(),
@@ -155,7 +155,7 @@ impl ControlDriver {
         let tick = Instant::now() + Duration::from_micros(wait);
         let tick = tick.clamp(self.ticked + TICK_MIN, latest);
         if self.applied.pending {
-            tick.min(self.applied.told + APPLIED_MIN)
+            tick.min(self.applied.reported + APPLIED_MIN)
         } else {
             tick
         }
@@ -226,9 +226,9 @@ impl ControlDriver {
         if self.leads.is_none() {
             return;
         }
-        if self.applied.pending && self.applied.told.elapsed() >= APPLIED_MIN {
+        if self.applied.pending && self.applied.reported.elapsed() >= APPLIED_MIN {
             self.applied.pending = false;
-            self.applied.told = Instant::now();
+            self.applied.reported = Instant::now();
             self.feed(ControllerInput::Applied);
         }
         for input in self.hub.heard.take().into_values() {

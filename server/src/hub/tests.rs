@@ -32,18 +32,21 @@ fn grant(number: u64) -> v1::Grant {
 
 /// Server and sequence number of each heartbeat. `RelayAlive` has no sequence number.
 fn taken(hub: &HeartbeatHub) -> Vec<(ServerId, Option<u64>)> {
-    let told = hub.heard.take().into_iter();
-    told.map(|(source, input)| match (source, input) {
-        (Source::Session(_), ControllerInput::Heartbeat { via: OWN, beat, .. }) => {
-            (OWN, Some(beat.sequence))
-        }
-        (Source::Relay(from, _), ControllerInput::Heartbeat { via, beat, .. }) if from == via => {
-            (via, Some(beat.sequence))
-        }
-        (Source::RelayAlive(from), ControllerInput::RelayAlive(of)) if from == of => (of, None),
-        other => panic!("{other:?}"),
-    })
-    .collect()
+    let message = hub.heard.take().into_iter();
+    message
+        .map(|(source, input)| match (source, input) {
+            (Source::Session(_), ControllerInput::Heartbeat { via: OWN, beat, .. }) => {
+                (OWN, Some(beat.sequence))
+            }
+            (Source::Relay(from, _), ControllerInput::Heartbeat { via, beat, .. })
+                if from == via =>
+            {
+                (via, Some(beat.sequence))
+            }
+            (Source::RelayAlive(from), ControllerInput::RelayAlive(of)) if from == of => (of, None),
+            other => panic!("{other:?}"),
+        })
+        .collect()
 }
 
 #[tokio::test]

@@ -40,10 +40,10 @@ impl Threads {
         self.handle.clone()
     }
 
-    /// Ends all tasks and waits for them, at most for `patience`.
-    pub(super) async fn end(mut self, patience: Duration) {
+    /// Ends all tasks and waits for them, at most for `time_limit`.
+    pub(super) async fn end(mut self, time_limit: Duration) {
         if let Some(runtime) = self.runtime.take() {
-            let ending = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(patience));
+            let ending = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(time_limit));
             // After a panic here the rest of the server must still end.
             let _ended = ending.await;
         }

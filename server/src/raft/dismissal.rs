@@ -59,7 +59,7 @@ impl Dismissal {
     }
 
     /// Takes the word of server `by`, unless an agent contradicts it. So a stolen key cannot stop a cluster that is in use.
-    pub(crate) fn told(&self, by: u64, restored: Timestamp) {
+    pub(crate) fn record(&self, by: u64, restored: Timestamp) {
         if !lock(&self.followed)
             .is_some_and(|(known, at)| known < restored && at.elapsed() <= LOYAL_FOR)
         {

@@ -125,7 +125,7 @@ impl Link {
                 self.peers.is_now_up();
             }
             Err(why) => {
-                self.peers.log_trouble(self.target, &why.to_string());
+                self.peers.log_error(self.target, &why.to_string());
                 let longest = match why {
                     LinkError::Refused(_) => BACKOFF_REFUSED,
                     LinkError::Unreachable(_) | LinkError::TimedOut(_) | LinkError::Failed(_) => {

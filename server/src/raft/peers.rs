@@ -383,7 +383,7 @@ impl Peers {
     }
 
     /// Logs a problem with a server, once for each cause.
-    pub(crate) fn log_trouble(&self, peer: u64, why: &str) {
+    pub(crate) fn log_error(&self, peer: u64, why: &str) {
         let mut logged = lock(&self.logged);
         if logged.get(&peer).is_none_or(|last| last != why) {
             tracing::warn!(server = self.id, peer, "{why}");

@@ -75,7 +75,7 @@ impl Service {
             .map_err(|refusal| self.refuse(from, &refusal))?;
         caller.remote.iter().for_each(|it| it.welcome());
         if !caller.permit.is_some_and(|permit| permit.keep()) {
-            self.peers.log_trouble(
+            self.peers.log_error(
                 from,
                 "its connection will be closed, because all slots for servers are in use: let this server open \
                  more files (`LimitNOFILE` of its unit)",
@@ -86,7 +86,7 @@ impl Service {
 
     fn refuse(&self, from: u64, refusal: &PeerRefusal) -> Status {
         self.peers
-            .log_trouble(from, &format!("refused a caller: {refusal}"));
+            .log_error(from, &format!("refused a caller: {refusal}"));
         Status::permission_denied(refusal.to_string())
     }
 }
@@ -100,7 +100,7 @@ impl Rpc for Service {
         if self.peers.is_successor(&identity, caller.presented()) {
             self.hub
                 .dismissal
-                .told(identity.from, tenure_core::Timestamp(identity.restored_ms));
+                .record(identity.from, tenure_core::Timestamp(identity.restored_ms));
         }
         // A removed or fake server must not change which log position this server confirms to others.
         // So answer such a caller, but ignore the position that it reports.
@@ -333,7 +333,7 @@ impl Service {
                     self.check_quiet()?;
                 }
                 let term = request.vote.leader_id.term;
-                let response = self.raft.vote(request).await.map_err(told)?;
+                let response = self.raft.vote(request).await.map_err(to_status)?;
                 if response.vote_granted {
                     self.peers.voted(term);
                 }
@@ -343,7 +343,7 @@ impl Service {
                 self.check_quiet()?;
                 self.peers.check_backoff()?;
                 let request = wire::vote_request(request).map_err(|error| error.to_string())?;
-                let response = self.raft.pre_vote(request).await.map_err(told)?;
+                let response = self.raft.pre_vote(request).await.map_err(to_status)?;
                 Ok(Answer::Vote(wire::vote_response_to_wire(&response)))
             }
             Ask::Transfer(request) => {
@@ -374,6 +374,6 @@ impl Service {
     }
 }
 
-fn told(error: RaftError<TypeConfig, Infallible>) -> String {
+fn to_status(error: RaftError<TypeConfig, Infallible>) -> String {
     error.to_string()
 }

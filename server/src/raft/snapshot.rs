@@ -23,12 +23,12 @@ use super::{Raft, wire};
 pub(super) type Data = SnapshotData;
 pub(super) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Data>;
 
-/// Sends a snapshot. Fails when the other server neither takes a chunk nor answers for `patience`.
+/// Sends a snapshot. Fails when the other server neither takes a chunk nor answers for `time_limit`.
 pub(super) async fn send(
     link: &Arc<Link>,
     vote: Vote,
     snapshot: Snapshot,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<SnapshotResponse<TypeConfig>, LinkError> {
     let connection = link.connection().await?;
     let (last_log, membership_log, membership) = wire::snapshot_meta_to_wire(&snapshot.meta);
@@ -47,14 +47,14 @@ pub(super) async fn send(
     let response = loop {
         tokio::select! {
             answer = &mut answer => break answer,
-            moved = timeout(patience, progress.changed()) => match moved {
+            moved = timeout(time_limit, progress.changed()) => match moved {
                 Ok(Ok(())) => {}
                 // All chunks are sent, so wait for the answer.
-                Ok(Err(_)) => match timeout(patience, &mut answer).await {
+                Ok(Err(_)) => match timeout(time_limit, &mut answer).await {
                     Ok(answer) => break answer,
-                    Err(_) => return Err(LinkError::TimedOut(patience)),
+                    Err(_) => return Err(LinkError::TimedOut(time_limit)),
                 },
-                Err(_) => return Err(LinkError::TimedOut(patience)),
+                Err(_) => return Err(LinkError::TimedOut(time_limit)),
             },
         }
     };

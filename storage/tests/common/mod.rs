@@ -46,8 +46,8 @@ pub async fn start_append(
     log: &mut LogStore,
     entries: Vec<Entry>,
 ) -> OneshotReceiverOf<TypeConfig, Result<(), std::io::Error>> {
-    let (told, durable) = TypeConfig::oneshot();
-    log.append(entries, IOFlushed::<TypeConfig>::signal(told))
+    let (results, durable) = TypeConfig::oneshot();
+    log.append(entries, IOFlushed::<TypeConfig>::signal(results))
         .await
         .expect("append");
     durable
@@ -57,7 +57,7 @@ pub async fn append(log: &mut LogStore, entries: Vec<Entry>) {
     start_append(log, entries)
         .await
         .await
-        .expect("told")
+        .expect("results")
         .expect("durable");
 }
 

@@ -414,7 +414,7 @@ impl Gateway {
             answers.spawn(self.ask_one(peer, &ask, body));
             pipes.push(pipe);
         }
-        let patience = |open: usize| {
+        let time_limit = |open: usize| {
             if open > need {
                 SPARE_WITHIN
             } else {
@@ -426,7 +426,7 @@ impl Gateway {
         {
             bytes += chunk.len() as u64;
             for at in (0..pipes.len()).rev() {
-                if !pipes[at].send(chunk.clone(), patience(pipes.len())).await {
+                if !pipes[at].send(chunk.clone(), time_limit(pipes.len())).await {
                     pipes.remove(at);
                 }
             }

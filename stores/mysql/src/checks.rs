@@ -166,7 +166,7 @@ pub(crate) async fn check_readiness(connections: &mut Connections, supervisor: &
             // The server logs a connection that ends without a goodbye.
             let _ = timeout(connections.within, conn.disconnect()).await;
         }
-        Err(trouble) => readiness.not_connected(&trouble),
+        Err(error) => readiness.not_connected(&error),
     }
 }
 
@@ -195,7 +195,7 @@ mod tests {
         let none = [("binlog_do_db", ""), ("binlog_ignore_db", "")];
         assert_eq!(log_filter(&answers(&none)), None);
         let some = [("binlog_do_db", ""), ("binlog_ignore_db", "a,b")];
-        let told = log_filter(&answers(&some));
-        assert_eq!(told.as_deref(), Some("binlog_ignore_db = a,b"));
+        let reply = log_filter(&answers(&some));
+        assert_eq!(reply.as_deref(), Some("binlog_ignore_db = a,b"));
     }
 }

@@ -36,7 +36,7 @@ const BEGUN: &str = "BEGIN;";
 const UNLOGGED: &str = "SET SESSION sql_log_bin = 0";
 const LOGGED: &str = "SET SESSION sql_log_bin = 1";
 
-fn trouble(error: Error) -> StoreError {
+fn store_error(error: Error) -> StoreError {
     let denied =
         |why: &dyn std::fmt::Display| StoreError::Denied(Denial::Login(format!("TLS: {why}")));
     match error {
@@ -289,7 +289,7 @@ impl Connector {
                     self.place.works(address);
                     return Ok(conn);
                 }
-                Ok(Err(error)) => at_login(trouble(error)),
+                Ok(Err(error)) => at_login(store_error(error)),
                 Err(_) => return Err(StoreError::Timeout(self.within)),
             };
             if latest.is_answer() {
@@ -305,7 +305,7 @@ impl Connector {
         let mut conn = self.conn().await?;
         let asking = statements(&mut conn, GREETING);
         let answers = match timeout_at(until, asking).await {
-            Ok(answers) => answers.map_err(|error| at_login(trouble(error)))?,
+            Ok(answers) => answers.map_err(|error| at_login(store_error(error)))?,
             Err(_) => return Err(StoreError::Timeout(self.within)),
         };
         let said = answers.last().and_then(|rows| rows.first());
@@ -389,7 +389,7 @@ impl Connection {
 async fn ask_on(conn: &mut Conn, text: &str, within: Duration) -> Result<Answers, StoreError> {
     let refused = match timeout(within, statements(conn, text)).await {
         Ok(Ok(answers)) => return Ok(answers),
-        Ok(Err(error)) => trouble(error),
+        Ok(Err(error)) => store_error(error),
         Err(_) => return Err(StoreError::Timeout(within)),
     };
     // The statements that end a transaction and turn the log on again did not run. Without this, later

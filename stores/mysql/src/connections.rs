@@ -80,8 +80,8 @@ impl Connections {
     }
 
     /// Turns trouble with the agent's own instance into the error of an action.
-    pub(crate) fn about(&self, what: &str, trouble: StoreError) -> DriverError {
-        trouble.about(&self.connector.endpoint, what)
+    pub(crate) fn about(&self, what: &str, error: StoreError) -> DriverError {
+        error.about(&self.connector.endpoint, what)
     }
 
     /// Sends statements that are safe to repeat. Connects again if the connection turns out to be closed.
@@ -109,7 +109,7 @@ impl Connections {
     /// Sends statements on the connection for steps. `what` names their purpose in errors.
     pub(crate) async fn send(&mut self, what: &str, text: &str) -> Result<Answers, DriverError> {
         let answered = self.ask(On::Acting, text).await;
-        answered.map_err(|trouble| self.about(what, trouble))
+        answered.map_err(|error| self.about(what, error))
     }
 
     /// Runs statements outside the binary log. While MySQL is super-read-only, it refuses even those.
@@ -274,7 +274,7 @@ pub(crate) async fn end_connections(
             | Err(StoreError::Server {
                 code: NO_THREAD, ..
             }) => {}
-            Err(trouble) => return Err(trouble),
+            Err(error) => return Err(error),
         }
     }
     let there = format!(

@@ -158,7 +158,7 @@ impl Job {
              CLONE INSTANCE FROM '{}'@'{host}':{port} IDENTIFIED BY '{secret}'{require}",
             login.username
         );
-        let about = |trouble: StoreError| trouble.about(&self.connector.endpoint, "CLONE INSTANCE");
+        let about = |error: StoreError| error.about(&self.connector.endpoint, "CLONE INSTANCE");
         self.has_clone_plugin(&self.connector.to(&self.primary))
             .await?;
         let mut conn = self.connector.open().await.map_err(about)?;
@@ -172,7 +172,7 @@ impl Job {
             Ok(_) | Err(StoreError::Unreachable(_) | StoreError::Server { code: 3707, .. }) => {
                 Ok(())
             }
-            Err(trouble) => Err(about(trouble)),
+            Err(error) => Err(about(error)),
         }
     }
 
@@ -180,7 +180,7 @@ impl Job {
     async fn has_clone_plugin(&self, at: &Connector) -> Result<(), DriverError> {
         const THERE_ALREADY: u16 = 1125;
         let text = "INSTALL PLUGIN clone SONAME 'mysql_clone.so'";
-        let about = |trouble: StoreError| trouble.about(&at.endpoint, text);
+        let about = |error: StoreError| error.about(&at.endpoint, text);
         let mut conn = at.open().await.map_err(about)?;
         match conn.ask(text, PLUGIN_WITHIN).await {
             Ok(_)
@@ -188,7 +188,7 @@ impl Job {
                 code: THERE_ALREADY,
                 ..
             }) => Ok(()),
-            Err(trouble) => Err(about(trouble)),
+            Err(error) => Err(about(error)),
         }
     }
 
@@ -323,7 +323,7 @@ impl Job {
                 return Err(failed(argv, &stopped.complaint));
             }
         } else {
-            let about = |trouble: StoreError| trouble.about(&self.connector.endpoint, "SHUTDOWN");
+            let about = |error: StoreError| error.about(&self.connector.endpoint, "SHUTDOWN");
             let mut conn = self.connector.open().await.map_err(about)?;
             let process = conn.process.clone();
             // The server may be gone before it answers.

@@ -32,7 +32,7 @@ async fn depose(
     mut connections: Connections,
     dialect: Dialect,
     epoch: Epoch,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<bool, StoreError> {
     let marked = format!("SELECT IS_FREE_LOCK('{MARK}') = 0 AS taken");
     let answers = connections.ask(On::Watching, &marked).await?;
@@ -46,7 +46,7 @@ async fn depose(
             return Ok(false);
         }
     }
-    connections.close(dialect, false, patience).await?;
+    connections.close(dialect, false, time_limit).await?;
     connections
         .prove_fence(dialect, false)
         .await

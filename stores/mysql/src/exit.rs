@@ -13,12 +13,12 @@ impl Canary for Connector {
 
     async fn connect(&self) -> Result<Connection, StoreError> {
         match self.open().await {
-            Err(trouble @ (StoreError::Unreachable(_) | StoreError::Timeout(_))) => {
+            Err(error @ (StoreError::Unreachable(_) | StoreError::Timeout(_))) => {
                 // A server that stops closes its connections first. Only its port shows that the process is
                 // gone.
                 match self.tcp().await {
                     Err(StoreError::Refused) => Err(StoreError::Refused),
-                    Ok(_) | Err(_) => Err(trouble),
+                    Ok(_) | Err(_) => Err(error),
                 }
             }
             Ok(mut conn) => {

@@ -80,24 +80,24 @@ async fn end_in_order(
         match conn.ask(&format!("KILL CONNECTION {id}"), within).await {
             // An error of the server mostly means that the connection is already gone.
             Ok(_) | Err(StoreError::Server { .. }) => {}
-            Err(trouble) => return Err(trouble),
+            Err(error) => return Err(error),
         }
     }
     Ok(())
 }
 
 /// Ends connections repeatedly until the caller drops the future: writers first, and all clients after
-/// `patience`. Commits may finish until `ends_waits_after`. Then this ends their wait for replicas.
+/// `time_limit`. Commits may finish until `ends_waits_after`. Then this ends their wait for replicas.
 async fn end_again_and_again(
     mut conn: Connection,
     agent: String,
-    patience: Duration,
+    time_limit: Duration,
     ends_waits_after: Duration,
 ) {
     let began = Instant::now();
     loop {
         let elapsed = began.elapsed();
-        let whose = if elapsed >= patience {
+        let whose = if elapsed >= time_limit {
             Whose::Clients
         } else if elapsed >= ends_waits_after {
             // An idle client with an open transaction could still join a group of commits.
@@ -126,8 +126,8 @@ async fn end_waits(conn: &mut Connection, agent: &str) {
         return;
     };
     // A client that is still connected would be told that its commit succeeded. So the waits must go on.
-    if let Err(trouble) = conn.ask(cut_off, ENDED_WITHIN).await {
-        tracing::warn!(%trouble, "cannot disconnect clients, so commits go on waiting: {cut_off}");
+    if let Err(error) = conn.ask(cut_off, ENDED_WITHIN).await {
+        tracing::warn!(%error, "cannot disconnect clients, so commits go on waiting: {cut_off}");
         return;
     }
     // Administrators are still connected, so end their writes as well.
@@ -160,39 +160,39 @@ impl Connections {
             match self.dialect().await {
                 Ok(dialect) => return Ok(Some(dialect)),
                 Err(StoreError::Refused) => return Ok(None),
-                Err(trouble) if Instant::now() >= until => return Err(trouble),
+                Err(error) if Instant::now() >= until => return Err(error),
                 Err(_) => sleep(LOOK_EVERY).await,
             }
         }
     }
 
     /// Makes the instance read-only, and ends connections that delay this. An orderly fence first gives
-    /// running commits half of `patience` to be acknowledged.
+    /// running commits half of `time_limit` to be acknowledged.
     pub(crate) async fn close(
         &mut self,
         dialect: Dialect,
         orderly: bool,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<(), StoreError> {
         // Ending the waits disconnects replicas too, but an orderly fence must keep them attached.
-        let ends_waits_after = if orderly { patience } else { HELD_UP_AFTER };
+        let ends_waits_after = if orderly { time_limit } else { HELD_UP_AFTER };
         self.cut_off = Some(Instant::now());
         let (agent, connector) = (self.agent.clone(), self.connector.clone());
         let ending = async {
             if orderly {
-                sleep(patience / 2).await;
+                sleep(time_limit / 2).await;
             }
             match connector.open().await {
-                Ok(conn) => end_again_and_again(conn, agent, patience, ends_waits_after).await,
+                Ok(conn) => end_again_and_again(conn, agent, time_limit, ends_waits_after).await,
                 // The connection for steps may still work.
                 Err(_) => std::future::pending().await,
             }
         };
         let closing = async {
-            match self.act_on_any(dialect.close(), patience * 2).await {
+            match self.act_on_any(dialect.close(), time_limit * 2).await {
                 // The connection broke during the statement, or was dead before. Try once more.
                 Err(StoreError::Unreachable(_)) => {
-                    self.act_on_any(dialect.close(), patience * 2).await
+                    self.act_on_any(dialect.close(), time_limit * 2).await
                 }
                 done => done,
             }
@@ -202,7 +202,7 @@ impl Connections {
             done = closing => drop(done?),
         }
         if let Some(let_in) = dialect.let_in() {
-            self.act_on_any(let_in, patience).await?;
+            self.act_on_any(let_in, time_limit).await?;
         }
         Ok(())
     }
@@ -215,7 +215,7 @@ impl Connections {
         orderly: bool,
     ) -> Result<Status, DriverError> {
         let own = self.status(On::Acting, dialect).await;
-        let own = own.map_err(|trouble| self.about("the query for read_only", trouble))??;
+        let own = own.map_err(|error| self.about("the query for read_only", error))??;
         if !own.read_only {
             let (what, answer) = (
                 dialect.close().to_owned(),
@@ -232,17 +232,17 @@ impl Connections {
         Ok(own)
     }
 
-    /// Sends statements once. If they take longer than `patience`, some client probably holds a lock. Then this ends
+    /// Sends statements once. If they take longer than `time_limit`, some client probably holds a lock. Then this ends
     /// all clients, and with `ends_appliers` also the statements that MariaDB applies.
     pub(crate) async fn send_despite_locks(
         &mut self,
         text: &str,
-        patience: Duration,
+        time_limit: Duration,
         ends_appliers: bool,
     ) -> Result<(), StoreError> {
         let (agent, connector) = (self.agent.clone(), self.connector.clone());
         let ending = async {
-            sleep(patience).await;
+            sleep(time_limit).await;
             let Ok(mut conn) = connector.open().await else {
                 return std::future::pending().await;
             };
@@ -286,14 +286,14 @@ impl Connections {
     /// Ends connections in order. Succeeds for those that are gone already.
     pub(crate) async fn end(&mut self, ids: &[u64]) -> Result<(), DriverError> {
         let ended = self.kill(ids).await;
-        ended.map_err(|trouble| self.about("ending connections", trouble))
+        ended.map_err(|error| self.about("ending connections", error))
     }
 
     async fn kill(&mut self, ids: &[u64]) -> Result<(), StoreError> {
         for id in ids {
             match self.ask(On::Acting, &format!("KILL CONNECTION {id}")).await {
                 Ok(_) | Err(StoreError::Server { .. }) => {}
-                Err(trouble) => return Err(trouble),
+                Err(error) => return Err(error),
             }
         }
         Ok(())

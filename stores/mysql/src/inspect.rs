@@ -100,10 +100,10 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
                 .await
                 .into();
         }
-        Err(trouble @ StoreError::Denied(_)) => return InspectionFinding::critical(trouble).into(),
-        Err(trouble) => {
+        Err(error @ StoreError::Denied(_)) => return InspectionFinding::critical(error).into(),
+        Err(error) => {
             return InspectionFinding::critical(format!(
-                "{trouble}: check that it runs, its `bind-address`, and the firewall"
+                "{error}: check that it runs, its `bind-address`, and the firewall"
             ))
             .into();
         }

@@ -104,7 +104,7 @@ pub const KIND: DriverKind = DriverKind {
 
 /// How long a server may be silent while its process is busy. One long statement does not silence a
 /// server, because its statements run side by side. So a silent, busy server is short of CPU.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// One instance of MariaDB or MySQL.
 struct Mysql {
@@ -144,7 +144,7 @@ impl Mysql {
             &instance,
             endpoint,
             process,
-            PATIENCE,
+            TIME_LIMIT,
             connections.connector.clone(),
             writer,
         );
@@ -188,7 +188,7 @@ impl ReconciledStore for Mysql {
         self.take(step, facts).await
     }
 
-    fn told(step: &Step, facts: &Facts) -> Vec<String> {
+    fn notices(step: &Step, facts: &Facts) -> Vec<String> {
         match matches!(step, Step::EndConnections(_)) {
             true => plan::detached(facts),
             false => Vec::new(),

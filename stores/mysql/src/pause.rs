@@ -51,9 +51,9 @@ impl Pause {
         // A lock that waits behind a long statement already blocks everybody else. So give up before the
         // pause is over.
         let within = (lasting / 2).max(connections.within.min(lasting));
-        if let Err(trouble) = conn.ask("FLUSH TABLES WITH READ LOCK", within).await {
+        if let Err(error) = conn.ask("FLUSH TABLES WITH READ LOCK", within).await {
             let _at_the_resume = connections.end(&[conn.id().into()]).await;
-            return Err(trouble);
+            return Err(error);
         }
         Ok(Self::new(conn, until))
     }

@@ -26,7 +26,7 @@ pub(crate) const COPY: &str = "replacing all its data";
 const RESET: &str = "deleting its binary logs";
 
 /// How long a survey waits for the instance to apply what it received.
-const SURVEY_PATIENCE: Duration = Duration::from_millis(100);
+const SURVEY_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -93,7 +93,7 @@ pub(crate) enum Step {
 pub(crate) fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>) -> Next<Step> {
     let own = &facts.own;
     let at = |position| Next::Reached(ActionResult::At(position));
-    let applying = await_applied(facts, attempt, SURVEY_PATIENCE).map(Next::Step);
+    let applying = await_applied(facts, attempt, SURVEY_TIMEOUT).map(Next::Step);
     match goal {
         StoreGoal::Primary {
             epoch,
@@ -139,10 +139,12 @@ pub(crate) fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>
     }
 }
 
-/// Waits for a running applier that has something to do, until the action has taken `patience`.
-fn await_applied(facts: &Facts, attempt: &Attempt<Step>, patience: Duration) -> Option<Step> {
+/// Waits for a running applier that has something to do, until the action has taken `time_limit`.
+fn await_applied(facts: &Facts, attempt: &Attempt<Step>, time_limit: Duration) -> Option<Step> {
     let own = &facts.own.replication;
-    let left = patience.saturating_sub(attempt.waited).min(SURVEY_PATIENCE);
+    let left = time_limit
+        .saturating_sub(attempt.waited)
+        .min(SURVEY_TIMEOUT);
     let is_busy = own.unapplied().is_some() && own.replica.as_ref()?.applies;
     (is_busy && left.as_millis() > 0).then(|| Step::AwaitApplied(left, own.done.count()))
 }

@@ -69,8 +69,8 @@ impl ProbeWriter for RowWriter {
                 let why = format!("the probe's connection was ended: {why}");
                 (ProbeOutcome::Untested(why), None)
             }
-            Err(trouble) => {
-                let why = format!("a commit is not answered: {trouble}");
+            Err(error) => {
+                let why = format!("a commit is not answered: {error}");
                 (ProbeOutcome::Stuck(why), None)
             }
         }

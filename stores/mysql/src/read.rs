@@ -31,7 +31,7 @@ const NOTE_GTIDS_EVERY: Duration = Duration::from_secs(10);
 /// For this long after an attach, a reading does not ask the primary again.
 const COMPARED_FOR: Duration = Duration::from_millis(250);
 /// How long one read waits for a running copy of the data.
-const COPY_PATIENCE: Duration = Duration::from_millis(500);
+const COPY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a client's pool may still reconnect to a former primary by a cached address. Java caches one for 30 s.
 const CACHES_LAST: Duration = Duration::from_secs(35);
 /// A replica that logged in before its account was locked may ask for the binary log a moment later.
@@ -139,8 +139,8 @@ impl Mysql {
     }
 
     /// Waits for a running copy, and notes its end.
-    pub(crate) async fn await_copy(&mut self, patience: Duration) -> Result<bool, DriverError> {
-        let copied = self.copier.wait(patience).await;
+    pub(crate) async fn await_copy(&mut self, time_limit: Duration) -> Result<bool, DriverError> {
+        let copied = self.copier.wait(time_limit).await;
         match &copied {
             Ok(true) => self.note_new_data(),
             Ok(false) | Err(DriverError::UnderWay { .. }) => {}
@@ -158,8 +158,8 @@ impl Mysql {
 
     /// Whether the data were replaced unseen: by an operator with a new server, or by the copy of an earlier agent.
     pub(crate) fn has_new_data(&self, own: &Status) -> bool {
-        let was_copying =
-            self.journal.open().is_some_and(|it| it.what == COPY) && self.copier.told().is_none();
+        let was_copying = self.journal.open().is_some_and(|it| it.what == COPY)
+            && self.copier.progress_note().is_none();
         let is_copied = || swap::copied_up_to(Path::new(own.values.text("datadir"))).is_some();
         (was_copying && own.replication.done.is_empty() && is_copied())
             || (self.journal.notes().suspicion.is_some()
@@ -180,15 +180,15 @@ impl Mysql {
     pub(crate) async fn read_for(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
         if let StoreGoal::Replica { epoch, .. } = goal {
             self.step_down(*epoch);
-            if self.await_copy(COPY_PATIENCE).await? {
+            if self.await_copy(COPY_TIMEOUT).await? {
                 return Err(DriverError::UnderWay {
                     what: "all data is copied, and the instance starts".to_owned(),
                 });
             }
         }
         let dialect = self.connections.dialect().await;
-        let dialect = dialect
-            .map_err(|trouble| self.connections.about("the query for its version", trouble))?;
+        let dialect =
+            dialect.map_err(|error| self.connections.about("the query for its version", error))?;
         let (mut setup, mut non_members) = (Vec::new(), Vec::new());
         if let StoreGoal::Members(members) = goal {
             self.members = Some(members.values().cloned().collect());
@@ -199,7 +199,7 @@ impl Mysql {
         }
         let own = self.connections.status(On::Acting, dialect).await;
         let own =
-            own.map_err(|trouble| self.connections.about("the query for its state", trouble))??;
+            own.map_err(|error| self.connections.about("the query for its state", error))??;
         let mut facts = Facts {
             setup,
             non_members,
@@ -356,7 +356,7 @@ impl Mysql {
         own: &Status,
         primary: &Endpoint,
     ) -> Result<Primary, DriverError> {
-        let about = |trouble: super::StoreError| trouble.about(primary, "the agent's request");
+        let about = |error: super::StoreError| error.about(primary, "the agent's request");
         let status = self
             .connections
             .status(On::Other(primary), own.dialect)
@@ -444,7 +444,7 @@ impl Mysql {
         if others.iter().any(|it| is_reader(it.text("user"))) {
             let status = self.connections.status(On::Acting, dialect).await;
             let status = status
-                .map_err(|trouble| self.connections.about("the query for its state", trouble))??;
+                .map_err(|error| self.connections.about("the query for its state", error))??;
             may_read = usize::try_from(status.semi.clients).is_ok_and(|it| it <= own.len());
         }
         let non_members = others

@@ -95,11 +95,11 @@ impl Copier {
     ///
     /// # Errors
     /// [`DriverError::UnderWay`] while the copy runs. Otherwise the error of the copy.
-    pub(crate) async fn wait(&mut self, patience: Duration) -> Result<bool, DriverError> {
+    pub(crate) async fn wait(&mut self, time_limit: Duration) -> Result<bool, DriverError> {
         let Some(copying) = self.running.as_mut() else {
             return Ok(false);
         };
-        let Ok(ended) = timeout(patience, &mut copying.task).await else {
+        let Ok(ended) = timeout(time_limit, &mut copying.task).await else {
             return Err(DriverError::UnderWay {
                 what: copying.said(),
             });
@@ -119,7 +119,7 @@ impl Copier {
     }
 
     /// A sentence on the running copy. None if there is none.
-    pub(crate) fn told(&self) -> Option<String> {
+    pub(crate) fn progress_note(&self) -> Option<String> {
         self.running.as_ref().map(Copying::said)
     }
 }

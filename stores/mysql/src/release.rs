@@ -40,9 +40,9 @@ impl Mysql {
     async fn own_status(&mut self) -> Result<Status, DriverError> {
         let dialect = self.connections.dialect().await;
         let dialect =
-            dialect.map_err(|trouble| self.connections.about("reading its state", trouble))?;
+            dialect.map_err(|error| self.connections.about("reading its state", error))?;
         let own = self.connections.status(On::Acting, dialect).await;
-        own.map_err(|trouble| self.connections.about("reading its state", trouble))?
+        own.map_err(|error| self.connections.about("reading its state", error))?
     }
 
     pub(crate) async fn give_back(&mut self) -> Result<Vec<String>, DriverError> {
@@ -66,8 +66,7 @@ impl Mysql {
                 .connections
                 .status(On::Other(primary), own.dialect)
                 .await;
-            let theirs =
-                theirs.map_err(|trouble| trouble.about(primary, "reading its state"))??;
+            let theirs = theirs.map_err(|error| error.about(primary, "reading its state"))??;
             if theirs.semi.gap(1).is_none() && !former.acknowledges {
                 return Err(DriverError::Blocked(format!(
                     "the commits of its primary {primary} wait for it: release the primary first"
@@ -87,7 +86,7 @@ impl Mysql {
         }
         for Statement { what, text } in &all {
             let done = self.connections.act(text, RESTORED_WITHIN).await;
-            done.map_err(|trouble| self.connections.about(what, trouble))?;
+            done.map_err(|error| self.connections.about(what, error))?;
         }
         let role = primary.map_or("it stays the primary".to_owned(), |it| {
             format!("it follows {it} by itself")

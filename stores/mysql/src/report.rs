@@ -58,7 +58,7 @@ impl Mysql {
                     .unanswered(run, Presence::Running, &error.to_string())
             }
             Err(StoreError::Refused) => self.gone(in_maintenance).await,
-            Err(trouble) => self.supervisor.unseen(run, &at_login(trouble)),
+            Err(error) => self.supervisor.unseen(run, &at_login(error)),
         };
         self.supervisor.saw(&seen, None);
         Err(Box::new(seen))
@@ -78,7 +78,7 @@ impl Mysql {
         self.supervisor.note_exit();
         self.waits.end_lingering().await;
         // The instance must not run while its data is replaced.
-        if self.copier.told().is_none() && !in_maintenance {
+        if self.copier.progress_note().is_none() && !in_maintenance {
             if let Some(copy) = self.journal.open().filter(|it| it.what == COPY) {
                 swap::undo_half_a_swap(Path::new(&copy.detail));
             }
@@ -115,7 +115,7 @@ impl Mysql {
             .connections
             .cut_off
             .is_some_and(|at| at.elapsed() < CUT_OFF_FOR);
-        facts.upkeep.is_copying = self.copier.told().is_some();
+        facts.upkeep.is_copying = self.copier.progress_note().is_some();
         if !facts.settings.is_managed || facts.settings.is_fence_due {
             return facts;
         }
@@ -362,7 +362,7 @@ impl Mysql {
             .filter(|it| it.1.iter().any(|due| now >= *due))
         {
             let ended = self.connections.end_applications().await;
-            ended.map_err(|trouble| self.connections.about("ending old connections", trouble))?;
+            ended.map_err(|error| self.connections.about("ending old connections", error))?;
             times.retain(|due| now < *due);
             tracing::info!("ended the connections of the former primary's clients");
         }
@@ -377,7 +377,10 @@ impl Mysql {
             .failed
             .as_ref()
             .filter(|(error, at)| !error.retry_helps() && at.elapsed() < DELAYED_FOR);
-        let waits = self.copier.told().or(held.map(|it| it.0.to_string()));
+        let waits = self
+            .copier
+            .progress_note()
+            .or(held.map(|it| it.0.to_string()));
         let of_replica = facts.replica().and_then(|replica| {
             let stuck = self.earlier.stuck.as_ref().map(|it| it.describe());
             stuck
@@ -465,13 +468,13 @@ impl Mysql {
             .as_ref()
             .filter(|_| failing.is_none())
             .map(|it| it.0.to_string());
-        let troubles = [
+        let errors = [
             probe_status.why,
             difference.clone(),
             replica.and_then(unlinked),
             failed,
         ];
-        let troubles: Vec<String> = troubles
+        let errors: Vec<String> = errors
             .into_iter()
             .flatten()
             .chain(warnings.clone())
@@ -499,7 +502,7 @@ impl Mysql {
                 .is_behind(|goal| own.replication.all().has_all_of(goal))
         {
             Health::Starting
-        } else if troubles.is_empty() {
+        } else if errors.is_empty() {
             Health::Healthy
         } else {
             Health::Degraded
@@ -512,7 +515,7 @@ impl Mysql {
             position: facts.position(),
             stalled: probe_status.stalled,
             writes: probe_status.writes,
-            note: Note::truncated(&troubles.join("; ")),
+            note: Note::truncated(&errors.join("; ")),
             attributes: attributes(facts),
             facts: instance_facts(facts, &warnings),
         }

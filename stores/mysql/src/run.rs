@@ -30,7 +30,7 @@ use super::{Mysql, depose, lineage, probe, swap, tls};
 /// A statement at a replica counts as blocked after this time. Clients of a replica have no writes to lose.
 const REPLICA_HELD_UP_AFTER: Duration = Duration::from_millis(400);
 /// How long one step waits until transactions or logs are saved.
-const SAVE_PATIENCE: Duration = Duration::from_millis(500);
+const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Mysql {
     pub(crate) async fn take(&mut self, step: &Step, facts: &Facts) -> Result<(), DriverError> {
@@ -125,8 +125,7 @@ impl Mysql {
             }
             Step::RestartReceiver => {
                 let stopped = self.connections.stop_receiver(dialect).await;
-                stopped
-                    .map_err(|trouble| self.connections.about("stopping the receiver", trouble))?;
+                stopped.map_err(|error| self.connections.about("stopping the receiver", error))?;
                 return self
                     .run("restarting the receiver", dialect.start_replication())
                     .await;
@@ -160,9 +159,7 @@ impl Mysql {
                     .connections
                     .ask(On::Other(primary), &unlogged(&text))
                     .await;
-                return done
-                    .map(drop)
-                    .map_err(|trouble| trouble.about(primary, &what));
+                return done.map(drop).map_err(|error| error.about(primary, &what));
             }
             Step::Attach {
                 epoch,
@@ -212,7 +209,7 @@ impl Mysql {
             }
             Step::Copy(primary, result) => return self.copy(facts, primary, result.clone()).await,
         };
-        done.map_err(|trouble| self.connections.about(what, trouble))
+        done.map_err(|error| self.connections.about(what, error))
     }
 
     async fn run(&mut self, what: &str, text: &str) -> Result<(), DriverError> {
@@ -510,7 +507,7 @@ impl Mysql {
         };
         let spawn =
             |_, bytes: Arc<_>| tokio::task::spawn_blocking(move || tail::read(&wanted, &bytes));
-        self.saving.tail(key, SAVE_PATIENCE, spawn).await.map(drop)
+        self.saving.tail(key, SAVE_TIMEOUT, spawn).await.map(drop)
     }
 
     /// The paths of the binary logs. Only an agent on the same machine can read them.
@@ -537,7 +534,7 @@ impl Mysql {
             })
         };
         self.keeping
-            .tail(own.replication.done.clone(), SAVE_PATIENCE, |_, _| {
+            .tail(own.replication.done.clone(), SAVE_TIMEOUT, |_, _| {
                 tokio::task::spawn_blocking(keep)
             })
             .await
@@ -559,7 +556,7 @@ impl Mysql {
         primary: &Endpoint,
         gtids: &[String],
     ) -> Result<(), DriverError> {
-        let about = |trouble: StoreError| trouble.about(primary, "an empty commit");
+        let about = |error: StoreError| error.about(primary, "an empty commit");
         // After an error a connection keeps its `GTID_NEXT`. So this one is not used again.
         let mut conn = self
             .connections
@@ -703,17 +700,16 @@ impl Mysql {
 
     /// None if no process runs, so that nothing can take writes.
     async fn fence_by_statement(&mut self, orderly: bool) -> Result<Option<Status>, DriverError> {
-        let patience = self.settings.fence_within;
-        let reached = self.connections.reach(patience * 2).await;
-        let Some(dialect) =
-            reached.map_err(|trouble| self.connections.about("the fence", trouble))?
+        let time_limit = self.settings.fence_within;
+        let reached = self.connections.reach(time_limit * 2).await;
+        let Some(dialect) = reached.map_err(|error| self.connections.about("the fence", error))?
         else {
             return Ok(None);
         };
         if !self.end_pause_with(dialect.close()).await {
-            match self.connections.close(dialect, orderly, patience).await {
+            match self.connections.close(dialect, orderly, time_limit).await {
                 Err(StoreError::Refused) => return Ok(None),
-                closed => closed.map_err(|trouble| self.connections.about("the fence", trouble))?,
+                closed => closed.map_err(|error| self.connections.about("the fence", error))?,
             }
         }
         self.connections

@@ -148,7 +148,7 @@ impl Events {
 
     /// At the primary: turns on the events that ran at the former primary.
     pub(crate) fn turning_on(&self) -> Option<Change> {
-        let trouble = format!(
+        let error = format!(
             "scheduled events are off since this instance became primary: {}: turn them on with ALTER EVENT, or grant \
              EVENT and SET USER to the agent's account",
             names(self.due())
@@ -157,12 +157,12 @@ impl Events {
             .due()
             .map(|it| Statement::new("turning an event on", it.altered("ENABLE")))
             .collect();
-        (!all.is_empty()).then_some((trouble, all))
+        (!all.is_empty()).then_some((error, all))
     }
 
     /// At a replica: turns off the events that would write there.
     pub(crate) fn turning_off(&self) -> Option<Change> {
-        let trouble = format!(
+        let error = format!(
             "scheduled events run at this replica: {}: turn them off with ALTER EVENT ... DISABLE ON SLAVE, or grant \
              EVENT and SET USER to the agent's account",
             names(&self.on)
@@ -171,7 +171,7 @@ impl Events {
             .on
             .iter()
             .map(|it| Statement::new("turning an event off", it.altered("DISABLE ON SLAVE")));
-        (self.runs && !self.on.is_empty()).then(|| (trouble, all.collect()))
+        (self.runs && !self.on.is_empty()).then(|| (error, all.collect()))
     }
 
     /// At the primary: lists the events that are on, if the list differs. A former primary may hold another list. So

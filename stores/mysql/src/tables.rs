@@ -91,7 +91,7 @@ pub(crate) struct Tables {
 
 impl Tables {
     pub(crate) async fn of(server: &Connector) -> Result<Self, DriverError> {
-        let about = |trouble: StoreError| trouble.about(&server.endpoint, "listing its tables");
+        let about = |error: StoreError| error.about(&server.endpoint, "listing its tables");
         let mut connection = server.open().await.map_err(about)?;
         let dialect = connection.dialect;
         let text = match dialect {

@@ -247,8 +247,8 @@ pub(crate) async fn check_readiness(connections: &mut Connections, supervisor: &
     let pipe = commands(&[&TRIED[..], &ASKED].concat());
     let answers = match ask(&mut None, &connections.connector, &pipe, connections.within).await {
         Ok(answers) => answers,
-        Err(trouble) => {
-            return readiness.not_connected(&connections.connector.explained(trouble).await);
+        Err(error) => {
+            return readiness.not_connected(&connections.connector.explained(error).await);
         }
     };
     readiness.unfit = missing_right(&answers)

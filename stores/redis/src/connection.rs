@@ -183,17 +183,17 @@ impl Connector {
 
     /// Finds out why a connection failed. With too many clients, Redis closes a new connection at once. That
     /// looks like a broken connection or a refused login.
-    pub(crate) async fn explained(&self, trouble: StoreError) -> StoreError {
+    pub(crate) async fn explained(&self, error: StoreError) -> StoreError {
         if !matches!(
-            trouble,
+            error,
             StoreError::Unreachable(_) | StoreError::Denied(Denial::Login(_))
         ) {
-            return trouble;
+            return error;
         }
         let mut stream = match self.tcp().await {
             Ok(stream) => stream,
             Err(StoreError::Refused) => return StoreError::Refused,
-            Err(_) => return trouble,
+            Err(_) => return error,
         };
         let mut said = [0; 256];
         match timeout(self.within / 4, stream.read(&mut said)).await {
@@ -201,17 +201,17 @@ impl Connector {
                 let said = String::from_utf8_lossy(&said[..count]);
                 match said.contains(TOO_MANY) {
                     true => StoreError::Denied(Denial::Full(said.trim_end().to_owned())),
-                    false => trouble,
+                    false => error,
                 }
             }
             // Without TLS, Redis sends a reason before it closes. A close without a reason comes from a proxy whose
             // Redis is gone.
-            Ok(Ok(_) | Err(_)) if self.tls.is_none() => trouble,
+            Ok(Ok(_) | Err(_)) if self.tls.is_none() => error,
             Ok(Ok(_) | Err(_)) => {
                 let why = "it closes connections at once, as when maxclients is reached";
                 StoreError::Denied(Denial::Full(why.to_owned()))
             }
-            Err(_) => trouble,
+            Err(_) => error,
         }
     }
 

@@ -73,7 +73,7 @@ impl Connections {
     /// Sends commands on the connection for steps, to whichever process answers.
     pub(crate) async fn send(&mut self, pipe: &Pipeline) -> Result<Answers, DriverError> {
         let answers = self.act(None, pipe, self.within).await;
-        answers.map_err(|trouble| about(trouble, &self.connector.endpoint, pipe))?
+        answers.map_err(|error| about(error, &self.connector.endpoint, pipe))?
     }
 
     /// Sends commands to the process with this run id, and never to a restarted one.
@@ -83,7 +83,7 @@ impl Connections {
         pipe: &Pipeline,
     ) -> Result<Answers, DriverError> {
         let answers = self.act(Some(run), pipe, self.within).await;
-        answers.map_err(|trouble| about(trouble, &self.connector.endpoint, pipe))?
+        answers.map_err(|error| about(error, &self.connector.endpoint, pipe))?
     }
 
     /// The commands may be sent twice, so they must be safe to repeat. The inner error is that of another run.
@@ -109,7 +109,7 @@ impl Connections {
                     return Ok(Ok(Answers::new(pipe, values)));
                 }
                 Err(StoreError::Unreachable(_)) if was_warm => {}
-                Err(trouble) => return Err(trouble),
+                Err(error) => return Err(error),
             }
         }
     }
@@ -143,7 +143,7 @@ impl Connections {
         pipe: &Pipeline,
     ) -> Result<Answers, DriverError> {
         let values = self.ask_other(primary, pipe, self.within).await;
-        let values = values.map_err(|trouble| trouble.about(primary, "the agent's request"))?;
+        let values = values.map_err(|error| error.about(primary, "the agent's request"))?;
         Ok(Answers::new(pipe, values))
     }
 
@@ -172,19 +172,14 @@ impl Connections {
                 run.zip(there)
                     .is_none_or(|(run, there)| run == Process::read(&there).run)
             }
-            Ok(Err(trouble)) => self
-                .connector
-                .to(other)
-                .explained(trouble)
-                .await
-                .is_answer(),
+            Ok(Err(error)) => self.connector.to(other).explained(error).await.is_answer(),
             Err(_) => false,
         }
     }
 }
 
-fn about(trouble: StoreError, endpoint: &Endpoint, pipe: &Pipeline) -> DriverError {
-    trouble.about(
+fn about(error: StoreError, endpoint: &Endpoint, pipe: &Pipeline) -> DriverError {
+    error.about(
         endpoint,
         &pipe.cmd_iter().next().map(name).unwrap_or_default(),
     )

@@ -43,7 +43,7 @@ async fn depose(
     let mut conn = connections.connector.open().await?;
     let found = read(&mut conn, history, connections.within).await?;
     if found == Former::Still {
-        sleep(Pause::Still.patience() * 2).await;
+        sleep(Pause::Still.time_limit() * 2).await;
         // One that epochs again has got its role back.
         if read(&mut conn, history, connections.within).await? != Former::Still {
             return Ok(false);

@@ -424,7 +424,7 @@ impl Redis {
             is_fence_due: self.supervisor.fence_due,
             paused: self
                 .paused
-                .map(|(pause, since)| (pause, since.elapsed() < pause.patience())),
+                .map(|(pause, since)| (pause, since.elapsed() < pause.time_limit())),
         }
     }
 

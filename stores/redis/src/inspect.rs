@@ -29,7 +29,7 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     let pipe = commands(&[&TRIED[..], &["INFO", "CONFIG GET replica-priority"]].concat());
     let values = match ask(&mut None, connector, &pipe, WITHIN).await {
         Ok(values) => values,
-        Err(trouble) => return unreadable(connector.explained(trouble).await).into(),
+        Err(error) => return unreadable(connector.explained(error).await).into(),
     };
     let missing = missing_right(&values);
     let answers = Answers::new(&pipe, values);
@@ -143,15 +143,15 @@ fn of_info(info: &str, process: &Process, release: (u32, u32)) -> Vec<Inspection
     lacks
 }
 
-fn unreadable(trouble: StoreError) -> InspectionFinding {
-    InspectionFinding::critical(match trouble {
-        StoreError::Denied(Denial::Login(_)) => trouble.to_string(),
+fn unreadable(error: StoreError) -> InspectionFinding {
+    InspectionFinding::critical(match error {
+        StoreError::Denied(Denial::Login(_)) => error.to_string(),
         StoreError::Refused
         | StoreError::Unreachable(_)
         | StoreError::Timeout(_)
         | StoreError::Denied(_)
         | StoreError::Server { .. } => {
-            format!("{trouble}: check that it runs, its setting `bind`, and the firewall")
+            format!("{error}: check that it runs, its setting `bind`, and the firewall")
         }
     })
 }

@@ -109,7 +109,7 @@ const CLOSED: &str = "tenure-closed";
 /// How long an instance may be silent while its process is busy. Redis runs one command after the other,
 /// and `FLUSHALL` takes a minute for 100 million keys. A failover would not help, because the new primary has
 /// to run the same command.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// One instance of Redis.
 struct Redis {
@@ -157,7 +157,7 @@ impl Redis {
             &instance,
             endpoint,
             process,
-            PATIENCE,
+            TIME_LIMIT,
             connector.clone(),
             writer,
         );

@@ -32,7 +32,7 @@ pub(crate) enum Pause {
 
 impl Pause {
     /// After this time the agent lets Redis refuse writes.
-    pub(crate) fn patience(self) -> Duration {
+    pub(crate) fn time_limit(self) -> Duration {
         match self {
             Self::Early => Duration::from_millis(500),
             Self::Still => Duration::from_secs(1),

@@ -341,9 +341,10 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
         repairs.push(Repair::new("its promotion still pauses writers", Step::Unpause).of_fence());
     }
     if facts.own.is_failing_over {
-        let told = "the agent has aborted a FAILOVER: use `tenure switchover` instead".to_owned();
+        let message =
+            "the agent has aborted a FAILOVER: use `tenure switchover` instead".to_owned();
         let abort = Repair::new("a FAILOVER holds writes back", Step::AbortFailover);
-        repairs.push(abort.of_fence().telling([told]));
+        repairs.push(abort.of_fence().telling([message]));
     }
     if let Some(admission) = admission(facts).filter(|it| !it.is_done() || !it.accounts.is_empty())
     {
@@ -355,14 +356,14 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
             .non_members
             .iter()
             .map(|it| format!("detached {it}: it is not a member"));
-        let told: Vec<String> = missing.chain(non_members).collect();
+        let message: Vec<String> = missing.chain(non_members).collect();
         repairs.push(
             Repair::new(
                 "replicas that are not members may acknowledge",
                 Step::Admit(admission),
             )
             .of_fence()
-            .telling(told),
+            .telling(message),
         );
     }
     if facts.own.has_spare_login() {
@@ -378,14 +379,14 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
         let found = facts.own.get(name);
         if found != wanted {
             let found = if found.is_empty() { "empty" } else { found };
-            let told = format!("{name} was {found}: the agent set it to {wanted} again");
+            let message = format!("{name} was {found}: the agent set it to {wanted} again");
             let repair = Repair::new(
                 format!("{name} is {found} and must be {wanted}"),
                 Step::Set(name, wanted),
             );
             repairs.push(Repair {
                 is_fence: !name.contains("announce"),
-                ..repair.telling([told])
+                ..repair.telling([message])
             });
         }
     }

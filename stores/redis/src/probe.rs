@@ -63,9 +63,9 @@ impl KeyWriter {
         self.acknowledgers.add_listing(&mut pipe);
         let answers = match conn.ask(&pipe, CONFIRMED_WITHIN + ANSWER_SPARE).await {
             Ok(values) => Answers::new(&pipe, values),
-            Err(trouble) => {
+            Err(error) => {
                 return Some(ProbeOutcome::Untested(format!(
-                    "WAIT is not answered: {trouble}"
+                    "WAIT is not answered: {error}"
                 )));
             }
         };
@@ -133,10 +133,10 @@ impl ProbeWriter for KeyWriter {
         pipe.cmd("SET").arg(&self.key).arg(value);
         match conn.ask(&pipe, Duration::MAX).await {
             Ok(answers) => (classify(answers.first()), Some(conn)),
-            Err(trouble) => {
-                let trouble = self.connector.explained(trouble).await;
-                let said = format!("a write is not answered: {trouble}");
-                let outcome = match matches!(trouble, StoreError::Denied(_)) {
+            Err(error) => {
+                let error = self.connector.explained(error).await;
+                let said = format!("a write is not answered: {error}");
+                let outcome = match matches!(error, StoreError::Denied(_)) {
                     true => ProbeOutcome::Untested(said),
                     false => ProbeOutcome::Stuck(said),
                 };

@@ -85,7 +85,7 @@ async fn ask(
     pipe: &Pipeline,
 ) -> Result<super::answer::Answers, DriverError> {
     let answers = connections.ask(pipe).await;
-    answers.map_err(|trouble| trouble.about(&connections.connector.endpoint, "lending a login"))
+    answers.map_err(|error| error.about(&connections.connector.endpoint, "lending a login"))
 }
 
 /// Whether the replica has lost its link to this epoch, and has nothing that the primary lacks.

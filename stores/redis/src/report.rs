@@ -45,7 +45,7 @@ impl Redis {
         {
             Ok(Ok(own)) => return Ok(self.answered(own).await),
             Ok(Err(error)) => self.unread(&error).await,
-            Err(trouble) => self.unseen(trouble).await,
+            Err(error) => self.unseen(error).await,
         };
         self.supervisor.saw(&seen, None);
         Err(Box::new(seen))
@@ -141,10 +141,10 @@ impl Redis {
     }
 
     /// Reports the instance after a failed observation.
-    async fn unseen(&mut self, trouble: StoreError) -> Observation {
-        let trouble = self.connections.connector.explained(trouble).await;
-        if trouble != StoreError::Refused {
-            return self.supervisor.unseen(self.run_number(), &trouble);
+    async fn unseen(&mut self, error: StoreError) -> Observation {
+        let error = self.connections.connector.explained(error).await;
+        if error != StoreError::Refused {
+            return self.supervisor.unseen(self.run_number(), &error);
         }
         self.supervisor.note_exit();
         // The former primary may get its role back now.
@@ -165,7 +165,7 @@ impl Redis {
         } else if has(&["NOPERM", "unknown command"]) {
             Denial::Rights(said)
         } else if has(&["BUSY"]) {
-            // A script gets the patience of any long command. Redis only answers during it.
+            // A script gets the timeout of any long command. Redis only answers during it.
             let silence = StoreError::Timeout(self.connections.within);
             let mut seen = self.supervisor.unseen(self.run_number(), &silence);
             warn(&mut seen, Some(SCRIPT_RUNS.to_owned()));
@@ -250,7 +250,7 @@ impl Redis {
         let upstream = own.replication.upstream.as_ref();
         let is_syncing = upstream.is_some_and(|it| it.syncing);
         let is_waiting = upstream.is_some_and(|it| self.resync.waits_for(it));
-        let troubles = [
+        let errors = [
             probe_status.why,
             own.persistence
                 .failing
@@ -263,7 +263,7 @@ impl Redis {
                 .filter(|it| !it.linked && !it.is_nowhere())
                 .map(|it| format!("its link to {}:{} is down", it.host, it.port)),
         ];
-        let troubles: Vec<String> = troubles.into_iter().flatten().collect();
+        let errors: Vec<String> = errors.into_iter().flatten().collect();
         self.recovery.report(self.run_number());
         let is_behind = own.is_linked()
             && self
@@ -273,7 +273,7 @@ impl Redis {
         // replica reports that it is starting.
         let health = if own.persistence.loading || is_syncing || is_waiting || is_behind {
             Health::Starting
-        } else if troubles.is_empty() {
+        } else if errors.is_empty() {
             Health::Healthy
         } else {
             Health::Degraded
@@ -286,7 +286,7 @@ impl Redis {
             position: facts.position(),
             stalled: probe_status.stalled,
             writes: probe_status.writes,
-            note: Note::truncated(&[troubles, remarks].concat().join("; ")),
+            note: Note::truncated(&[errors, remarks].concat().join("; ")),
             ..Observation::nothing()
         }
     }

@@ -23,7 +23,7 @@ use super::{depose, probe};
 /// The pause before the agent retries a fence.
 const FENCE_AGAIN_AFTER: Duration = Duration::from_millis(5);
 /// How long one step waits until the tail is saved.
-const SAVE_PATIENCE: Duration = Duration::from_millis(500);
+const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The places of the answers that prove a fence.
 const ACKS: usize = 5;
 const INFO: usize = 6;
@@ -187,7 +187,7 @@ impl Redis {
     fn await_replicas(&mut self, pipe: &mut Pipeline) {
         self.paused = Some((Pause::Early, Instant::now()));
         self.pause(pipe, ENDLESS);
-        self.supervisor.quiesced_until = Some(Instant::now() + Pause::Early.patience() * 2);
+        self.supervisor.quiesced_until = Some(Instant::now() + Pause::Early.time_limit() * 2);
         set(pipe, "min-replicas-to-write", "0");
     }
 
@@ -313,7 +313,7 @@ impl Redis {
             false => tokio::spawn(tail::read(connector, wanted, bytes)),
         };
         self.saving
-            .tail(fork.clone(), SAVE_PATIENCE, spawn)
+            .tail(fork.clone(), SAVE_TIMEOUT, spawn)
             .await
             .map(drop)
     }
@@ -354,14 +354,14 @@ impl Redis {
         // After this, the former primary may get its role back.
         (self.members, self.deposing, self.paused) = (None, None, None);
         let first = if orderly { Fence::Still } else { Fence::Whole };
-        let mut told = self.fence_by_command(first).await;
-        if orderly && told.is_ok() && self.let_replicas_confirm().await.is_some() {
+        let mut reply = self.fence_by_command(first).await;
+        if orderly && reply.is_ok() && self.let_replicas_confirm().await.is_some() {
             // After the pause, the primary asks its replicas for the acknowledgements that clients wait for.
             // This request moves its position. If a replica has the request and the successor does not, the
             // replica needs a resync. So the agent reads the position once more, after the request.
-            told = self.fence_by_command(Fence::Still).await;
+            reply = self.fence_by_command(Fence::Still).await;
         }
-        match told {
+        match reply {
             Ok(own) => {
                 self.paused = orderly.then(|| (Pause::Still, Instant::now()));
                 let was_primary = self.journal.notes().as_primary().is_some();
@@ -407,8 +407,8 @@ impl Redis {
             let is_over = Instant::now() >= until;
             match answered {
                 Err(StoreError::Refused) => return Ok(None),
-                Err(trouble) if is_over => {
-                    return Err(trouble.about(&self.settings.endpoint, "the fence"));
+                Err(error) if is_over => {
+                    return Err(error.about(&self.settings.endpoint, "the fence"));
                 }
                 Err(StoreError::Timeout(_)) => continue,
                 Err(StoreError::Unreachable(_) | StoreError::Denied(_)) => {}

@@ -131,7 +131,7 @@ struct Source {
 impl Source {
     async fn open(connector: &Connector) -> Result<Self, DriverError> {
         let name = format!("the tail of {}", connector.endpoint);
-        let about = |trouble: StoreError| trouble.about(&connector.endpoint, "reading the tail");
+        let about = |error: StoreError| error.about(&connector.endpoint, "reading the tail");
         let mut source = Self {
             wire: BufReader::new(connector.wire().await.map_err(about)?),
             name,

@@ -11,10 +11,10 @@ use super::setup::{BOUND, FENCE, Group, PLAIN, driver, promote, see};
 
 async fn tells(watch: &mut PresenceWatch, expected: Presence) -> Duration {
     let began = Instant::now();
-    let told = async { while watch.changed().await != expected {} };
-    let told = tokio::time::timeout(BOUND, told).await;
+    let reply = async { while watch.changed().await != expected {} };
+    let reply = tokio::time::timeout(BOUND, reply).await;
     assert!(
-        told.is_ok(),
+        reply.is_ok(),
         "{expected:?} was not reported within {BOUND:?}"
     );
     began.elapsed()
@@ -47,8 +47,8 @@ async fn a_kill_and_the_restart_are_reported_at_once() {
         });
         let shot = Instant::now();
         server.shoot();
-        let told = tokio::time::timeout(BOUND, exited).await.unwrap().unwrap();
-        took.push(told - shot);
+        let reply = tokio::time::timeout(BOUND, exited).await.unwrap().unwrap();
+        took.push(reply - shot);
         tells(&mut watch, Presence::Exited).await;
         assert_eq!(driver.observe().await.presence, Presence::Exited);
         server.kill();
@@ -125,8 +125,8 @@ async fn a_closed_connection_does_not_count_as_an_exit() {
         assert!(client.answer().number() >= 1);
         let seen = driver.observe().await;
         assert_eq!(seen.presence, Presence::Running, "{seen:?}");
-        let told = tokio::time::timeout(Duration::from_millis(10), watch.changed()).await;
-        assert!(told.is_err(), "{told:?}");
+        let reply = tokio::time::timeout(Duration::from_millis(10), watch.changed()).await;
+        assert!(reply.is_err(), "{reply:?}");
     }
 }
 

@@ -110,10 +110,10 @@ async fn nobody_can_log_in_as_a_replica() {
     let left = setting(&servers[1], "masterauth");
     for account in &accounts {
         for word in ["tenure", "", left.as_str(), account] {
-            let told = servers[0].client().ask(&["AUTH", account, word]);
+            let reply = servers[0].client().ask(&["AUTH", account, word]);
             assert!(
-                told.error().starts_with("WRONGPASS"),
-                "{account} {word}: {told:?}"
+                reply.error().starts_with("WRONGPASS"),
+                "{account} {word}: {reply:?}"
             );
         }
     }
@@ -296,8 +296,8 @@ async fn a_failover_command_that_waits_is_aborted() {
     group.servers[1].freeze();
     let mut client = group.servers[0].client();
     assert!(client.ask(&["SET", "k", "1"]).is("OK") && client.ask(&["FAILOVER"]).is("OK"));
-    let is_told = |seen: &Observation| seen.note.as_str().contains("aborted a FAILOVER");
-    see(group.drivers[0].as_mut(), "the abort", is_told).await;
+    let is_reported = |seen: &Observation| seen.note.as_str().contains("aborted a FAILOVER");
+    see(group.drivers[0].as_mut(), "the abort", is_reported).await;
     assert!(client.ask(&["SET", "k", "2"]).is("OK"));
 }
 

@@ -135,7 +135,7 @@ async fn a_memory_limit_is_no_reason_for_a_failover() {
     } = Group::start(1, PLAIN).await;
     let mut client = servers[0].client();
     assert!(client.ask(&["CONFIG", "SET", "maxmemory", "1"]).is("OK"));
-    let seen = see(&mut *drivers[0], "trouble", |seen| {
+    let seen = see(&mut *drivers[0], "error", |seen| {
         seen.health == Health::Degraded
     })
     .await;

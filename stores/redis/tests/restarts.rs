@@ -220,12 +220,12 @@ async fn redis_writes_the_fence_where_the_agent_cannot() {
     drop(own);
     server.kill();
     server.launch();
-    let told = server.client().ask(&["SET", "a", "1"]);
+    let reply = server.client().ask(&["SET", "a", "1"]);
     assert!(
         ["READONLY", "NOREPLICAS"]
             .iter()
-            .any(|it| told.error().starts_with(it)),
-        "{told:?}"
+            .any(|it| reply.error().starts_with(it)),
+        "{reply:?}"
     );
 }
 

@@ -121,8 +121,8 @@ async fn blocked_writers_of_a_demoted_primary_are_closed_and_write_nothing() {
     );
     for client in blocked.iter_mut().chain([&mut multi, &mut listening]) {
         // After a second without a successor, the agent lets Redis refuse writes.
-        let told = client.answer();
-        assert!(told == Reply::Ended || is_slow(), "{told:?}");
+        let reply = client.answer();
+        assert!(reply == Reply::Ended || is_slow(), "{reply:?}");
     }
     see_linked(&mut *drivers[0]).await;
     for server in &servers {
@@ -136,12 +136,12 @@ fn write_until_refused(mut client: Client, name: usize, stop: &AtomicBool) -> (V
     let mut acknowledged = Vec::new();
     for count in 0.. {
         let value = format!("{name}-{count}");
-        let told = client.ask(&["SADD", "written", &value]);
-        if told != Reply::Number(1) || stop.load(Ordering::Relaxed) {
-            if told == Reply::Number(1) {
+        let reply = client.ask(&["SADD", "written", &value]);
+        if reply != Reply::Number(1) || stop.load(Ordering::Relaxed) {
+            if reply == Reply::Number(1) {
                 acknowledged.push(value);
             }
-            return (acknowledged, told);
+            return (acknowledged, reply);
         }
         acknowledged.push(value);
     }
@@ -197,8 +197,8 @@ async fn a_handover_under_load_loses_nothing_and_leaves_nothing_in_doubt() {
     );
     let mut acknowledged = BTreeSet::new();
     for writer in writers {
-        let (values, told) = writer.join().unwrap();
-        assert_eq!(told, Reply::Ended);
+        let (values, reply) = writer.join().unwrap();
+        assert_eq!(reply, Reply::Ended);
         acknowledged.extend(values);
     }
     let Reply::Many(found) = servers[1].client().ask(&["SMEMBERS", "written"]) else {
@@ -268,8 +268,8 @@ async fn a_successor_pauses_its_writers_until_it_has_a_replica() {
         assert!(began.elapsed() < BOUND);
         drivers[1].observe().await;
     }
-    let told = writer.answer();
-    assert!(told.is("OK") || began.elapsed() > PAUSE, "{told:?}");
+    let reply = writer.answer();
+    assert!(reply.is("OK") || began.elapsed() > PAUSE, "{reply:?}");
 }
 
 /// Behind the barrier wait answers to requests that are done, such as a job that `BRPOP` has taken.
@@ -348,7 +348,7 @@ async fn a_restarted_agent_ends_the_pause_of_a_move_and_lets_no_write_in() {
             assert!(began.elapsed() < BOUND);
             again.observe().await;
         }
-        let told = writer.answer();
-        assert!(told.error().starts_with(refusal), "{told:?}");
+        let reply = writer.answer();
+        assert!(reply.error().starts_with(refusal), "{reply:?}");
     }
 }

@@ -25,7 +25,7 @@ impl Cluster {
                 if level && first.revision >= last {
                     return Ok(digests);
                 }
-                Err(told(&digests))
+                Err(message(&digests))
             },
         )
         .await?;
@@ -35,7 +35,7 @@ impl Cluster {
         if digests.windows(2).all(same) {
             Ok(digests[0].clone())
         } else {
-            Err(ClusterError::Digests(told(&digests)))
+            Err(ClusterError::Digests(message(&digests)))
         }
     }
 
@@ -49,7 +49,7 @@ impl Cluster {
     }
 }
 
-fn told(digests: &[v1::DigestResponse]) -> String {
+fn message(digests: &[v1::DigestResponse]) -> String {
     let one = |d: &v1::DigestResponse| {
         format!(
             "server {}: applied {}, revision {}, {}",

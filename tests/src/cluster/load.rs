@@ -12,7 +12,7 @@ use crate::linearizability::{Op, Operation};
 use crate::power_loss::chance::Chance;
 
 /// The timeout after which a client leaves a possibly frozen server for another.
-const PATIENCE: Duration = Duration::from_millis(400);
+const TIME_LIMIT: Duration = Duration::from_millis(400);
 
 /// An operation on one of the registers, and the server that was asked.
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +57,7 @@ impl Load {
             servers: (cluster
                 .all_calls()
                 .iter()
-                .map(|calls| calls.within(PATIENCE)))
+                .map(|calls| calls.within(TIME_LIMIT)))
             .collect(),
             registers: registers.to_vec(),
             origin: Instant::now(),

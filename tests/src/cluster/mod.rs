@@ -375,7 +375,7 @@ impl Cluster {
     pub fn check_logs(&self) -> Result<(), ClusterError> {
         let mut lines = vec![];
         for server in &self.servers {
-            lines.extend(server.trouble(&self.expected));
+            lines.extend(server.error(&self.expected));
         }
         if lines.is_empty() {
             Ok(())

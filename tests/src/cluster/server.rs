@@ -99,16 +99,16 @@ impl Server {
     }
 
     /// The error lines of the server's log, except those that contain one of `expected`.
-    pub(super) fn trouble(&self, expected: &[String]) -> Vec<String> {
+    pub(super) fn error(&self, expected: &[String]) -> Vec<String> {
         let log = self.log();
-        let is_trouble = |line: &&str| line.contains("ERROR") || line.contains("panicked at");
+        let is_error = |line: &&str| line.contains("ERROR") || line.contains("panicked at");
         let is_expected = |line: &&str| {
             WHILE_STOPPING.iter().any(|text| line.contains(text))
                 || expected.iter().any(|text| line.contains(text.as_str()))
         };
         let lines = log
             .lines()
-            .filter(is_trouble)
+            .filter(is_error)
             .filter(|line| !is_expected(line));
         lines
             .map(|line| format!("server {}: {line}", self.listed.id))

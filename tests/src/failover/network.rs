@@ -28,12 +28,12 @@ const TRIAL: &str =
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
     /// A command of the system failed.
-    #[error("{command:?} failed: {told}")]
+    #[error("{command:?} failed: {message}")]
     Command {
         /// The command that failed.
         command: String,
         /// The command's output.
-        told: String,
+        message: String,
     },
     /// The process that holds a namespace did not start, or exited.
     #[error(transparent)]
@@ -105,9 +105,9 @@ impl Host {
     fn ip(&self, lines: &[String]) -> Result<(), NetworkError> {
         let args = vec!["-batch".to_owned(), "-".to_owned()];
         let (program, args) = self.command(Path::new("ip"), args);
-        let failed = |told: String| NetworkError::Command {
+        let failed = |message: String| NetworkError::Command {
             command: format!("ip {}", lines.join("; ")),
-            told,
+            message,
         };
         let fed = |error: io::Error| failed(error.to_string());
         let mut child = Command::new(program)
@@ -125,7 +125,7 @@ impl Host {
         if output.status.success() {
             return Ok(());
         }
-        Err(failed(told(&output)))
+        Err(failed(message(&output)))
     }
 
     /// The interface that connects this host to the others.
@@ -324,7 +324,7 @@ pub fn permitted() -> Result<&'static [&'static str], String> {
             .output();
         match trial {
             Ok(output) if output.status.success() => return Ok(flags),
-            Ok(output) => why = told(&output),
+            Ok(output) => why = message(&output),
             Err(error) => why = format!("unshare: {error}"),
         }
     }
@@ -371,7 +371,7 @@ fn hold(group: Option<i32>, log: &Path) -> Result<Process, NetworkError> {
 }
 
 /// What a failed command printed, in one line.
-fn told(output: &Output) -> String {
+fn message(output: &Output) -> String {
     let errors = String::from_utf8_lossy(&output.stderr);
     let line = errors.split_whitespace().collect::<Vec<_>>().join(" ");
     if line.is_empty() {

@@ -102,20 +102,20 @@ impl Trace {
         let mut gone = self.acks.iter().filter(|ack| lost.contains(&ack.number));
         let first = gone.next()?;
         let last = gone.next_back().unwrap_or(first);
-        let told = |ack: &Ack| format!("{:.0} ms by {}", ack.at.ms_since(signal), ack.by);
+        let message = |ack: &Ack| format!("{:.0} ms by {}", ack.at.ms_since(signal), ack.by);
         let mut epochs: Vec<&Ack> = Vec::new();
         for ack in &self.acks {
             if epochs.last().is_none_or(|epoch| epoch.by != ack.by) {
                 epochs.push(ack);
             }
         }
-        let epochs: Vec<String> = epochs.into_iter().map(told).collect();
+        let epochs: Vec<String> = epochs.into_iter().map(message).collect();
         Some(format!(
             "{} acknowledged writes were lost: the first was acknowledged {} after the signal, the last {}; new primaries \
              acknowledged from {}",
             lost.len(),
-            told(first),
-            told(last),
+            message(first),
+            message(last),
             epochs.join(", ")
         ))
     }
@@ -230,14 +230,17 @@ mod tests {
     fn lost_writes_are_reported_with_their_time() {
         let (begin, trace) = trace(&[0, 100, 200]);
         assert_eq!(trace.account_of(&BTreeSet::new(), begin), None);
-        let told = trace
+        let message = trace
             .account_of(&[1, 2].into(), begin)
             .expect("two are lost");
         assert!(
-            told.starts_with("2 acknowledged writes were lost"),
-            "{told}"
+            message.starts_with("2 acknowledged writes were lost"),
+            "{message}"
         );
-        assert!(told.contains("the last 200 ms by 127.0.0.1:1"), "{told}");
+        assert!(
+            message.contains("the last 200 ms by 127.0.0.1:1"),
+            "{message}"
+        );
     }
 
     #[test]

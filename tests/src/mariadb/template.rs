@@ -33,12 +33,12 @@ pub enum TemplateError {
         source: io::Error,
     },
     /// A program failed.
-    #[error("{program} failed: {told}")]
+    #[error("{program} failed: {message}")]
     Failed {
         /// The program that failed.
         program: &'static str,
         /// The program's output.
-        told: String,
+        message: String,
     },
     /// A file could not be written.
     #[error("cannot write {path}: {source}", path = path.display())]
@@ -149,10 +149,10 @@ fn run(program: &'static str, ran: io::Result<Output>) -> Result<(), TemplateErr
     if output.status.success() {
         return Ok(());
     }
-    let told = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    let message = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
     Err(TemplateError::Failed {
         program,
-        told: format!("{}: {}", output.status, told.join(" ")),
+        message: format!("{}: {}", output.status, message.join(" ")),
     })
 }
 

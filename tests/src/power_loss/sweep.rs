@@ -276,7 +276,7 @@ fn judge_all<S: Subject>(
     trace: &[Record],
 ) -> Report {
     let mut report = Report::default();
-    let mut told = HashSet::new();
+    let mut message = HashSet::new();
     report.counts.boundaries = cuts
         .iter()
         .map(|cut| cut.after)
@@ -286,7 +286,7 @@ fn judge_all<S: Subject>(
     report.counts.images = seen.len();
     report.counts.repaired = seen.values().filter(|seen| seen.repaired).count();
     for cut in cuts {
-        let first = told.insert(cut.image);
+        let first = message.insert(cut.image);
         let seen = seen.get(&cut.image).expect("every image was opened");
         let afterwards = seen.afterwards.clone();
         let (counter, text) = match &seen.opened {

@@ -19,7 +19,7 @@ pub fn by_key(records: impl IntoIterator<Item = Record>) -> Records {
 
 /// Counts of the received messages, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct Received {
     /// Whole snapshots.
     pub snapshots: usize,
     /// Batches of changes.
@@ -40,7 +40,7 @@ pub struct Picture {
     /// The revision of `records`. 0 before the first snapshot.
     pub revision: Revision,
     /// Counts of the messages that built this picture.
-    pub told: Told,
+    pub received: Received,
     needs_snapshot: bool,
 }
 
@@ -69,7 +69,7 @@ impl Picture {
     /// # Errors
     /// When the snapshot is older than the picture.
     pub fn snapshot(&mut self, revision: Revision, records: Records) -> Result<(), String> {
-        self.told.snapshots += 1;
+        self.received.snapshots += 1;
         self.needs_snapshot = false;
         self.advance(revision)?;
         self.records = records;
@@ -81,7 +81,7 @@ impl Picture {
     /// # Errors
     /// When their revision is not newer, or a snapshot must come first.
     pub fn changes(&mut self, revision: Revision, events: Vec<Event>) -> Result<(), String> {
-        self.told.changes += 1;
+        self.received.changes += 1;
         if revision <= self.revision {
             return Err(format!("changes up to {revision} after {}", self.revision));
         }
@@ -100,13 +100,13 @@ impl Picture {
     /// # Errors
     /// When the revision falls, or a snapshot has to come first.
     pub fn progress(&mut self, revision: Revision) -> Result<(), String> {
-        self.told.progress += 1;
+        self.received.progress += 1;
         self.advance(revision)
     }
 
     /// Notes that the watcher missed changes. A snapshot must come before any further change.
     pub fn compacted(&mut self) {
-        self.told.compacted += 1;
+        self.received.compacted += 1;
         self.needs_snapshot = true;
     }
 
@@ -124,7 +124,7 @@ impl Picture {
                 Ok(())
             }
             WatchEvent::Interrupted { .. } => {
-                self.told.interrupted += 1;
+                self.received.interrupted += 1;
                 Ok(())
             }
         }

@@ -29,7 +29,7 @@ struct Inner {
 }
 
 /// The answers that the programs got.
-pub struct Told {
+pub struct Message {
     inner: Mutex<Inner>,
     /// Programs end when this is set.
     pub stop: AtomicBool,
@@ -45,7 +45,7 @@ pub fn client() -> Result<Client, Error> {
     Client::new((0..SERVERS).map(api), Options::default())
 }
 
-impl Default for Told {
+impl Default for Message {
     fn default() -> Self {
         Self {
             inner: Mutex::default(),
@@ -55,7 +55,7 @@ impl Default for Told {
     }
 }
 
-impl Told {
+impl Message {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -124,35 +124,35 @@ impl Told {
 }
 
 /// Adds nodes, one after the other, until it is told to stop.
-async fn change(told: Arc<Told>, pause: Duration) -> turmoil::Result {
+async fn change(message: Arc<Message>, pause: Duration) -> turmoil::Result {
     let client = client()?;
     let mut at = 0;
-    while !told.stopped() {
+    while !message.stopped() {
         at += 1;
         let name = format!("node-{at}");
         let added = client.admin().add_node(NodeName::new(&name)?, None).await;
         let fate = match added {
             Ok(_) => Fate::Made,
             Err(Error::Rejected(reject)) if reject.code == RejectCode::AlreadyExists => {
-                told.lock().broken = Some(format!("the addition of node {name} was made twice"));
+                message.lock().broken = Some(format!("the addition of node {name} was made twice"));
                 Fate::Made
             }
             Err(error) if error.may_have_happened() => Fate::Unknown,
             Err(_) => Fate::Nothing,
         };
-        told.lock().fates.insert(name, fate);
+        message.lock().fates.insert(name, fate);
         tokio::time::sleep(pause).await;
     }
     Ok(())
 }
 
 /// Changes and watches until it is told to stop. Returns the final nodes.
-pub async fn use_it(told: Arc<Told>, pause: Duration) -> turmoil::Result<Records> {
+pub async fn use_it(message: Arc<Message>, pause: Duration) -> turmoil::Result<Records> {
     choose().await?;
-    let watching = tokio::task::spawn_local(watch(told.clone()));
-    change(told.clone(), pause).await?;
+    let watching = tokio::task::spawn_local(watch(message.clone()));
+    change(message.clone(), pause).await?;
     let (revision, records) = all_nodes().await?;
-    told.last.store(revision.0, Ordering::Relaxed);
+    message.last.store(revision.0, Ordering::Relaxed);
     watching.await??;
     Ok(records)
 }
@@ -181,15 +181,15 @@ fn all() -> Filter {
 }
 
 /// Watches the nodes up to the last revision.
-async fn watch(told: Arc<Told>) -> turmoil::Result {
+async fn watch(message: Arc<Message>) -> turmoil::Result {
     let client = client()?;
     let mut watch = client.watch(&all());
-    told.lock().picture = Some(Picture::blank());
-    while !told.is_watched() {
+    message.lock().picture = Some(Picture::blank());
+    while !message.is_watched() {
         let Ok(event) = tokio::time::timeout(Duration::from_millis(500), watch.next()).await else {
             continue;
         };
-        let mut inner = told.lock();
+        let mut inner = message.lock();
         let taken = match (event, inner.picture.as_mut()) {
             (Ok(event), Some(picture)) => picture.take(event),
             (Ok(_), None) => Ok(()),

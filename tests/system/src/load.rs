@@ -16,7 +16,7 @@ use crate::nodes;
 use crate::servers::{SERVERS, api};
 
 /// How long a client waits for a server before it asks another.
-const PATIENCE: Duration = Duration::from_millis(700);
+const TIME_LIMIT: Duration = Duration::from_millis(700);
 /// The pause between two attempts to create the registers.
 const AGAIN: Duration = Duration::from_millis(50);
 
@@ -34,7 +34,7 @@ pub struct Shared {
 /// The servers as a client calls them.
 pub fn calls() -> Vec<Calls> {
     let of = |at: usize| {
-        Calls::new(ServerId(at as u64 + 1), &api(at), &Security::Plain).within(PATIENCE)
+        Calls::new(ServerId(at as u64 + 1), &api(at), &Security::Plain).within(TIME_LIMIT)
     };
     (0..SERVERS).map(of).collect()
 }

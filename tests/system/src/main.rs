@@ -94,7 +94,7 @@ fn one(arguments: &Arguments) -> ExitCode {
         seed: arguments.seed,
         length: Duration::from_secs(arguments.seconds),
         lying_disk: arguments.lying_disk,
-        told: arguments.trace,
+        message: arguments.trace,
     };
     match simulated(plan) {
         Ok(tally) => {

@@ -8,7 +8,7 @@ use tenure_client::Consistency;
 use tenure_core::{Severity, Subject};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::library::{Told, client};
+use crate::library::{Message, client};
 use crate::nodes::{self, Stores};
 
 /// How often the oracle asks for the health, and how long it waits for it.
@@ -18,10 +18,10 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const SETTLES_WITHIN: Duration = Duration::from_secs(5);
 
 /// Compares until the clients are told to stop.
-pub async fn compare(stores: Stores, told: Arc<Told>) -> turmoil::Result {
+pub async fn compare(stores: Stores, message: Arc<Message>) -> turmoil::Result {
     let (admin, subject) = (client()?.admin(), Subject::Service(nodes::service()));
     let mut agreed = Instant::now();
-    while !told.stop.load(Ordering::Relaxed) {
+    while !message.stop.load(Ordering::Relaxed) {
         let before = nodes::lock(&stores).acked;
         sleep(EVERY).await;
         let works = nodes::lock(&stores).acked > before;

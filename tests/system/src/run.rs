@@ -13,7 +13,7 @@ use turmoil::Sim;
 use crate::deployment::Deployment;
 use crate::faults::{self, Fault};
 use crate::kernel;
-use crate::library::{self, Told};
+use crate::library::{self, Message};
 use crate::links::Links;
 use crate::load::{self, Shared};
 use crate::network;
@@ -47,7 +47,7 @@ pub struct Plan {
     /// Makes disks forget synced data, which the checks must detect.
     pub lying_disk: bool,
     /// Shows what happens.
-    pub told: bool,
+    pub message: bool,
 }
 
 /// The state of one simulation run.
@@ -59,7 +59,7 @@ pub struct Run<'a> {
     probes: Vec<Probe>,
     elections: Elections,
     shared: Arc<Shared>,
-    told: Arc<Told>,
+    message: Arc<Message>,
     nodes: Rc<RefCell<Option<Records>>>,
     stores: Stores,
     going_on: Vec<GoingOn>,
@@ -118,7 +118,7 @@ impl<'a> Run<'a> {
             probes: Vec::new(),
             elections: Elections::default(),
             shared: Arc::default(),
-            told: Arc::default(),
+            message: Arc::default(),
             nodes: Rc::default(),
             stores: Stores::new(Deployment::new().into()),
             going_on: Vec::new(),
@@ -185,11 +185,11 @@ impl<'a> Run<'a> {
                 Ok(())
             });
         }
-        let oracle = crate::oracle::compare(self.stores.clone(), self.told.clone());
+        let oracle = crate::oracle::compare(self.stores.clone(), self.message.clone());
         self.sim.client(CLIENTS[3], oracle);
-        let (told, nodes) = (self.told.clone(), self.nodes.clone());
+        let (message, nodes) = (self.message.clone(), self.nodes.clone());
         self.sim.client(CLIENTS[2], async move {
-            let records = library::use_it(told, pause * 3).await?;
+            let records = library::use_it(message, pause * 3).await?;
             *nodes.borrow_mut() = Some(records);
             Ok(())
         });
@@ -208,7 +208,7 @@ impl<'a> Run<'a> {
         }
         let broken = stores.broken.clone();
         drop(stores);
-        match self.told.broken().or(broken) {
+        match self.message.broken().or(broken) {
             Some(why) => Err(why),
             None => Ok(ended),
         }
@@ -297,9 +297,9 @@ impl<'a> Run<'a> {
                 Err(format!("{now} were acknowledged"))
             }
         })?;
-        let [made, ..] = self.told.counts();
+        let [made, ..] = self.message.counts();
         self.until("taking changes", HEAL_WITHIN, |run| {
-            let now = run.told.counts()[0];
+            let now = run.message.counts()[0];
             if now > made + 3 {
                 Ok(())
             } else {
@@ -310,7 +310,7 @@ impl<'a> Run<'a> {
 
     fn end(mut self) -> Result<Tally, Failure> {
         self.shared.stop.store(true, Ordering::Relaxed);
-        self.told.stop.store(true, Ordering::Relaxed);
+        self.message.stop.store(true, Ordering::Relaxed);
         let until = self.sim.elapsed() + END_WITHIN;
         while !self.step()? {
             if self.sim.elapsed() > until {
@@ -333,7 +333,7 @@ impl<'a> Run<'a> {
             .ok_or("the nodes were not listed")?;
         // A restore takes acknowledged changes of the log back. It must take back no write of a store.
         let is_restored = self.was_restored();
-        self.told.judge(&nodes, is_restored)?;
+        self.message.judge(&nodes, is_restored)?;
         let [reads, writes, refused, unknown] = if is_restored {
             [0; 4]
         } else {
@@ -346,7 +346,7 @@ impl<'a> Run<'a> {
         self.tally.writes = writes;
         self.tally.refused = refused;
         self.tally.unknown = unknown;
-        let [made, unsure, _] = self.told.counts();
+        let [made, unsure, _] = self.message.counts();
         let stores = nodes::lock(&self.stores);
         (self.tally.promotions, self.tally.acked) = (stores.promotions(), stores.acked);
         drop(stores);
@@ -363,7 +363,7 @@ impl<'a> Run<'a> {
     }
 
     fn say(&self, what: &str) {
-        if self.plan.told {
+        if self.plan.message {
             println!("{:>8} ms  {what}", self.sim.elapsed().as_millis());
         }
     }

@@ -47,7 +47,7 @@ pub fn all(arguments: &Arguments) -> ExitCode {
                         }
                         Err(why) => {
                             failed.store(true, Ordering::Relaxed);
-                            told(arguments, seed, &why);
+                            message(arguments, seed, &why);
                         }
                     }
                 }
@@ -68,7 +68,7 @@ pub fn all(arguments: &Arguments) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn told(arguments: &Arguments, seed: u64, why: &str) {
+fn message(arguments: &Arguments, seed: u64, why: &str) {
     println!("seed {seed} FAILED: {why}");
     let lying = if arguments.lying_disk {
         " --lying-disk"

@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn load_is_rounded_to_steps() {
-        let told: Vec<u64> = [0, 4, 5, 37, 99, 5_000].map(in_steps).to_vec();
-        assert_eq!(told, [0, 0, 10, 40, 100, 1_000]);
+        let message: Vec<u64> = [0, 4, 5, 37, 99, 5_000].map(in_steps).to_vec();
+        assert_eq!(message, [0, 0, 10, 40, 100, 1_000]);
     }
 }

@@ -113,10 +113,10 @@ mod tests {
         assert_eq!(limit, 100 + RAISED_MAX);
         assert_eq!(room.needs(limit, limit), LimitAction::Full);
         room.looked("maxclients", limit, limit);
-        let told = room.said().unwrap();
+        let message = room.said().unwrap();
         assert!(
-            told.contains("maxclients is 100, and the agent has raised it to 1124"),
-            "{told}"
+            message.contains("maxclients is 100, and the agent has raised it to 1124"),
+            "{message}"
         );
     }
 }

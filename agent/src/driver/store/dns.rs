@@ -19,7 +19,7 @@ use crate::lock;
 /// The limit of cached names, which is more than any cluster has. The agent clears the cache when it is full.
 const NAMES_MAX: usize = 4_096;
 /// If an address is cached, the agent waits for the name server only for the timeout divided by this number.
-const PATIENCE: u32 = 4;
+const TIME_LIMIT: u32 = 4;
 
 #[derive(Debug, Default)]
 struct Name {
@@ -64,14 +64,14 @@ pub(super) async fn addresses(host: &str, within: Duration) -> Result<Vec<IpAddr
     }
     let name = known(host);
     let before = name.addresses();
-    let patience = match before.is_empty() {
+    let time_limit = match before.is_empty() {
         true => within,
-        false => within / PATIENCE,
+        false => within / TIME_LIMIT,
     };
     let why = match Arc::clone(&name.asking).try_lock_owned() {
         Ok(alone) => {
             let asking = tokio::spawn(ask(Arc::clone(&name), host.to_owned(), alone));
-            match timeout(patience, asking).await {
+            match timeout(time_limit, asking).await {
                 Ok(Ok(Ok(()))) => String::new(),
                 Ok(Ok(Err(error))) => error.to_string(),
                 Ok(Err(error)) => error.to_string(),
@@ -80,7 +80,7 @@ pub(super) async fn addresses(host: &str, within: Duration) -> Result<Vec<IpAddr
         }
         Err(_) if before.is_empty() => {
             // Another task asks the name server already.
-            let _answered = timeout(patience, name.asking.lock()).await;
+            let _answered = timeout(time_limit, name.asking.lock()).await;
             "no answer in time".to_owned()
         }
         Err(_) => String::new(),

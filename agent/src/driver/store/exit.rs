@@ -87,9 +87,9 @@ async fn watch_over<C: Canary>(canary: C, teller: PresenceSender, process: Known
                 // has started.
                 process.send_replace(None);
             }
-            Err(trouble) => {
+            Err(error) => {
                 // An error message, such as "too many connections", proves that the process runs.
-                teller.say(match trouble.is_answer() {
+                teller.say(match error.is_answer() {
                     true => Presence::Running,
                     false => Presence::Unknown,
                 });

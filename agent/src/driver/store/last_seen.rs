@@ -41,12 +41,12 @@ pub struct LastSeen {
     /// Since when a long command has kept the instance from answering.
     busy_since: Option<Instant>,
     /// How long a busy instance may stay silent before the agent reports that it does not answer.
-    patience: Duration,
+    time_limit: Duration,
 }
 
 impl LastSeen {
-    /// `patience`: how long an instance may be silent while its process is busy.
-    pub fn new(directory: &Path, service: &ServiceName, patience: Duration) -> Self {
+    /// `time_limit`: how long an instance may be silent while its process is busy.
+    pub fn new(directory: &Path, service: &ServiceName, time_limit: Duration) -> Self {
         Self {
             last: None,
             exits: 0,
@@ -54,7 +54,7 @@ impl LastSeen {
             process: None,
             work: None,
             busy_since: None,
-            patience,
+            time_limit,
         }
     }
 
@@ -109,8 +109,8 @@ impl LastSeen {
 
     /// The observation to report while observations fail. None if the instance does not answer, or if its
     /// process may be another one than before.
-    pub fn instead(&mut self, trouble: &StoreError, exits: u64) -> Option<Observation> {
-        let why = match trouble {
+    pub fn instead(&mut self, error: &StoreError, exits: u64) -> Option<Observation> {
+        let why = match error {
             StoreError::Denied(denial) => denial.to_string(),
             StoreError::Timeout(_) => self.busy()?,
             StoreError::Refused | StoreError::Unreachable(_) | StoreError::Server { .. } => {
@@ -148,7 +148,7 @@ impl LastSeen {
             return None;
         }
         let busy = self.busy_since.get_or_insert_with(Instant::now).elapsed();
-        (busy < self.patience).then(|| {
+        (busy < self.time_limit).then(|| {
             format!(
                 "no answer for {} s, and its process is busy: a long command blocks \
                  all others",

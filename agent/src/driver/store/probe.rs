@@ -156,10 +156,10 @@ impl Progress {
         self.waits = Some((wait, Instant::now()));
     }
 
-    /// The status for writes that are overdue after `patience`. `write` is the store's word for a write.
-    fn status(&self, patience: Duration, write: &str) -> ProbeStatus {
+    /// The status for writes that are overdue after `time_limit`. `write` is the store's word for a write.
+    fn status(&self, time_limit: Duration, write: &str) -> ProbeStatus {
         let waited = self.sent.map_or(Duration::ZERO, |sent| sent.elapsed());
-        let overdue = waited > patience;
+        let overdue = waited > time_limit;
         let stalled = self.since.elapsed();
         let writes = if waited > CONFIRMED_WITHIN {
             Writes::Failing
@@ -224,7 +224,7 @@ pub struct Probe {
     mode: watch::Sender<Option<Epoch>>,
     progress: Arc<Mutex<Progress>>,
     /// After this time a write is overdue.
-    patience: Duration,
+    time_limit: Duration,
     write: &'static str,
 }
 
@@ -252,7 +252,7 @@ impl Probe {
             writing: tokio::spawn(task.run()),
             mode,
             progress,
-            patience: every.max(OVERDUE_AFTER),
+            time_limit: every.max(OVERDUE_AFTER),
             write: W::WRITE,
         }
     }
@@ -286,7 +286,7 @@ impl Probe {
     pub fn overdue(&self) -> Option<u32> {
         let progress = lock(&self.progress);
         let waited = progress.sent.map_or(Duration::ZERO, |sent| sent.elapsed());
-        progress.connection.filter(|_| waited > self.patience)
+        progress.connection.filter(|_| waited > self.time_limit)
     }
 
     /// Whether the current write was seen to wait for replicas.
@@ -308,7 +308,7 @@ impl Probe {
         if self.mode.borrow().is_none() {
             return ProbeStatus::default();
         }
-        lock(&self.progress).status(self.patience, self.write)
+        lock(&self.progress).status(self.time_limit, self.write)
     }
 }
 
@@ -371,10 +371,10 @@ impl<W: ProbeWriter> Task<W> {
                 }
             }
             // The store refused the probe, not the clients. Their writes may work.
-            Err(trouble @ StoreError::Denied(_)) => {
-                ProbeOutcome::Untested(format!("{} cannot be sent: {trouble}", W::WRITE))
+            Err(error @ StoreError::Denied(_)) => {
+                ProbeOutcome::Untested(format!("{} cannot be sent: {error}", W::WRITE))
             }
-            Err(trouble) => ProbeOutcome::Stuck(format!("{} cannot be sent: {trouble}", W::WRITE)),
+            Err(error) => ProbeOutcome::Stuck(format!("{} cannot be sent: {error}", W::WRITE)),
         };
         // Replicas that do not confirm are no fault of the primary. So that wait must not count as a stall.
         lock(&self.progress).end_write(&outcome);

@@ -40,9 +40,9 @@ impl Readiness {
     }
 
     /// Notes that a new connection failed. Open connections outlive a change of the password, so only a new one shows it.
-    pub fn not_connected(&mut self, trouble: &StoreError) {
-        if matches!(trouble, StoreError::Denied(Denial::Login(_))) {
-            self.unfit = Some(format!("a new connection of its agent fails: {trouble}"));
+    pub fn not_connected(&mut self, error: &StoreError) {
+        if matches!(error, StoreError::Denied(Denial::Login(_))) {
+            self.unfit = Some(format!("a new connection of its agent fails: {error}"));
         }
     }
 

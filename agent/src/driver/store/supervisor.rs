@@ -55,13 +55,13 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// `endpoint` is where the agent reaches the instance. `patience` is how long the instance may be silent while its
+    /// `endpoint` is where the agent reaches the instance. `time_limit` is how long the instance may be silent while its
     /// process is busy.
     pub fn new(
         instance: &InstanceAt,
         endpoint: Endpoint,
         settings: ProcessSettings,
-        patience: Duration,
+        time_limit: Duration,
         canary: impl Canary,
         writer: impl ProbeWriter + Clone + Sync,
     ) -> Self {
@@ -76,7 +76,7 @@ impl Supervisor {
             }),
             starter: Starter::new(settings.start.clone(), settings.start_within),
             settings,
-            last_seen: LastSeen::new(&instance.directory, &instance.service, patience),
+            last_seen: LastSeen::new(&instance.directory, &instance.service, time_limit),
             managed: false,
             readiness: super::Readiness::default(),
             fence_due: false,
@@ -174,17 +174,17 @@ impl Supervisor {
     }
 
     /// Reports an instance after a failed observation. `run` is the last known [`Observation::run`].
-    pub fn unseen(&mut self, run: u64, trouble: &StoreError) -> Observation {
-        if let Some(unseen) = self.last_seen.instead(trouble, self.presence.exits()) {
+    pub fn unseen(&mut self, run: u64, error: &StoreError) -> Observation {
+        if let Some(unseen) = self.last_seen.instead(error, self.presence.exits()) {
             // The agent cannot tell whether writes work, so this time must not count as a stall.
             self.probe().reset();
             return unseen;
         }
-        let presence = match trouble.is_answer() {
+        let presence = match error.is_answer() {
             true => Presence::Running,
             false => self.presence.now(),
         };
-        self.unanswered(run, presence, &trouble.to_string())
+        self.unanswered(run, presence, &error.to_string())
     }
 
     /// Reports an instance that does not answer. The run and the position are the last known ones.

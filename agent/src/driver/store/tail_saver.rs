@@ -58,12 +58,12 @@ impl<W: Clone + PartialEq, T: Clone> TailSaver<W, T> {
     /// bytes.
     ///
     /// # Errors
-    /// [`DriverError::UnderWay`] if the save takes longer than `patience`; a retry waits for the same save.
+    /// [`DriverError::UnderWay`] if the save takes longer than `time_limit`; a retry waits for the same save.
     /// Any other error says why the save failed; a retry starts a new one.
     pub async fn tail(
         &mut self,
         wanted: W,
-        patience: Duration,
+        time_limit: Duration,
         spawn: impl FnOnce(W, Arc<AtomicU64>) -> JoinHandle<Result<T, DriverError>>,
     ) -> Result<T, DriverError> {
         if let Some((_, tail)) = self.done.as_ref().filter(|(done, _)| *done == wanted) {
@@ -79,7 +79,7 @@ impl<W: Clone + PartialEq, T: Clone> TailSaver<W, T> {
             }
         });
         let unit = self.unit;
-        let Ok(ended) = timeout(patience, &mut running.task).await else {
+        let Ok(ended) = timeout(time_limit, &mut running.task).await else {
             let bytes = running.bytes.load(Ordering::Relaxed);
             let what = format!("saving the {unit} that exist only here, {bytes} bytes so far");
             return Err(DriverError::UnderWay { what });

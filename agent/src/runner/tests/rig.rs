@@ -119,7 +119,7 @@ pub(super) struct Rig {
     store: Store,
     shared: Arc<SharedState>,
     slot: Arc<Slot>,
-    told: mpsc::Sender<InstanceMessage>,
+    messages: mpsc::Sender<InstanceMessage>,
     beats: mpsc::UnboundedReceiver<Heartbeat>,
     grants: mpsc::UnboundedSender<Grant>,
     controls: mpsc::Sender<Control>,
@@ -157,7 +157,7 @@ impl Rig {
         let store = Store::new(directory);
         let machine = Agent::new(start(&setup.kept), clock::now());
         let shared = Arc::new(SharedState::new(machine, [service()].into_iter()));
-        let (tell, told) = mpsc::channel(64);
+        let (tell, messages) = mpsc::channel(64);
         let (beat, beats) = mpsc::unbounded_channel();
         let (grants, granted) = mpsc::unbounded_channel();
         let (controls, wished) = mpsc::channel(4);
@@ -182,7 +182,7 @@ impl Rig {
                 grants: granted,
             },
             effect_runner: EffectRunner::new(effects),
-            told,
+            messages,
             questions: setup.questions,
             answers,
             controls: wished,
@@ -194,7 +194,7 @@ impl Rig {
             store,
             shared,
             slot,
-            told: tell,
+            messages: tell,
             beats,
             grants,
             controls,
@@ -294,9 +294,9 @@ impl Rig {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        let told = timeout(BOUND, sought).await;
+        let messages = timeout(BOUND, sought).await;
         assert!(
-            told.is_ok(),
+            messages.is_ok(),
             "no matching action; got only {:?}",
             self.actions()
         );
@@ -316,7 +316,7 @@ impl Rig {
     }
 
     /// Why the agent cannot save its state.
-    pub(super) fn trouble(&self) -> Option<String> {
+    pub(super) fn error(&self) -> Option<String> {
         self.shared.lock().unkept.clone()
     }
 
@@ -360,7 +360,7 @@ impl Rig {
 
     /// Sends the instance's task an order to promote the process `run`, with a lease that expires at `until`.
     pub(super) async fn order(&self, until: Moment, run: u64) -> Result<ActionResult, String> {
-        let (tell, mut told) = mpsc::channel(64);
+        let (tell, mut messages) = mpsc::channel(64);
         let (_set_pace, paced) = watch::channel(Millis(1_000));
         let slot = Arc::new(Slot::default());
         let driver = Box::new(self.store.clone());
@@ -368,7 +368,7 @@ impl Rig {
         let task = tokio::spawn(instance.run());
         let first_look = async {
             while !matches!(
-                told.recv().await.unwrap().what,
+                messages.recv().await.unwrap().what,
                 InstanceEvent::TimedObservation(_)
             ) {}
         };
@@ -388,7 +388,7 @@ impl Rig {
         });
         let result = async {
             loop {
-                if let InstanceEvent::Done { result, .. } = told.recv().await.unwrap().what {
+                if let InstanceEvent::Done { result, .. } = messages.recv().await.unwrap().what {
                     return result;
                 }
             }
@@ -405,6 +405,6 @@ impl Rig {
         let [running, instance] = self.tasks.try_into().unwrap();
         timeout(BOUND, running).await.expect("it stops").unwrap();
         instance.abort();
-        drop((self.slot, self.told));
+        drop((self.slot, self.messages));
     }
 }

@@ -377,7 +377,7 @@ async fn rebuild(
             )
         })
     };
-    let told = [
+    let message = [
         Some(format!(
             "the catalog has {} items as they are on the disks of {}",
             it.items,
@@ -404,7 +404,7 @@ async fn rebuild(
     ];
     context
         .out
-        .show(&it, || lines(told.into_iter().flatten()))?;
+        .show(&it, || lines(message.into_iter().flatten()))?;
     Ok(Exit::ok_if(
         it.absent.is_empty() && it.missing.is_empty() && it.conflicts.is_empty(),
     ))

@@ -19,7 +19,7 @@ fn next(book: &Arc<OrderBook>) -> Option<Order> {
     OrderBook::next(book).now_or_never()
 }
 
-fn told(book: &OrderBook) -> Vec<(String, OrderProgress)> {
+fn changed(book: &OrderBook) -> Vec<(String, OrderProgress)> {
     let status = book.news().expect("there is news");
     let row = |it: OrderReport| (it.item.as_str().to_owned(), it.progress);
     status.orders.into_iter().map(row).collect()
@@ -47,16 +47,16 @@ fn an_order_is_handed_out_once_and_reported_until_withdrawn() {
         ("a".to_owned(), OrderProgress::Stored(HELD)),
         ("b".to_owned(), OrderProgress::Moved(5)),
     ];
-    assert_eq!(told(&book), expected);
+    assert_eq!(changed(&book), expected);
     assert!(book.news().is_none());
     book.take(vec![order("b", 1)]);
-    assert_eq!(told(&book), expected[1..]);
+    assert_eq!(changed(&book), expected[1..]);
     assert!(second.is_wanted() && second.given_up().now_or_never().is_none());
     book.take(vec![]);
     assert!(!second.is_wanted());
     assert!(second.given_up().now_or_never().is_some());
     second.missing();
-    assert_eq!(told(&book), []);
+    assert_eq!(changed(&book), []);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_failed_order_is_retried_when_it_changes_or_is_issued_again() {
     let book = Arc::new(OrderBook::new(7));
     book.take(vec![order("a", 1)]);
     drop(next(&book).unwrap());
-    assert!(matches!(told(&book)[0].1, OrderProgress::Failed(_)));
+    assert!(matches!(changed(&book)[0].1, OrderProgress::Failed(_)));
     book.take(vec![order("a", 1)]);
     assert!(next(&book).is_none(), "it is the same order");
     let other = CopyOrder {
@@ -77,7 +77,10 @@ fn a_failed_order_is_retried_when_it_changes_or_is_issued_again() {
     book.take(vec![other]);
     let again = next(&book).unwrap();
     again.stored(HELD);
-    assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Stored(HELD))]);
+    assert_eq!(
+        changed(&book),
+        [("a".to_owned(), OrderProgress::Stored(HELD))]
+    );
 }
 
 #[test]
@@ -88,9 +91,9 @@ fn the_result_of_an_earlier_attempt_does_not_count_for_a_later_one() {
     book.take(vec![]);
     book.take(vec![order("a", 1)]);
     early.stored(HELD);
-    assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Waiting)]);
+    assert_eq!(changed(&book), [("a".to_owned(), OrderProgress::Waiting)]);
     next(&book).unwrap().missing();
-    assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Missing)]);
+    assert_eq!(changed(&book), [("a".to_owned(), OrderProgress::Missing)]);
 }
 
 #[test]
@@ -109,7 +112,7 @@ fn a_doubt_is_reported_until_an_order_names_its_item() {
     let book = OrderBook::new(7);
     book.suspect(&order("a", 1).item);
     book.take(Vec::new());
-    assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Missing)]);
+    assert_eq!(changed(&book), [("a".to_owned(), OrderProgress::Missing)]);
     book.take(vec![order("a", 1)]);
-    assert_eq!(told(&book), [("a".to_owned(), OrderProgress::Waiting)]);
+    assert_eq!(changed(&book), [("a".to_owned(), OrderProgress::Waiting)]);
 }

@@ -4,7 +4,7 @@ use super::Cluster;
 use crate::controller::Context;
 use crate::{
     Command, Detail, Finding, Health, Incarnation, Lifecycle, Millis, NodeId, NodeRecord, Problem,
-    Reject, RejectCode, Severity, State, Subject, decision::NodeTrouble,
+    Reject, RejectCode, Severity, State, Subject, decision::NodeProblem,
 };
 
 /// How recently the leader heard one node.
@@ -30,15 +30,15 @@ pub struct Hearing {
 impl Hearing {
     /// What is wrong with the node.
     #[must_use]
-    pub fn troubles(&self) -> Vec<NodeTrouble> {
+    pub fn problems(&self) -> Vec<NodeProblem> {
         let silent = self.silent;
         let lost = match (self.lost, self.known) {
-            (true, true) => Some(NodeTrouble::Silent { silent }),
-            (true, false) => Some(NodeTrouble::NeverHeard { silent }),
+            (true, true) => Some(NodeProblem::Silent { silent }),
+            (true, false) => Some(NodeProblem::NeverHeard { silent }),
             (false, _) => None,
         };
-        let doubled = self.doubled.map(|ago| NodeTrouble::SecondAgent { ago });
-        let unknown = self.has_lost_service.then_some(NodeTrouble::LostService);
+        let doubled = self.doubled.map(|ago| NodeProblem::SecondAgent { ago });
+        let unknown = self.has_lost_service.then_some(NodeProblem::LostService);
         lost.into_iter().chain(doubled).chain(unknown).collect()
     }
 
@@ -49,9 +49,9 @@ impl Hearing {
         let is_long = self.lost && most > Millis(0) && self.silent.0 >= most.0 / 4;
         let away = (is_long && !state.pins().contains_key(&self.node))
             .then(|| Problem::AwayLong(most).of(subject(), Severity::Warning));
-        let troubles = self.troubles().into_iter();
-        let found = troubles.map(move |it| {
-            let severity = if it == NodeTrouble::LostService {
+        let problems = self.problems().into_iter();
+        let found = problems.map(move |it| {
+            let severity = if it == NodeProblem::LostService {
                 Severity::Unknown
             } else {
                 Severity::Warning

@@ -157,7 +157,7 @@ impl CopiesState {
 
     /// The orders that a node's grant carries.
     pub fn orders_for(&self, node: NodeId) -> Vec<CopyOrder> {
-        self.orders.told(node)
+        self.orders.for_node(node)
     }
 
     fn make_plan(
@@ -388,7 +388,7 @@ impl CopiesState {
         for storage_node in catalog.storage_nodes() {
             let node = storage_node.node();
             let known = cluster.members.get(node);
-            let told = known.and_then(|known| known.status(service)?.storage_node.as_ref());
+            let reported = known.and_then(|known| known.status(service)?.storage_node.as_ref());
             let lost_at = storage_node.is_lost().then(|| {
                 let since = *self.lost_at.entry(node).or_insert(ctx.now);
                 let record = ctx.state.nodes().get(&node);
@@ -406,8 +406,8 @@ impl CopiesState {
                 }
             });
             let view = NodeCondition {
-                free: told.and_then(|told| told.free),
-                load: told.map_or(0, |told| told.load),
+                free: reported.and_then(|reported| reported.free),
+                load: reported.map_or(0, |reported| reported.load),
                 lost_at,
             };
             views.insert(node, view);
@@ -503,7 +503,7 @@ fn may_have_other_data(
 ) -> bool {
     let known = cluster.members.get(storage_node.node());
     let status = known.and_then(|it| it.status(service));
-    let directory = status.map(|it| it.storage_node.as_ref().map(|told| told.directory));
+    let directory = status.map(|it| it.storage_node.as_ref().map(|reported| reported.directory));
     !storage_node.is_lost()
         && storage_node.directory() != 0
         && directory.is_some_and(|it| it != Some(storage_node.directory()))
@@ -519,8 +519,8 @@ fn change_of(
     let node = ctx.state.nodes().get(&storage_node.node())?;
     let known = cluster.members.get(node.id);
     let status = known.and_then(|known| known.status(service));
-    let told = status.and_then(|status| status.storage_node.as_ref());
-    let directory = told.map_or(0, |told| told.directory);
+    let reported = status.and_then(|status| status.storage_node.as_ref());
+    let directory = reported.map_or(0, |reported| reported.directory);
     let member = node.member();
     let silent = is_silent(ctx, cluster, service, node.id);
     if directory != 0 && directory != storage_node.directory() && !silent {

@@ -41,11 +41,11 @@ pub(super) struct Orders(BTreeMap<NodeId, BTreeMap<OrderKey, Ordered>>);
 
 impl Orders {
     /// The orders for a node's next grant.
-    pub(super) fn told(&self, node: NodeId) -> Vec<CopyOrder> {
+    pub(super) fn for_node(&self, node: NodeId) -> Vec<CopyOrder> {
         let of_node = self.0.get(&node).into_iter().flat_map(BTreeMap::values);
-        let told = of_node.filter(|it| !matches!(it.stage, Stage::Resting(_)));
-        let told = told.map(|ordered| ordered.order.clone());
-        told.take(ORDERS_PER_GRANT_MAX).collect()
+        let reported = of_node.filter(|it| !matches!(it.stage, Stage::Resting(_)));
+        let reported = reported.map(|ordered| ordered.order.clone());
+        reported.take(ORDERS_PER_GRANT_MAX).collect()
     }
 
     /// The order that a node's report answers.

@@ -114,12 +114,12 @@ fn exited(
 /// The primary's write makes no progress. If a linked replica still advances, the primary works and only
 /// the probe's own write is stuck.
 fn stuck(view: &View<'_>, primary: Member, status: &InstanceStatus) -> Option<Assessment> {
-    let patience = view.ctx.automation().stuck_after;
+    let time_limit = view.ctx.automation().stuck_after;
     let advances = |node| {
         let moved_at = view.heard(node).and_then(|known| known.moved_at(view.name));
-        view.is_linked(node) && moved_at.is_some_and(|at| view.now.since(at) < patience)
+        view.is_linked(node) && moved_at.is_some_and(|at| view.now.since(at) < time_limit)
     };
-    if status.stalled < patience || view.others().any(advances) {
+    if status.stalled < time_limit || view.others().any(advances) {
         return None;
     }
     let micros = status.stalled.0.saturating_mul(1_000);
@@ -145,14 +145,14 @@ fn idle(
 ) -> Assessment {
     let node = view.ctx.name_of(known.member.node);
     let (idle, lease) = (view.now.since(since), view.ctx.primary_lease());
-    let (cause, patience) = if view.now.since(known.hears_at) >= lease {
+    let (cause, time_limit) = if view.now.since(known.hears_at) >= lease {
         (Cause::OneWayPartition, lease)
     } else if status.presence == Presence::Running && status.report.health == Health::Starting {
         return Assessment::Watching(Blocker::Starting { node });
     } else {
         (Cause::Stuck, view.ctx.automation().stuck_after.max(lease))
     };
-    if idle < patience || !matches!(status.primary_state, PrimaryState::Idle(_)) {
+    if idle < time_limit || !matches!(status.primary_state, PrimaryState::Idle(_)) {
         return Assessment::Watching(Blocker::Idle { node, idle });
     }
     Assessment::Failed(Failed {

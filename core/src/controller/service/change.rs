@@ -132,9 +132,9 @@ impl Change {
     pub fn is_outcome_lost(&self, view: &View<'_>) -> bool {
         let moved =
             view.assignment.primary != Some(self.primary) || self.seen_in_state(view).is_some();
-        let patience = if moved { RETRY_AFTER } else { DECIDED_WITHIN };
+        let time_limit = if moved { RETRY_AFTER } else { DECIDED_WITHIN };
         self.proposed_at
-            .is_some_and(|at| view.now.since(at) >= patience)
+            .is_some_and(|at| view.now.since(at) >= time_limit)
     }
 
     /// The proposed change, if the replicated state shows it.

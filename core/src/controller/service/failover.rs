@@ -284,11 +284,11 @@ impl Survey {
             }
         }
         let automation = view.ctx.automation();
-        let mut patience = automation.survey;
+        let mut time_limit = automation.survey;
         if is_pledged || self.may_live_on_pledges(view, fence) {
-            patience = patience.plus(view.ctx.with_drift(automation.longest_lease()));
+            time_limit = time_limit.plus(view.ctx.with_drift(automation.longest_lease()));
         }
-        (complete && !is_pledged) || view.now.since(self.since) >= patience
+        (complete && !is_pledged) || view.now.since(self.since) >= time_limit
     }
 
     /// The healthy instances that have not answered yet, and may still do so.

@@ -70,8 +70,8 @@ pub(super) fn result(view: &View<'_>, is_vouched: bool) -> Result<MembershipReco
     super::restraint::no_witness(view)?;
     let floor = Epoch(view.ctx.state.era().floor());
     let statuses = || view.members().filter_map(|it| it.status(view.name));
-    let told = statuses().filter_map(|it| it.membership_record.as_ref());
-    let membership_records = told.chain(view.assignment.recovering.as_deref());
+    let reported = statuses().filter_map(|it| it.membership_record.as_ref());
+    let membership_records = reported.chain(view.assignment.recovering.as_deref());
     let mut latest = membership_records
         .max_by_key(|it| (it.epoch, it.modified))
         .cloned()

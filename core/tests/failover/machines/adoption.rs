@@ -1,7 +1,7 @@
 //! A service's first primary may serve before its promotion. Until then, its "idle" reports do not
 //! release its lease.
 
-use super::controller::{Bench, answering, beat, idle, is_primary, serving, told};
+use super::controller::{Bench, answering, beat, idle, is_primary, message, serving};
 use super::scene::{Scene, strict};
 use crate::failover::world::{Setup, service};
 use crate::fixture::{add_instance, add_node, join, set_primary};
@@ -63,7 +63,7 @@ fn replaced_after(mut bench: Bench, status: &InstanceStatus) -> Millis {
         for node in 2..=3 {
             let grant = bench.answer(node, beat(7, sequence, (5, sequence), untold()));
             let mut answer = untold();
-            if let Some(survey_id) = told(&grant).0.survey {
+            if let Some(survey_id) = message(&grant).0.survey {
                 answer = answering(survey_id, 0);
             }
             bench.beat(node, beat(7, sequence + 1, (5, sequence), answer));
@@ -96,7 +96,10 @@ fn an_idle_report_after_serving_proves_a_fence() {
         bench.tell(ControllerInput::Outcome { proposal, outcome });
     }
     let grant = bench.answer(1, beat(7, 4, (5, 3), serving(1)));
-    assert!(matches!(told(&grant).0.wanted, DesiredRole::Primary { .. }));
+    assert!(matches!(
+        message(&grant).0.wanted,
+        DesiredRole::Primary { .. }
+    ));
     let mut status = idle();
     status.primary_state = PrimaryState::Idle(Epoch(1));
     let after = replaced_after(bench, &status);

@@ -156,7 +156,7 @@ pub fn granted(out: &[ControllerOutput], node: u64) -> Option<Grant> {
 }
 
 /// The directive of a grant, and the lease that goes with it.
-pub fn told(grant: &Grant) -> (&Directive, Millis) {
+pub fn message(grant: &Grant) -> (&Directive, Millis) {
     (&grant.directives[0], grant.lease)
 }
 

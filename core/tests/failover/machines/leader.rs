@@ -1,6 +1,6 @@
 //! What a leader grants and decides, message by message.
 
-use super::controller::{Bench, answering, beat, idle, is_primary, serving, told};
+use super::controller::{Bench, answering, beat, idle, is_primary, message, serving};
 use crate::failover::world::service;
 use tenure_core::{
     Command, DesiredRole, Epoch, InstanceStatus, Millis, Moment, NodeId, NodeRef, Note, Position,
@@ -12,18 +12,18 @@ use tenure_core::{
 fn a_leader_without_a_fresh_quorum_grants_and_revokes_nothing() {
     let mut bench = Bench::new();
     let grant = bench.answer(1, beat(7, 1, (0, 0), serving(1)));
-    assert_eq!(told(&grant).1, Millis(0), "no quorum has answered yet");
+    assert_eq!(message(&grant).1, Millis(0), "no quorum has answered yet");
     assert!(is_primary(&grant));
     bench.quorum();
     let grant = bench.answer(1, beat(7, 2, (5, 1), serving(1)));
-    assert_eq!(told(&grant).1, Millis(1_000));
+    assert_eq!(message(&grant).1, Millis(1_000));
     // The leader trusts its quorum for the Raft lease, minus drift and a margin. Then another leader may be elected.
     bench.now = bench.now.after(Millis(133));
     let grant = bench.answer(1, beat(7, 3, (5, 1), serving(1)));
-    assert_eq!(told(&grant).1, Millis(1_000));
+    assert_eq!(message(&grant).1, Millis(1_000));
     bench.now = bench.now.after(Millis(1));
     let grant = bench.answer(1, beat(7, 4, (5, 1), serving(1)));
-    assert_eq!(told(&grant).1, Millis(0));
+    assert_eq!(message(&grant).1, Millis(0));
     assert!(
         is_primary(&grant),
         "a leader without a quorum revokes nothing"
@@ -38,7 +38,7 @@ fn an_old_quorum_acknowledgement_allows_no_lease() {
     bench.now = bench.now.after(Millis(140));
     bench.tell(ControllerInput::Quorum(asked));
     let grant = bench.answer(1, beat(7, 1, (0, 0), serving(1)));
-    assert_eq!(told(&grant).1, Millis(0));
+    assert_eq!(message(&grant).1, Millis(0));
 }
 
 fn set_primary(bench: &mut Bench, to: u64) {
@@ -69,7 +69,7 @@ fn a_new_leader_waits_for_every_lease_that_it_does_not_know_of() {
         // The new leader waits for the Raft lease plus the primary's lease, with drift.
         if waited <= Millis(1_140) {
             assert_eq!(
-                told(&grant).0.wanted,
+                message(&grant).0.wanted,
                 DesiredRole::Standby,
                 "after {waited}"
             );
@@ -104,7 +104,7 @@ fn renamed() -> (Bench, Moment) {
     set_primary(&mut bench, 2);
     bench.pass(100);
     let grant = bench.answer(2, beat(7, 1, (5, 1), idle()));
-    assert_eq!(told(&grant).0.wanted, DesiredRole::Standby, "n1 holds");
+    assert_eq!(message(&grant).0.wanted, DesiredRole::Standby, "n1 holds");
     (bench, granted)
 }
 
@@ -113,7 +113,7 @@ fn an_idle_report_of_the_old_primary_ends_the_wait() {
     let (mut bench, _) = renamed();
     bench.beat(1, beat(7, 2, (5, 1), serving(1)));
     let grant = bench.answer(2, beat(7, 2, (5, 1), idle()));
-    assert_eq!(told(&grant).0.wanted, DesiredRole::Standby);
+    assert_eq!(message(&grant).0.wanted, DesiredRole::Standby);
     bench.beat(1, beat(7, 3, (5, 1), idle()));
     let grant = bench.answer(2, beat(7, 3, (5, 1), idle()));
     assert!(is_primary(&grant));
@@ -144,7 +144,7 @@ pub fn request(bench: &mut Bench) -> Vec<ControllerOutput> {
 /// The survey that a node is asked to answer.
 pub fn survey_id(bench: &mut Bench, node: u64, sequence: u64) -> Option<u64> {
     let grant = bench.answer(node, beat(7, sequence, (5, 1), idle()));
-    told(&grant).0.survey
+    message(&grant).0.survey
 }
 
 /// A bench whose leader hears all three nodes.
@@ -166,7 +166,7 @@ fn no_survey_starts_before_the_old_primary_is_fenced() {
     let mut bench = heard();
     request(&mut bench);
     let grant = bench.answer(1, beat(7, 2, (5, 1), serving(1)));
-    assert_eq!(told(&grant).0.wanted, DesiredRole::Standby);
+    assert_eq!(message(&grant).0.wanted, DesiredRole::Standby);
     assert_eq!(survey_id(&mut bench, 2, 2), None);
     bench.pass(500);
     bench.beat(1, beat(7, 3, (5, 1), serving(1)));
@@ -272,7 +272,7 @@ fn a_replica_follows_only_after_the_primary_has_confirmed_and_permits_it() {
         sequence += 1;
         bench.beat(1, beat(7, sequence, (5, 1), status));
         let grant = bench.answer(3, beat(7, sequence, (5, 1), idle()));
-        matches!(told(&grant).0.wanted, DesiredRole::Replica { .. })
+        matches!(message(&grant).0.wanted, DesiredRole::Replica { .. })
     };
     assert!(follows(&mut bench, serving(1)));
     let mut unconfirmed = serving(1);

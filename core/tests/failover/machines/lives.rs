@@ -1,6 +1,6 @@
 //! A restarted node is a new member. Reports of its earlier incarnation do not count.
 
-use super::controller::{Bench, answering, beat, idle, serving, told};
+use super::controller::{Bench, answering, beat, idle, message, serving};
 use crate::failover::world::service;
 use tenure_core::{
     Command, Incarnation, NodeId, NodeRef, Note,
@@ -25,7 +25,7 @@ fn surveyed() -> (Bench, u64) {
     bench.tell(ControllerInput::Ask { ask: 1, request });
     bench.beat(1, beat(7, 2, (5, 2), idle()));
     let grant = bench.answer(2, beat(7, 2, (5, 2), idle()));
-    let survey_id = told(&grant).0.survey.expect("the node is surveyed");
+    let survey_id = message(&grant).0.survey.expect("the node is surveyed");
     (bench, survey_id)
 }
 

@@ -1,12 +1,12 @@
 //! Only one process at a time may speak for a member. It keeps that right while the leader hears
 //! it.
 
-use super::controller::{Bench, beat, idle, is_primary, member, serving, told};
+use super::controller::{Bench, beat, idle, is_primary, member, message, serving};
 use tenure_core::{
     Command, Health, Heartbeat, Incarnation, InstanceStatus, Millis, NodeId, NodeRef, Presence,
     RejectCode,
     controller::{ControllerInput, Hearing},
-    decision::NodeTrouble,
+    decision::NodeProblem,
     wording,
 };
 
@@ -63,9 +63,9 @@ fn a_second_process_is_not_believed_while_the_first_is_heard() {
         assert!(is_primary(&grant), "session {session}");
     }
     assert_eq!(bench.promotions(), [0_u64; 0]);
-    let troubles = hearing(&bench, 1).troubles();
-    assert!(matches!(troubles[0], NodeTrouble::SecondAgent { .. }));
-    assert_eq!(hearing(&bench, 2).troubles(), [] as [NodeTrouble; 0]);
+    let problems = hearing(&bench, 1).problems();
+    assert!(matches!(problems[0], NodeProblem::SecondAgent { .. }));
+    assert_eq!(hearing(&bench, 2).problems(), [] as [NodeProblem; 0]);
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn a_new_session_cannot_end_the_lease_of_the_old_session() {
     let surveyed = |bench: &mut Bench, sequence| {
         bench.beat(1, beat(8, sequence, (5, 9), gone()));
         let grant = bench.answer(2, beat(7, sequence + 1, (5, 1), idle()));
-        told(&grant).0.survey.is_some()
+        message(&grant).0.survey.is_some()
     };
     for sequence in 1.. {
         let asked = surveyed(&mut bench, sequence);
@@ -216,10 +216,10 @@ fn a_silent_node_is_reported_although_enough_others_remain() {
         }
     }
     assert_eq!(
-        wording::join(&hearing(&bench, 2).troubles(), "; "),
+        wording::join(&hearing(&bench, 2).problems(), "; "),
         "was last heard from 3 s ago"
     );
-    assert_eq!(hearing(&bench, 3).troubles(), [] as [NodeTrouble; 0]);
+    assert_eq!(hearing(&bench, 3).problems(), [] as [NodeProblem; 0]);
 }
 
 /// If each short stall reset the count, a busy leader would never notice a loss.
@@ -261,7 +261,7 @@ fn a_new_session_is_not_believed_against_the_replicas() {
         let replica = if sequence < 40 { linked() } else { idle() };
         bench.beat(3, beat(7, sequence, (5, 1), replica.clone()));
         let grant = bench.answer(2, beat(7, sequence, (5, 1), replica));
-        if told(&grant).0.survey.is_some() {
+        if message(&grant).0.survey.is_some() {
             asked_at = Some(sequence);
             break;
         }

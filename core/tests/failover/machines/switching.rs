@@ -1,6 +1,6 @@
 //! A switchover, message by message.
 
-use super::controller::{Bench, answering, beat, idle, position, serving, told};
+use super::controller::{Bench, answering, beat, idle, message, position, serving};
 use crate::failover::world::service;
 use tenure_core::{
     Command, Completeness, DesiredRole, Epoch, InstanceRole, InstanceStatus, Millis, NodeId,
@@ -63,7 +63,7 @@ impl Move {
         status.primary_state = primary_state;
         status.report.position = position(offset);
         let grant = self.bench.answer(1, beat(7, self.sequence, (5, 1), status));
-        let directive = told(&grant).0;
+        let directive = message(&grant).0;
         let serves = matches!(directive.wanted, DesiredRole::Primary { .. });
         (serves, directive.quiesce.is_some())
     }
@@ -77,7 +77,7 @@ impl Move {
             ..answering(survey_id, 0).surveyed.expect("it answers")
         });
         let grant = self.bench.answer(2, beat(7, self.sequence, (5, 1), status));
-        told(&grant).0.survey
+        message(&grant).0.survey
     }
 }
 

@@ -91,7 +91,7 @@ fn a_killed_agent_gets_a_grace_period() {
         panic!("{blocked}")
     };
     assert_eq!(replicas, ["n2", "n3"].map(node_name));
-    let told = |world: &World| {
+    let message = |world: &World| {
         world
             .state
             .instances(&service())
@@ -99,7 +99,7 @@ fn a_killed_agent_gets_a_grace_period() {
             .and_then(|it| it.report.role)
     };
     let role = Some((InstanceRole::Primary, Epoch(1)));
-    assert_eq!(told(&world), role, "clients are not sent away");
+    assert_eq!(message(&world), role, "clients are not sent away");
     seamless(&world);
     world.start_agent(1);
     world.run(Millis(2_000));

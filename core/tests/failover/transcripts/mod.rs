@@ -50,8 +50,8 @@ fn transcript(case: &Case) -> String {
         case.name
     );
     let gap = world.checks.longest_gap;
-    let (title, told) = (case.title, world.told.text());
-    format!("{title}\n\n{LEGEND}\n{told}\nLongest time without an acknowledged write: {gap}.\n")
+    let (title, message) = (case.title, world.narration.text());
+    format!("{title}\n\n{LEGEND}\n{message}\nLongest time without an acknowledged write: {gap}.\n")
 }
 
 #[test]

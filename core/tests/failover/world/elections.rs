@@ -33,7 +33,7 @@ impl Voter {
 /// How often servers check their election timeout.
 const LOOK: Millis = Millis(25);
 /// The range of the election timeout. It starts at the Raft lease.
-const PATIENCE: (u64, u64) = (140, 280);
+const TIME_LIMIT: (u64, u64) = (140, 280);
 
 impl World {
     /// Every server that believes it leads asks for acknowledgements. A quorum dates from the
@@ -95,9 +95,9 @@ impl World {
     /// A server learns of a later term.
     pub(super) fn step_down(&mut self, server: u64) {
         let it = self.server_mut(server);
-        let told = it.settled;
+        let was_settled = it.settled;
         (it.leads, it.settled, it.stale) = (None, false, None);
-        if told {
+        if was_settled {
             self.tell_server(server, ControllerInput::Follow);
         }
         self.answer_nobody(server);
@@ -106,8 +106,8 @@ impl World {
     pub(super) fn elect(&mut self) {
         let first = 1 + self.dice.below(3);
         for candidate in [first, 1 + first % 3, 1 + (first + 1) % 3] {
-            let patience = PATIENCE.0 + self.dice.below(PATIENCE.1 - PATIENCE.0);
-            if self.stands(candidate, Millis(patience)) {
+            let time_limit = TIME_LIMIT.0 + self.dice.below(TIME_LIMIT.1 - TIME_LIMIT.0);
+            if self.stands(candidate, Millis(time_limit)) {
                 self.elected(candidate);
                 break;
             }
@@ -115,10 +115,10 @@ impl World {
         self.later(LOOK, Event::Elect);
     }
 
-    fn stands(&self, candidate: u64, patience: Millis) -> bool {
+    fn stands(&self, candidate: u64, time_limit: Millis) -> bool {
         let leads = self.server(candidate).leads == Some(self.term);
         let heard_at = self.server(candidate).voter.heard_at;
-        if leads || !self.is_awake(candidate) || self.now.since(heard_at) < patience {
+        if leads || !self.is_awake(candidate) || self.now.since(heard_at) < time_limit {
             return false;
         }
         let votes = |voter: &u64| {

@@ -23,7 +23,7 @@ struct Proposed {
     proposal: u64,
     command: Command,
     /// Whether the proposer has received the answer "outcome unknown".
-    told: bool,
+    is_answered: bool,
     waited: u64,
 }
 
@@ -39,7 +39,7 @@ impl World {
             term,
             proposal,
             command,
-            told: false,
+            is_answered: false,
             waited: 0,
         };
         self.log.open.insert(number, proposed);
@@ -64,8 +64,8 @@ impl World {
             .get_mut(&number)
             .expect("the proposal is open");
         open.waited += 1;
-        if open.waited == 20 && !open.told {
-            open.told = true;
+        if open.waited == 20 && !open.is_answered {
+            open.is_answered = true;
             let proposal = open.proposal;
             self.count("outcome unknown");
             self.tell_outcome(server, term, proposal, None);
@@ -77,7 +77,7 @@ impl World {
         let outcome = self.commit(open.command);
         let untold = self.chance(self.net.weather.untold);
         let outcome = (!untold).then_some(outcome);
-        if !open.told {
+        if !open.is_answered {
             self.tell_outcome(open.server, open.term, open.proposal, outcome);
         }
     }
@@ -127,7 +127,7 @@ impl World {
     /// A deposed leader gets no answers to its open proposals.
     pub(super) fn answer_nobody(&mut self, server: u64) {
         for open in self.log.open.values_mut() {
-            open.told |= open.server == server;
+            open.is_answered |= open.server == server;
         }
     }
 

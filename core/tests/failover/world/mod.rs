@@ -8,6 +8,7 @@ mod drivers;
 mod elections;
 mod items;
 mod log;
+mod narration;
 mod network;
 mod nodes;
 mod non_members;
@@ -16,7 +17,6 @@ mod queue;
 mod restores;
 mod servers;
 mod setup;
-mod told;
 mod watching;
 
 pub use network::{Place, Weather};
@@ -26,6 +26,7 @@ use crate::walk::dice::Dice;
 use checks::Checks;
 use items::Items;
 use log::Log;
+use narration::Narration;
 use network::Network;
 use nodes::Node;
 use prober::Prober;
@@ -38,7 +39,6 @@ use tenure_core::{
     agent::{AgentInput, Shape},
     controller::{Blocker, Moved},
 };
-use told::Told;
 use watching::Watching;
 
 /// How often leaders get a tick.
@@ -90,7 +90,7 @@ pub struct World {
     pub checks: Checks,
     prober: Prober,
     /// The transcript.
-    pub told: Told,
+    pub narration: Narration,
     /// The items and files of the service that stores copies.
     pub items: Items,
     session: u64,
@@ -129,7 +129,7 @@ impl World {
             checks: Checks::default(),
             prober: Prober::default(),
             items: Items::default(),
-            told: Told::default(),
+            narration: Narration::default(),
             session: 0,
             ask: 0,
             next_write: 1,

@@ -134,7 +134,13 @@ impl World {
     /// While the node's own agent is silent, the controller would believe a non-member. Only certificates prevent
     /// that. So a non-member's heartbeat arrives only while the leader hears the agent, or for an earlier
     /// incarnation.
-    pub(super) fn is_told(&mut self, leader: u64, via: u64, member: Member, session: u64) -> bool {
+    pub(super) fn is_reported(
+        &mut self,
+        leader: u64,
+        via: u64,
+        member: Member,
+        session: u64,
+    ) -> bool {
         if !is_strange(session) {
             return true;
         }
@@ -145,9 +151,9 @@ impl World {
         if state.nodes()[&member.node].member() != member {
             return true;
         }
-        let patience = Millis(3 * state.automation().fast_heartbeat.0);
+        let time_limit = Millis(3 * state.automation().fast_heartbeat.0);
         let silent = self.own_silence(leader, member.node.0);
-        let is_heard = silent.is_some_and(|silent| silent < patience);
+        let is_heard = silent.is_some_and(|silent| silent < time_limit);
         if is_heard && via != leader {
             self.count("second agent relayed");
         }

@@ -200,7 +200,7 @@ impl World {
     }
 
     fn heard(&mut self, server: u64, via: u64, member: Member, beat: &Heartbeat) {
-        if self.server(server).settled && self.is_told(server, via, member, beat.session) {
+        if self.server(server).settled && self.is_reported(server, via, member, beat.session) {
             let (via, beat) = (ServerId(via), beat.clone());
             self.tell_server(server, ControllerInput::Heartbeat { via, member, beat });
         }

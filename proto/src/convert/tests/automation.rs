@@ -136,11 +136,11 @@ fn bad_commands_on_automation_are_refused_with_the_field() {
 /// A newer server may allow more than this build would set.
 #[test]
 fn settings_from_a_server_are_accepted_unchanged() {
-    let told = v1::Automation {
+    let message = v1::Automation {
         fast_lease_ms: 1,
         ..v1::Automation::from(&automation(ControlLoss::Fence))
     };
-    let kind = Some(v1::record::Kind::Automation(told));
+    let kind = Some(v1::record::Kind::Automation(message));
     let record = Record::try_from(v1::Record { kind }).unwrap();
     let Record::Automation(automation) = record else {
         panic!("{record:?} is not the automation settings");

@@ -243,7 +243,7 @@ impl Upkeep {
                     Err(why) => Err(why.to_string()),
                 };
                 if let Err(why) = added {
-                    links.peers.log_trouble(
+                    links.peers.log_error(
                         id.0,
                         &format!("the invited server is not a voter yet: {why}"),
                     );

@@ -15,7 +15,7 @@ use tonic::Status;
 
 /// Extra time for a change of primary, on top of what the cluster's settings allow. It covers proposals and
 /// one or two surveys.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// How long to wait for the new primary to confirm. After that the answer has no receipt.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 /// Receipts in an answer: the default and the maximum.
@@ -96,7 +96,7 @@ impl Service {
             let lease = lease.plus(lease);
             lease.plus(automation.survey).plus(automation.switchover)
         });
-        let within = PATIENCE + Duration::from_millis(allowed.0);
+        let within = TIME_LIMIT + Duration::from_millis(allowed.0);
         let answer = self.answered(self.control.ask(request, within).await)?;
         let Moved { to, epoch } = answer.map_err(|blocker| refusal::blocked(&blocker))?;
         let receipt = self.confirmed(&service, epoch).await;

@@ -24,7 +24,7 @@ const QUORUM_AGE: Duration = Duration::from_secs(1);
 /// How long another server may take to report its log.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// A healthy server often lags for a moment. So only a lag that lasts this long is a finding.
-const LAG_PATIENCE: Duration = Duration::from_millis(700);
+const LAG_TIMEOUT: Duration = Duration::from_millis(700);
 /// Each round opens connections to the other servers. Without this pause, one caller could use up their ports.
 const ROUND_EVERY: Duration = Duration::from_millis(50);
 
@@ -215,7 +215,7 @@ impl HealthRounds {
                 .collect();
             // A server that hangs delays the first look. That time must not count against the others.
             if lags.is_empty()
-                || first_look.get_or_insert_with(Instant::now).elapsed() >= LAG_PATIENCE
+                || first_look.get_or_insert_with(Instant::now).elapsed() >= LAG_TIMEOUT
             {
                 return (logs, [silent, lags].concat());
             }
@@ -309,7 +309,7 @@ fn primaries<'a>(
     names: impl Iterator<Item = &'a ServiceName>,
     findings: Option<&[Finding]>,
 ) -> Vec<v1::PrimaryStatus> {
-    let mut troubles = BTreeMap::new();
+    let mut problems = BTreeMap::new();
     for finding in findings.unwrap_or_default() {
         let writes = match (finding.severity, &finding.what) {
             (Severity::Critical, _) => "failing",
@@ -317,11 +317,11 @@ fn primaries<'a>(
             (_, Problem::Moving(_)) => "moving",
             (Severity::Ok | Severity::Warning, _) => continue,
         };
-        troubles.entry(&finding.subject).or_insert(writes);
+        problems.entry(&finding.subject).or_insert(writes);
     }
     let otherwise = findings.map_or("unknown", |_| "confirmed");
     let one = |name: &ServiceName| {
-        let writes = troubles.get(&Subject::from(name)).unwrap_or(&otherwise);
+        let writes = problems.get(&Subject::from(name)).unwrap_or(&otherwise);
         Some(primary(state, state.assignment(name)?, writes))
     };
     names.filter_map(one).collect()

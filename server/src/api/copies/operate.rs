@@ -76,7 +76,7 @@ impl Service {
         let check = |state: &State| check_kind(state, service);
         let (_, checked) = self.reads.read(None, check).await?;
         checked?;
-        let mut told = v1::RebalanceResponse::default();
+        let mut response = v1::RebalanceResponse::default();
         let mut nodes: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
         let mut from: Option<ItemId> = None;
         loop {
@@ -93,9 +93,9 @@ impl Service {
             let Some(moves) = self.consensus.reader().read(look) else {
                 break;
             };
-            told.looked += moves.looked;
-            told.bytes += moves.bytes;
-            told.moves += u64::try_from(moves.assign.len()).unwrap_or(u64::MAX);
+            response.looked += moves.looked;
+            response.bytes += moves.bytes;
+            response.moves += u64::try_from(moves.assign.len()).unwrap_or(u64::MAX);
             for assign in &moves.assign {
                 nodes.entry(assign.to).or_default().0 += 1;
             }
@@ -114,8 +114,8 @@ impl Service {
                 comes,
                 leaves,
             };
-        told.nodes = nodes.into_iter().map(of_node).collect();
-        Ok(told)
+        response.nodes = nodes.into_iter().map(of_node).collect();
+        Ok(response)
     }
 
     pub(super) async fn empty_the_storage_node(

@@ -128,8 +128,8 @@ impl Service {
                 items.push(wire::located_to_wire(&one));
             }
         }
-        let told = |state: &State| storage_nodes_at(state, service, named);
-        Ok((items, self.consensus.reader().read(told)))
+        let addresses = |state: &State| storage_nodes_at(state, service, named);
+        Ok((items, self.consensus.reader().read(addresses)))
     }
 
     pub(super) async fn list_items(
@@ -202,20 +202,20 @@ impl Service {
         let look = |state: &State| {
             check_kind(state, &service)?;
             let catalog = state.catalog(&service);
-            let told = catalog.map(|catalog| v1::CopiesStatusResponse {
+            let addresses = catalog.map(|catalog| v1::CopiesStatusResponse {
                 storage_nodes: summaries(state, &service, catalog, &reports),
                 ..wire::summary_to_wire(&catalog.summary())
             });
-            Ok::<_, Status>(told.unwrap_or_default())
+            Ok::<_, Status>(addresses.unwrap_or_default())
         };
-        let (header, told) = self.reads.read(request.consistency, look).await?;
+        let (header, addresses) = self.reads.read(request.consistency, look).await?;
         let running = self.running_work(&service).await;
         Ok(v1::CopiesStatusResponse {
             header: Some(header),
             repair: running.repair,
             rebalance: running.rebalance,
             verify: running.verify,
-            ..told?
+            ..addresses?
         })
     }
 

@@ -16,7 +16,7 @@ use super::session::Session;
 use crate::permit::Permit;
 
 /// The time that a client has to finish a request, or to take a reply.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIME_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn serve(
     port: Arc<Port>,
@@ -63,20 +63,20 @@ pub(super) async fn serve(
                     input.extend_from_slice(read);
                     continue;
                 }
-                () = sleep_until(began + PATIENCE), if !input.is_empty() => break,
+                () = sleep_until(began + TIME_LIMIT), if !input.is_empty() => break,
             },
         };
         send(&mut wire, reply, session.resp3).await?;
         // Otherwise a long pipeline would keep the thread from other clients.
         tokio::task::yield_now().await;
     }
-    timeout(PATIENCE, wire.shutdown()).await?
+    timeout(TIME_LIMIT, wire.shutdown()).await?
 }
 
 async fn send(wire: &mut Box<dyn Wire>, reply: Reply, resp3: bool) -> io::Result<()> {
     let mut bytes = Vec::new();
     reply.encode(resp3, &mut bytes);
     drop(reply);
-    timeout(PATIENCE, wire.write_all(&bytes)).await??;
-    timeout(PATIENCE, wire.flush()).await?
+    timeout(TIME_LIMIT, wire.write_all(&bytes)).await??;
+    timeout(TIME_LIMIT, wire.flush()).await?
 }

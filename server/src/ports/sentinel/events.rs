@@ -17,8 +17,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 pub(super) async fn publish(port: Arc<Port>) {
     let mut listings = port.listings.listings();
-    let mut told = BTreeMap::from_iter(port.listed(&listings.borrow()));
-    let mut told_servers = queries::other_servers(&port);
+    let mut announced = BTreeMap::from_iter(port.listed(&listings.borrow()));
+    let mut announced_servers = queries::other_servers(&port);
     loop {
         let _quiet = timeout(LOOK_EVERY, listings.changed()).await;
         // A restarted server replays old failovers, and some clients would follow each one. So publish nothing yet.
@@ -27,7 +27,7 @@ pub(super) async fn publish(port: Arc<Port>) {
         }
         let listed = port.listed(&port.listings.listings().borrow());
         let (servers, quorum) = (queries::other_servers(&port), queries::counts(&port).quorum);
-        let mut before = std::mem::take(&mut told);
+        let mut before = std::mem::take(&mut announced);
         for (name, listing) in listed {
             let before = before.remove(&name).unwrap_or_else(|| listing.clone());
             // Any event makes node-redis look for the primary, and sleep for a second if it finds none.
@@ -38,7 +38,7 @@ pub(super) async fn publish(port: Arc<Port>) {
                 listing
             };
             let mut events = difference(&name, &before, &now, quorum);
-            for (id, at) in servers.iter().filter(|it| !told_servers.contains(it)) {
+            for (id, at) in servers.iter().filter(|it| !announced_servers.contains(it)) {
                 let (at, primary) = (spaced(at), spaced(endpoint(&now)));
                 events.push((
                     "+sentinel",
@@ -48,9 +48,9 @@ pub(super) async fn publish(port: Arc<Port>) {
             if !events.is_empty() {
                 let _no_subscriber = port.events.send(events.into());
             }
-            told.insert(name, now);
+            announced.insert(name, now);
         }
-        told_servers = servers;
+        announced_servers = servers;
     }
 }
 

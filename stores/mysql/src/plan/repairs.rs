@@ -94,7 +94,7 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
 
 /// Keeps the commits of a primary waiting for replicas. A primary that this closes needs a new promotion.
 fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
-    const TROUBLE: &str = "commits may succeed without a replica";
+    const ERROR: &str = "commits may succeed without a replica";
     let (own, upkeep) = (&facts.own, &facts.upkeep);
     let steps = match (own.semi.gap(primary_role.acks), primary_role.is_adopting) {
         (Some(_), true) if upkeep.as_primary < ALONE_FOR => Vec::new(),
@@ -114,7 +114,7 @@ fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
         ],
         (Some(gap), false) => {
             return vec![
-                Repair::new(TROUBLE, Step::Close { gently: true })
+                Repair::new(ERROR, Step::Close { gently: true })
                     .telling([format!("writes were blocked: {gap}")]),
             ];
         }
@@ -134,7 +134,7 @@ fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
     };
     steps
         .into_iter()
-        .map(|step| Repair::new(TROUBLE, step))
+        .map(|step| Repair::new(ERROR, step))
         .collect()
 }
 
@@ -173,7 +173,7 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
     }
     if own.read_only {
         let off = facts.events.turning_off();
-        repairs.extend(off.map(|(trouble, off)| Repair::new(trouble, Step::RunUnlogged(off))));
+        repairs.extend(off.map(|(error, off)| Repair::new(error, Step::RunUnlogged(off))));
         if own.dialect == Dialect::MySql && !own.sealed {
             repairs.push(run("the switch to super-read-only", own.dialect.close()));
         }
@@ -206,7 +206,7 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
         facts
             .events
             .turning_on()
-            .map(|(trouble, on)| Repair::new(trouble, Step::Run(on))),
+            .map(|(error, on)| Repair::new(error, Step::Run(on))),
     );
     let listing = facts.events.listing(facts.upkeep.has_unlisted_events);
     repairs.extend(

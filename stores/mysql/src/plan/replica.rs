@@ -19,7 +19,7 @@ use crate::status::Replica;
 use crate::tail::Tail;
 
 /// How long a replica may take to apply what it received. It acknowledges nothing meanwhile.
-const APPLY_PATIENCE: Duration = Duration::from_millis(50);
+const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
 const READ_EVERY: Duration = Duration::from_millis(1);
 /// How soon the agent retries a replica's failed connection. The server itself would wait for a second.
 const RECONNECT_AFTER: Duration = Duration::from_millis(10);
@@ -264,7 +264,7 @@ impl Choice<'_> {
         if own.dialect == Dialect::MySql && has_primary_all && replica.by_gtid {
             return None;
         }
-        if let Some(step) = await_applied(facts, attempt, APPLY_PATIENCE) {
+        if let Some(step) = await_applied(facts, attempt, APPLY_TIMEOUT) {
             return Some(Next::Step(step));
         }
         let is_unapplied = own.replication.unapplied().is_some() && !has_primary_all;
@@ -323,7 +323,7 @@ impl Choice<'_> {
             return self.without_a_copy(&found);
         }
         let (here, primary) = (&facts.settings.endpoint, self.primary);
-        let trouble = match () {
+        let error = match () {
             () if !tail.is_complete => format!(
                 "{here} has transactions that {primary} lacks ({errant}), and its binary logs no longer have them all"
             ),
@@ -337,12 +337,12 @@ impl Choice<'_> {
         };
         if !tail.is_complete && !facts.settings.keeps_old_data {
             return Next::Blocked(format!(
-                "{trouble}: save what you need, and copy all data from the primary by hand"
+                "{error}: save what you need, and copy all data from the primary by hand"
             ));
         }
         if !facts.settings.may_resync {
             return Next::Blocked(format!(
-                "{trouble}, and on_diverged is \"hold\": save what you need and copy all data from the primary, or set \
+                "{error}, and on_diverged is \"hold\": save what you need and copy all data from the primary, or set \
                  on_diverged = \"save-and-resync\""
             ));
         }

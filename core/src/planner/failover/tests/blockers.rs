@@ -38,12 +38,12 @@ fn lacks(gap: ProofGap, change: Change) {
 
 #[test]
 fn a_policy_can_allow_an_unproven_failover() {
-    let mut told = changed(|it| it.of(4).answered = false);
-    told.lossless = true;
+    let mut message = changed(|it| it.of(4).answered = false);
+    message.lossless = true;
     for loss in [LossPolicy::Bounded(1), LossPolicy::Available] {
-        told.loss = loss;
+        message.loss = loss;
         let gap = one_too_few(2, "n4", Unusable::NoAnswer);
-        assert_eq!(told.choose(), Err(unproven(gap, loss)));
+        assert_eq!(message.choose(), Err(unproven(gap, loss)));
     }
 }
 

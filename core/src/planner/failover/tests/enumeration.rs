@@ -83,7 +83,7 @@ fn acknowledged(replicas: &[Replica], write_acks: usize) -> u64 {
     offsets[write_acks - 1].max(IN_SYNC_FROM)
 }
 
-fn input(replicas: &[Replica], write_acks: u32, primary: &str) -> Told {
+fn input(replicas: &[Replica], write_acks: u32, primary: &str) -> Message {
     let numbered = || (2..).zip(replicas);
     let nodes = |is_in_sync| {
         let members = numbered().filter(|(_, it)| it.is_in_sync == is_in_sync);
@@ -98,12 +98,12 @@ fn input(replicas: &[Replica], write_acks: u32, primary: &str) -> Told {
         data_intact: !matches!(replica.reply, Reply::Restarted(_)),
         ..candidate(node)
     };
-    Told {
+    Message {
         assignment: assignment(&nodes(true), &nodes(false)),
         write_acks,
         primary: position(primary),
         candidates: numbered().map(answer).collect(),
-        ..told()
+        ..message()
     }
 }
 

@@ -66,7 +66,7 @@ fn assignment(in_sync: &[u64], syncing: &[u64]) -> Assignment {
 
 /// The input of a decision. By default nodes 2, 3 and 4 are in sync, one must have each write, and nothing
 /// may be lost.
-struct Told {
+struct Message {
     assignment: Assignment,
     loss: LossPolicy,
     write_acks: u32,
@@ -78,8 +78,8 @@ struct Told {
     candidates: Vec<Candidate>,
 }
 
-fn told() -> Told {
-    Told {
+fn message() -> Message {
+    Message {
         assignment: assignment(&[2, 3, 4], &[]),
         loss: LossPolicy::Never,
         write_acks: 1,
@@ -92,7 +92,7 @@ fn told() -> Told {
     }
 }
 
-impl Told {
+impl Message {
     fn of(&mut self, node: u64) -> &mut Candidate {
         let mut all = self.candidates.iter_mut();
         let found = all.find(|it| it.node == NodeId(node));
@@ -120,16 +120,16 @@ impl Told {
     }
 }
 
-type Change = fn(&mut Told);
+type Change = fn(&mut Message);
 
-fn changed(change: Change) -> Told {
-    let mut told = told();
-    change(&mut told);
-    told
+fn changed(change: Change) -> Message {
+    let mut message = message();
+    change(&mut message);
+    message
 }
 
-fn zones(told: &mut Told, of: [&str; 3]) {
-    for (candidate, zone) in told.candidates.iter_mut().zip(of) {
+fn zones(message: &mut Message, of: [&str; 3]) {
+    for (candidate, zone) in message.candidates.iter_mut().zip(of) {
         candidate.zone = Some(word(Zone::new, zone));
     }
 }
@@ -194,14 +194,14 @@ fn the_order_is_data_then_fitness_zone_preference_load_and_name() {
 /// Data also come first where completeness is not proven.
 #[test]
 fn data_come_first_where_loss_is_allowed() {
-    let told = changed(|it| {
+    let message = changed(|it| {
         (it.loss, it.assignment) = (LossPolicy::Available, assignment(&[5], &[2, 3, 4]));
         zones(it, ["a", "b", "b"]);
         it.avoid = Some("a");
         (it.of(3).preference, it.of(4).load) = (900, 0);
         (it.of(2).position, it.of(2).load) = (at("h", 101), 99);
     });
-    let choice = told.choose().unwrap();
+    let choice = message.choose().unwrap();
     assert_eq!(choice.to, NodeId(2));
     assert!(!choice.completeness.is_lossless());
 }
@@ -221,7 +221,7 @@ fn replicas_at_the_chosen_position_stay_in_sync() {
 /// The receipt says why each candidate was passed over, in the order of preference.
 #[test]
 fn every_candidate_gets_an_outcome() {
-    let told = changed(|it| {
+    let message = changed(|it| {
         it.loss = LossPolicy::Available;
         it.candidates.extend([5, 6, 7, 8].map(candidate));
         it.of(2).position = at("h", 101);
@@ -232,7 +232,7 @@ fn every_candidate_gets_an_outcome() {
         it.of(7).data_intact = false;
         it.of(8).position = Position::Unknown;
     });
-    let choice = told.choose().unwrap();
+    let choice = message.choose().unwrap();
     let said = choice.considered.into_iter();
     let said: Vec<_> = said.map(|it| (it.node.0, it.passed_over)).collect();
     assert_eq!(
@@ -296,10 +296,10 @@ fn policies_that_allow_loss_say_how_much() {
         ),
     ];
     for (loss, change, wanted) in rows {
-        let mut told = changed(heard_from_one);
-        told.loss = loss;
-        change(&mut told);
-        let decided = told.choose();
+        let mut message = changed(heard_from_one);
+        message.loss = loss;
+        change(&mut message);
+        let decided = message.choose();
         assert_eq!(
             decided.as_ref().err().map(|blocker| blocker.kind()),
             match wanted {
@@ -319,12 +319,12 @@ fn policies_that_allow_loss_say_how_much() {
 /// extra writes were never acknowledged.
 #[test]
 fn a_restarted_replica_proves_nothing_and_blocks_nothing() {
-    let told = changed(|it| {
+    let message = changed(|it| {
         it.write_acks = 2;
         it.of(2).data_intact = false;
         it.of(2).position = at("h", 107);
     });
-    let choice = told.choose().unwrap();
+    let choice = message.choose().unwrap();
     assert_eq!(choice.to, NodeId(3));
     let heard = set(&[3, 4]);
     assert_eq!(choice.completeness, Completeness::Proven { heard });
@@ -432,22 +432,22 @@ fn with_the_same_test_write_a_restarted_primary_comes_before_a_replica_that_is_c
 /// If loss is allowed and positions do not compare, a candidate that was in sync comes first.
 #[test]
 fn under_available_the_best_history_is_followed() {
-    let told = |change: Change| {
-        let mut told = changed(|it| it.primary = Position::Unknown);
-        told.loss = LossPolicy::Available;
-        change(&mut told);
-        told.choose().unwrap().to
+    let message = |change: Change| {
+        let mut message = changed(|it| it.primary = Position::Unknown);
+        message.loss = LossPolicy::Available;
+        change(&mut message);
+        message.choose().unwrap().to
     };
     // An offset in one history says nothing about another. Two replicas agree on `h`.
-    let alone = told(|it| it.of(4).position = at("g", 101));
+    let alone = message(|it| it.of(4).position = at("g", 101));
     assert_eq!(alone, NodeId(2));
-    let in_sync = told(|it| {
+    let in_sync = message(|it| {
         it.assignment = assignment(&[3], &[2, 4]);
         it.of(2).position = at("g", 900);
         it.of(4).position = at("g", 900);
     });
     assert_eq!(in_sync, NodeId(3));
-    let restarted = told(|it| {
+    let restarted = message(|it| {
         it.assignment = assignment(&[3], &[2, 4]);
         it.of(3).data_intact = false;
         it.of(3).position = at("h", 0);

@@ -99,15 +99,15 @@ impl User {
     }
 
     async fn append(&mut self, log: &mut LogStore, entries: &[Entry]) -> io::Result<()> {
-        let (tell, told) = TypeConfig::oneshot();
-        self.waiting.push_back((self.begun, told));
+        let (tell, message) = TypeConfig::oneshot();
+        self.waiting.push_back((self.begun, message));
         log.append(entries.to_vec(), IOFlushed::signal(tell)).await
     }
 
     /// Waits for every append, and marks each as acknowledged.
     async fn wait(&mut self) -> io::Result<()> {
-        while let Some((step, told)) = self.waiting.pop_front() {
-            told.await.map_err(|_| {
+        while let Some((step, message)) = self.waiting.pop_front() {
+            message.await.map_err(|_| {
                 io::Error::other(format!("the store forgot the append of step {step}"))
             })??;
             self.marks.say(Mark::Acknowledged(step))?;

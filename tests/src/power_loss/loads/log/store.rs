@@ -117,9 +117,9 @@ pub async fn read(log: &mut LogStore) -> io::Result<(Found, Vec<Entry>)> {
 /// # Errors
 /// The errors of the store.
 pub async fn append(log: &mut LogStore, entries: Vec<Entry>) -> io::Result<()> {
-    let (tell, told) = TypeConfig::oneshot();
+    let (tell, message) = TypeConfig::oneshot();
     log.append(entries, IOFlushed::signal(tell)).await?;
-    told.await.map_err(io::Error::other)?
+    message.await.map_err(io::Error::other)?
 }
 
 /// The runtime for the store's calls.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "code", content = "values", rename_all = "snake_case")]
 #[rustfmt::skip]
-pub enum NodeTrouble {
+pub enum NodeProblem {
     /// The agent has been silent for longer than its lease.
     Silent { silent: Millis },
     /// The leader has not heard the agent since its election, `silent` ago.

@@ -77,7 +77,7 @@ impl Catalog {
     /// An item as clients see it.
     #[must_use]
     pub fn item(&self, id: ItemId) -> Option<Item> {
-        self.told(id.0, StorageNodeState::shown)
+        self.describe(id.0, StorageNodeState::shown)
     }
 
     /// An item as it is stored, even if it was removed. The status of the nodes is not part of it.
@@ -94,7 +94,7 @@ impl Catalog {
     }
 
     fn as_stored(&self, slot: u32) -> Option<Item> {
-        let item = self.told(slot, |_, cell| cell.state())?;
+        let item = self.describe(slot, |_, cell| cell.state())?;
         let wanted = if item.follows { 0 } else { item.wanted };
         Some(Item { wanted, ..item })
     }
@@ -130,7 +130,7 @@ impl Catalog {
         (row.name() == name.as_str().as_bytes()).then(|| storage_node.shown(cell))
     }
 
-    fn told(
+    fn describe(
         &self,
         slot: u32,
         state: impl Fn(&StorageNodeState, Cell) -> CopyState,

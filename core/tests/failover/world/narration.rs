@@ -18,7 +18,7 @@ struct Line {
 
 /// The transcript so far.
 #[derive(Clone, Default)]
-pub struct Told {
+pub struct Narration {
     /// None until the recording starts.
     since: Option<Moment>,
     lines: Vec<Line>,
@@ -26,7 +26,7 @@ pub struct Told {
     permitted: Vec<Option<Epoch>>,
 }
 
-impl Told {
+impl Narration {
     /// The lines, with milliseconds since the first.
     pub fn text(&self) -> String {
         let since = self.since.unwrap_or_default();
@@ -46,16 +46,16 @@ impl Told {
 impl World {
     /// Starts the recording.
     pub fn listen(&mut self) {
-        self.told.since = Some(self.now);
-        self.told.permitted = self.node_ids().map(|node| self.believes(node, 0)).collect();
+        self.narration.since = Some(self.now);
+        self.narration.permitted = self.node_ids().map(|node| self.believes(node, 0)).collect();
     }
 
     /// Adds a line to the transcript, if the recording has started.
     pub fn tell(&mut self, who: &str, what: &str) {
-        if self.told.since.is_none() {
+        if self.narration.since.is_none() {
             return;
         }
-        let lines = &mut self.told.lines;
+        let lines = &mut self.narration.lines;
         let last = lines.iter_mut().rev().find(|line| line.who == who);
         if let Some(last) = last
             && last.what == what
@@ -80,7 +80,7 @@ impl World {
     ) {
         // Leave out the routine actions that every primary gets all the time.
         let is_routine = matches!(action, Action::Measure | Action::Permit { .. });
-        if self.told.since.is_none() || is_routine {
+        if self.narration.since.is_none() || is_routine {
             return;
         }
         let came = match result {
@@ -107,13 +107,13 @@ impl World {
 
     /// Records each change in which node may take writes.
     pub(super) fn tell_permitted(&mut self) {
-        if self.told.since.is_none() {
+        if self.narration.since.is_none() {
             return;
         }
         for node in self.node_ids() {
             let now = self.believes(node, 0);
             let index = usize::try_from(node).expect("in range") - 1;
-            if std::mem::replace(&mut self.told.permitted[index], now) == now {
+            if std::mem::replace(&mut self.narration.permitted[index], now) == now {
                 continue;
             }
             let what = match now {
@@ -125,7 +125,7 @@ impl World {
     }
 
     pub(super) fn tell_entry(&mut self, command: &Command, outcome: &Outcome) {
-        if self.told.since.is_none() {
+        if self.narration.since.is_none() {
             return;
         }
         let rejected = match outcome {
