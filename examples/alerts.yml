@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/metrics.md explains them.
+# Alert rules for Prometheus. docs/reference/metrics.md explains them.
 #
 # Scrape the servers in a job named "tenure". For several clusters, give each one's targets a label "cluster".
 groups:

@@ -1,4 +1,4 @@
-# With this file, 127.0.0.1:6379 is always the primary of redis-server: `envoy -c envoy.yaml`. See docs/envoy.md.
+# With this file, 127.0.0.1:6379 is always the primary of redis-server: `envoy -c envoy.yaml`. See docs/guides/envoy.md.
 node: { id: app-1, cluster: apps }
 
 static_resources:

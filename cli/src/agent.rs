@@ -28,7 +28,7 @@ the node's primaries away first. SIGUSR2 stops the agent for an upgrade and leav
 Start the new version within the lease, 1 s by default. A second signal ends the agent at once and leaves
 every instance as it is. SIGHUP reloads the configuration; a bad file changes nothing.
 To move a service out of Tenure, pause it. Then, on the primary's node first and on each other node: stop
-the agent with SIGUSR2, and run `tenure agent --release SERVICE`. docs/operating.md has the details.
+the agent with SIGUSR2, and run `tenure agent --release SERVICE`. docs/guides/operating.md has the details.
 
 Exit codes: 0 stopped, 2 the agent could not start or failed, 3 the configuration is invalid.
 

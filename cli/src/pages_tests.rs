@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 use tenure_client::ops::values::pairs;
 use tenure_core::{Automation, CopiesPolicy, PeersPolicy, PrimaryPolicy, Settings};
 
-const REFERENCE: &str = include_str!("../../docs/configuration.md");
+const REFERENCE: &str = include_str!("../../docs/reference/configuration.md");
 
 fn pages() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
@@ -68,7 +68,7 @@ fn agent_error(text: &str) -> Option<String> {
 
 #[test]
 fn the_example_file_of_a_server_is_valid() {
-    let page = include_str!("../../docs/servers.md");
+    let page = include_str!("../../docs/guides/servers.md");
     let (_, block) = page.split_once("```toml\n").unwrap();
     assert_eq!(server_error(block.split_once("```").unwrap().0), None);
 }
@@ -167,7 +167,7 @@ fn the_reference_of_commands_is_the_help() {
          ```text\n{overview}\n```\n"
     );
     describe(&Cli::command(), "tenure", &mut page);
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/commands.md");
     if std::env::var_os("TENURE_WRITE_GOLDEN").is_some() {
         fs::write(&file, &page).unwrap();
     }

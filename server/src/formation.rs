@@ -42,7 +42,7 @@ pub(crate) async fn form_once(
             Ok(false) => Err(format!(
                 "server {own} has lost its log: {} shows that it belonged to a cluster, and it founds no second one. \
                  Put its data directory back. If that is lost, run `tenure raft remove {own}` at the others, and join with \
-                 an empty directory. If no other server is left, run `tenure restore` (docs/trouble.md)",
+                 an empty directory. If no other server is left, run `tenure restore` (docs/guides/disaster-recovery.md)",
                 mark.display()
             )),
             Ok(true) | Err(_) => Ok(()),

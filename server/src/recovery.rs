@@ -245,7 +245,7 @@ async fn check_none_leads(servers: &BTreeSet<String>, cas: &[Fingerprint]) -> io
         None => Ok(()),
         Some(server) => Err(io::Error::other(format!(
             "the server at {server} still has a quorum, so nothing is lost: replace the failed server instead \
-             (docs/trouble.md). To go back to an older state, stop all servers first"
+             (docs/guides/disaster-recovery.md). To go back to an older state, stop all servers first"
         ))),
     }
 }

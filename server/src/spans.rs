@@ -1,4 +1,4 @@
-//! The spans of the server's log. `docs/logs.md` describes them for operators.
+//! The spans of the server's log. `docs/reference/logs.md` describes them for operators.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/trouble.md` on the first deployment, each after its disaster. A client writes all the time.
+//! Runs the commands of `docs/guides/disaster-recovery.md` on the first deployment, each after its disaster. A client writes all the time.
 
 use std::time::Instant;
 
@@ -7,12 +7,12 @@ use testkit::failover::network::Host;
 use super::identities::says;
 use super::pages::{Deployment, own_loopback};
 
-const FIRST_DEPLOYMENT: &str = include_str!("../../docs/site.md");
+const FIRST_DEPLOYMENT: &str = include_str!("../../docs/tutorial/first-cluster.md");
 const KILL_SERVER: &str = "kill -9 %'tenure server'; wait %'tenure server' || true";
 const START_SERVER: &str = "tenure server >> server.log 2>&1 &";
 
 fn section(heading: &str) -> &'static str {
-    let mut all = include_str!("../../docs/trouble.md").split("\n## ");
+    let mut all = include_str!("../../docs/guides/disaster-recovery.md").split("\n## ");
     all.find(|it| it.starts_with(heading)).expect("the heading")
 }
 

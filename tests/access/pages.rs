@@ -155,7 +155,7 @@ pub fn own_loopback() -> String {
 #[ignore = "needs redis-server"]
 async fn the_first_deployment_fails_over() {
     let screen = follow(
-        include_str!("../../docs/site.md"),
+        include_str!("../../docs/tutorial/first-cluster.md"),
         &[Host::LOOPBACK; 3],
         &own_loopback(),
     )

@@ -7,7 +7,7 @@ use super::scrape::piped;
 
 pub const RULES: &str = include_str!("../../examples/alerts.yml");
 pub const DASHBOARD: &str = include_str!("../../examples/dashboard.json");
-pub const PAGE: &str = include_str!("../../docs/metrics.md");
+pub const PAGE: &str = include_str!("../../docs/reference/metrics.md");
 
 pub fn alerts() -> impl Iterator<Item = &'static str> {
     RULES

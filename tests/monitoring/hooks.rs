@@ -185,7 +185,7 @@ fn a_wrong_hook_is_refused_by_its_key() {
 
 #[test]
 fn each_code_of_the_history_is_a_documented_kind_and_the_examples_are_valid() {
-    let page = include_str!("../../docs/hooks.md");
+    let page = include_str!("../../docs/guides/hooks.md");
     let examples = include_str!("../../core/tests/reasons/history-event.txt").lines();
     let codes = examples.filter_map(|it| it.strip_prefix(r#"{"code":""#)?.split('"').next());
     for code in codes.filter(|code| *code != "unknown") {

@@ -53,9 +53,15 @@ fn compare_with_the_files(scrapes: &[String]) {
     let sampled = sampled(&all);
     for (name, labels) in &sampled {
         let row = format!("| `{name}` | {labels} |");
-        assert!(PAGE.contains(&row), "docs/metrics.md lacks {row}");
+        assert!(PAGE.contains(&row), "docs/reference/metrics.md lacks {row}");
     }
-    let files = [PAGE, RULES, DASHBOARD, include_str!("../../docs/hooks.md")].concat();
+    let files = [
+        PAGE,
+        RULES,
+        DASHBOARD,
+        include_str!("../../docs/guides/hooks.md"),
+    ]
+    .concat();
     let words = files.split(|it: char| !it.is_alphanumeric() && it != '_');
     let named = words.filter(|it| it.starts_with("tenure_")).map(metric);
     let missing: BTreeSet<&str> = named.filter(|it| !sampled.contains_key(it)).collect();

@@ -173,7 +173,7 @@ async fn the_replicated_store_loses_no_word_that_it_has_acknowledged() {
 async fn the_followers_in_python_and_shell_live_through_a_move_and_a_dead_server() {
     // The cluster is open, because these followers use plain HTTP.
     let mut cluster = start(Options::default().open().production_timing()).await;
-    let page = include_str!("../../docs/clients.md");
+    let page = include_str!("../../docs/guides/clients.md");
     let urls = Vec::from_iter(cluster.apis().iter().map(|it| format!("http://{it}")));
     // `timeout` leads a process group, and passes SIGTERM to all of it.
     let mut followers = [("python", "python3"), ("bash", "bash")].map(|(language, program)| {
@@ -242,7 +242,7 @@ impl Drop for Workers {
 #[ignore = "needs python3"]
 async fn the_script_of_the_command_driver_never_runs_twice() {
     let cluster = start(Options::servers(1).production_timing()).await;
-    let page = include_str!("../../docs/command.md");
+    let page = include_str!("../../docs/guides/command.md");
     let script = cluster.dir().join("web.sh");
     std::fs::write(&script, block(page, "bash")).expect("a file");
     cluster

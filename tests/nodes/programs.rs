@@ -54,7 +54,7 @@ pub trait Programs {
         program: &Path,
         args: &[&str],
     ) -> Process;
-    /// Starts `tenure run cron` for a shell script, as docs/run.md says.
+    /// Starts `tenure run cron` for a shell script, as docs/guides/run.md says.
     async fn run(&self, host: &Host, node: &str, script: &str) -> Process;
     /// A file of the cluster's directory. Empty if it does not exist.
     fn read(&self, file: &str) -> String;

@@ -135,7 +135,7 @@ impl Trial {
         let mut all: Vec<&mut Process> = self.cluster.processes().collect();
         match fault {
             Fault::Send(signal, hit) => {
-                // docs/run.md: only the process group is guarded when both processes of Tenure fail.
+                // docs/guides/run.md: only the process group is guarded when both processes of Tenure fail.
                 if hit[1] && hit[2] {
                     send(daemon, Signal::KILL);
                 }

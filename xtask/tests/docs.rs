@@ -208,7 +208,7 @@ fn a_name_that_points_nowhere_is_found() {
 
 #[test]
 fn the_protocol_page_has_every_refusal_and_only_calls_that_exist() {
-    let page = include_str!("../../docs/protocol.md");
+    let page = include_str!("../../docs/reference/protocol.md");
     let files = source::files(&root().join("proto/proto/tenure/v1")).expect("the protocol");
     let protocol: String = files.into_iter().map(|file| file.text).collect();
     let reasons = |text: &str| -> BTreeSet<String> {

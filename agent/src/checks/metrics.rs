@@ -1,4 +1,4 @@
-//! The answer to `GET /metrics`. A test compares the metrics with `docs/metrics.md`.
+//! The answer to `GET /metrics`. A test compares the metrics with `docs/reference/metrics.md`.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};

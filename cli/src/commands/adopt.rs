@@ -362,7 +362,7 @@ fn naming(service: &ServiceName, node: &str, replicas: usize) -> Vec<String> {
         "this node has the primary. An admin adds the service, unless it exists, and names that primary:".to_owned(),
         format!("  tenure service add {service} kind=primary replicas={replicas} {policy}"),
         format!("  tenure service start {service} --on {node}"),
-        "from then on, the agent detaches whoever else replicates from the primary, such as change capture (docs/adopt.md)".to_owned(),
+        "from then on, the agent detaches whoever else replicates from the primary, such as change capture (docs/guides/adopt.md)".to_owned(),
     ]
 }
 

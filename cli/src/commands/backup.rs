@@ -41,7 +41,7 @@ pub struct BackupArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 This machine's server must be stopped. It becomes the only server, and learns the present primaries from the agents.
-Agents know only the addresses of the old servers, so use one of these. docs/trouble.md has each case.
+Agents know only the addresses of the old servers, so use one of these. docs/guides/disaster-recovery.md has each case.
 
 Example:
   tenure restore

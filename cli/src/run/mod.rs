@@ -32,7 +32,7 @@ const NOT_FOUND: i32 = 127;
 #[command(after_help = "\
 Call this on each machine that may run the program. One of them runs it, and the others wait. The program
 gets TENURE_EPOCH, which is higher at each start. If the role moves away, the program gets SIGTERM. Before the
-lease ends, all its processes get SIGKILL. This command then waits as a standby. docs/run.md has the details.
+lease ends, all its processes get SIGKILL. This command then waits as a standby. docs/guides/run.md has the details.
 
 Signals pass through. When the program exits by itself, this command exits with its code, and a standby takes over.
 Other exit codes: 125 Tenure failed, 126 the program cannot start, 127 it was not found.

@@ -1,4 +1,4 @@
-//! Identities of a secure cluster: invite, join, renew, revoke. `docs/security.md` explains them.
+//! Identities of a secure cluster: invite, join, renew, revoke. `docs/guides/security.md` explains them.
 
 #[cfg(feature = "tls")]
 mod join;

@@ -78,16 +78,16 @@ impl Display for Why<'_> {
             Blocker::LaterEpoch { node, heard, own } => write!(
                 f,
                 "{node} has seen epoch {heard}, but the log ends at epoch {own}; a promotion could overwrite newer \
-                 data, so recover with `tenure restore` (docs/trouble.md)"
+                 data, so recover with `tenure restore` (docs/guides/disaster-recovery.md)"
             ),
             Blocker::SetBack { node } => write!(
                 f,
                 "{node} has heard of later decisions than the log has; the leader recovers once a second node says so, \
-                 and otherwise `tenure restore` does (docs/trouble.md)"
+                 and otherwise `tenure restore` does (docs/guides/disaster-recovery.md)"
             ),
             Blocker::Superseded { node } => write!(
                 f,
-                "{node} follows servers that were restored later than these; stop these servers (docs/trouble.md)"
+                "{node} follows servers that were restored later than these; stop these servers (docs/guides/disaster-recovery.md)"
             ),
             Blocker::RollCall { service, missing } => roll_call(service, missing, f),
             Blocker::FirstIsUnhealthy { node, health, why } => {
@@ -279,7 +279,7 @@ fn advice(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String {
         ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing }
             if missing.iter().any(|it| it.why == Unusable::NoAnswer) =>
         {
-            "bring the missing instances and their agents back; docs/operating.md says what to do if they are gone \
+            "bring the missing instances and their agents back; docs/guides/operating.md says what to do if they are gone \
              for good"
                 .to_owned()
         }

@@ -15,7 +15,7 @@ impl fmt::Display for Problem {
             Self::Access(concern) => concern.fmt(f),
             Self::NoQuorum => f.write_str(
                 "no leader has a quorum: changes are impossible, and this output may be outdated; start a majority of the \
-                 servers, or if they are gone for good, stop a survivor and run `tenure restore` there (docs/trouble.md)",
+                 servers, or if they are gone for good, stop a survivor and run `tenure restore` there (docs/guides/disaster-recovery.md)",
             ),
             Self::Incomplete => {
                 f.write_str("the leader has not answered: nothing shows whether the services work")
@@ -67,7 +67,7 @@ impl fmt::Display for Problem {
             Self::CatalogSuspect(service) => write!(
                 f,
                 "its catalog was restored, so no item is read, written or deleted; `tenure copies rebuild --service \
-                 {service}` adds the later writes from the storage nodes' disks (docs/trouble.md)"
+                 {service}` adds the later writes from the storage nodes' disks (docs/guides/disaster-recovery.md)"
             ),
             Self::BackupOld { age, why } => write!(f, "has written no backup for {}; {why}", crate::Period(*age)),
             Self::AwayLong(most) => write!(

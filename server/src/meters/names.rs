@@ -1,4 +1,4 @@
-//! The metrics of a server. A test compares them with `docs/metrics.md`.
+//! The metrics of a server. A test compares them with `docs/reference/metrics.md`.
 
 use super::page::Metric;
 

@@ -1,4 +1,4 @@
-//! The protocol of Redis Sentinel. `docs/sentinel.md` lists its commands and events.
+//! The protocol of Redis Sentinel. `docs/guides/sentinel.md` lists its commands and events.
 //!
 //! The words master and slave are part of this protocol, and appear only on its wire.
 

@@ -25,7 +25,7 @@ const PASSES_ON: &str = " WITH GRANT OPTION";
 /// Privileges, their scope, and whether the account passes them on.
 type Right = (&'static str, &'static str, &'static str);
 
-/// The rights of the agent's account, as in `docs/mysql.md`.
+/// The rights of the agent's account, as in `docs/guides/mysql.md`.
 fn rights(dialect: Dialect) -> Vec<Right> {
     let mut all = match dialect {
         Dialect::MariaDb => vec![(
@@ -109,7 +109,10 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
         }
     };
     let unread = |why| {
-        InspectionFinding::critical(format!("it cannot be read: {why}; see docs/mysql.md")).into()
+        InspectionFinding::critical(format!(
+            "it cannot be read: {why}; see docs/guides/mysql.md"
+        ))
+        .into()
     };
     let mut found = read(
         &mut connections,
@@ -403,7 +406,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_same_grants() {
-        let manual = include_str!("../../../docs/mysql.md").replace("\n ", "");
+        let manual = include_str!("../../../docs/guides/mysql.md").replace("\n ", "");
         for dialect in [Dialect::MariaDb, Dialect::MySql] {
             for statement in grants(&rights(dialect), "'tenure'@'%'", &[]) {
                 assert!(manual.contains(&statement), "{statement}");

@@ -110,7 +110,7 @@ pub(crate) fn to_repair(own: &Status) -> impl Iterator<Item = (&'static str, &'s
         .map(|(name, it)| (name, it.wanted))
 }
 
-/// The table of these settings in `docs/mysql.md`, as Markdown. It has MariaDB's name where the two differ.
+/// The table of these settings in `docs/guides/mysql.md`, as Markdown. It has MariaDB's name where the two differ.
 #[must_use]
 pub fn settings_table() -> String {
     let variables = VARIABLES.iter().map(|it| {
@@ -136,12 +136,12 @@ mod tests {
     #[test]
     fn the_documentation_has_the_table() {
         let (page, table) = (
-            include_str!("../../../docs/mysql.md"),
+            include_str!("../../../docs/guides/mysql.md"),
             super::settings_table(),
         );
         assert!(
             page.contains(&table),
-            "put this into docs/mysql.md:\n{table}"
+            "put this into docs/guides/mysql.md:\n{table}"
         );
     }
 }

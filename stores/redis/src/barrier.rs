@@ -220,7 +220,9 @@ fn not_yet(why: impl ToString) -> Unconfirmed {
     let why = why.to_string();
     let is_denied = ["NOAUTH", "NOPERM", "WRONGPASS", "uthentication"];
     Unconfirmed::NotYet(match is_denied.iter().any(|it| why.contains(it)) {
-        true => format!("{why}; give the proxy a login in proxies.settings, as docs/proxy.md says"),
+        true => format!(
+            "{why}; give the proxy a login in proxies.settings, as docs/guides/proxy.md says"
+        ),
         false => why,
     })
 }

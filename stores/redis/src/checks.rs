@@ -251,8 +251,9 @@ pub(crate) async fn check_readiness(connections: &mut Connections, supervisor: &
             return readiness.not_connected(&connections.connector.explained(error).await);
         }
     };
-    readiness.unfit = missing_right(&answers)
-        .map(|said| format!("its agent could not change its role: {said}; see docs/redis.md"));
+    readiness.unfit = missing_right(&answers).map(|said| {
+        format!("its agent could not change its role: {said}; see docs/guides/redis.md")
+    });
     let answers = Answers::new(&pipe, answers);
     let users: Option<Vec<String>> = answers.texts(4).or_else(|_| answers.texts(5)).ok();
     let is_protected = answers.parameter(6).is_ok_and(|it| it == "yes");

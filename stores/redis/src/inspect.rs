@@ -14,7 +14,7 @@ use super::connection::{Connector, Denial, StoreError, ask};
 use super::info::{Memory, Process, Upstream};
 use super::report::MEMORY_FULL;
 
-/// The rights of the agent's user, as in `docs/redis.md`. Redis 6.2 does not know those in [`SINCE_7`].
+/// The rights of the agent's user, as in `docs/guides/redis.md`. Redis 6.2 does not know those in [`SINCE_7`].
 const RIGHTS: &str = "+info +role +exists +config|get +config|set +replicaof +client|pause \
     +client|unpause +client|list +client|kill +client|setname +script|kill +psync +set +wait +acl|users +acl|setuser \
     +acl|deluser +publish +subscribe +pubsub|numsub +multi +exec +config|rewrite";
@@ -58,7 +58,7 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     }
     if is_watched(connector).await {
         lacks.push(InspectionFinding::warning(
-            "a Sentinel watches it, and would fight the agent: stop the Sentinels before the first primary is named (docs/sentinel.md)",
+            "a Sentinel watches it, and would fight the agent: stop the Sentinels before the first primary is named (docs/guides/sentinel.md)",
         ));
     }
     let upstream = replication.as_ref().and_then(|it| it.upstream.as_ref());
@@ -169,7 +169,7 @@ fn of_file(file: &str) -> Option<InspectionFinding> {
         .any(|it| it.trim_start().to_lowercase().starts_with("include "));
     (includes || std::path::Path::new(file).is_symlink()).then(|| {
         InspectionFinding::warning(format!(
-            "{file} is a link or has `include`, and CONFIG REWRITE would flatten it: let the agent edit it (docs/install.md)"
+            "{file} is a link or has `include`, and CONFIG REWRITE would flatten it: let the agent edit it (docs/guides/install.md)"
         ))
     })
 }
@@ -214,7 +214,7 @@ async fn is_watched(connector: &Connector) -> bool {
 mod tests {
     #[test]
     fn the_manual_names_every_right() {
-        let manual = include_str!("../../../docs/redis.md");
+        let manual = include_str!("../../../docs/guides/redis.md");
         for right in [super::RIGHTS, super::SINCE_7]
             .iter()
             .flat_map(|it| it.split(' '))

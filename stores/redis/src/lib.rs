@@ -30,7 +30,7 @@
 //!
 //! # Rights
 //!
-//! `docs/redis.md` lists the rights that the agent's Redis user needs. If the driver sends a new command, add
+//! `docs/guides/redis.md` lists the rights that the agent's Redis user needs. If the driver sends a new command, add
 //! the right there.
 
 mod account;

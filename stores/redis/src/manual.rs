@@ -24,7 +24,7 @@ const SETTINGS: [(&str, Treatment, &str); 17] = [
     ("rename-command", Named, "The agent names each command that it misses. Give it the new names in `renamed`."),
 ];
 
-/// The table of these settings in `docs/redis.md`, as Markdown.
+/// The table of these settings in `docs/guides/redis.md`, as Markdown.
 #[must_use]
 pub fn settings_table() -> String {
     store::settings_table(SETTINGS.map(|(name, treatment, what)| StoreSetting {
@@ -39,12 +39,12 @@ mod tests {
     #[test]
     fn the_documentation_has_the_table() {
         let (page, table) = (
-            include_str!("../../../docs/redis.md"),
+            include_str!("../../../docs/guides/redis.md"),
             super::settings_table(),
         );
         assert!(
             page.contains(&table),
-            "put this into docs/redis.md:\n{table}"
+            "put this into docs/guides/redis.md:\n{table}"
         );
     }
 }

@@ -381,7 +381,7 @@ impl Deployment {
         said
     }
 
-    /// Starts the real sshd with the forced command of docs/copies.md, or with none. It needs root. Returns the process,
+    /// Starts the real sshd with the forced command of docs/guides/copies.md, or with none. It needs root. Returns the process,
     /// and the value for `GIT_SSH_COMMAND`.
     pub async fn sshd(&self, own: &str, is_forced: bool) -> (Process, String) {
         let (at, dir) = (
@@ -460,7 +460,7 @@ impl Application {
         format!("{scheme}://{at}")
     }
 
-    /// The options that let `curl` into a storage node, as docs/copies.md gives them.
+    /// The options that let `curl` into a storage node, as docs/guides/copies.md gives them.
     #[must_use]
     pub fn curl_options(&self) -> String {
         let options = |credentials: &Credentials| {

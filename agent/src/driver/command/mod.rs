@@ -1,5 +1,5 @@
 //! The driver that calls an operator's program. With such a program, the agent can manage any store.
-//! `docs/command.md` has the contract.
+//! `docs/guides/command.md` has the contract.
 
 mod answer;
 mod copies;

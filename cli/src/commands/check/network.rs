@@ -204,7 +204,7 @@ async fn port(subject: String, address: &str) -> Checked {
             Warning,
             subject,
             format!(
-                "{took}: keep all machines in one data centre, or raise the timing (docs/servers.md)"
+                "{took}: keep all machines in one data centre, or raise the timing (docs/guides/servers.md)"
             ),
         ),
         false => Checked::new(Severity::Ok, subject, took),

@@ -117,7 +117,7 @@ Example:
     },
     /// Serve git over SSH; sshd runs this as a forced command
     #[command(after_help = "\
-It reads git's command from SSH_ORIGINAL_COMMAND. docs/copies.md has the lines for sshd.
+It reads git's command from SSH_ORIGINAL_COMMAND. docs/guides/copies.md has the lines for sshd.
 
 Example:
   tenure copies git-shell --service git-server")]

@@ -243,7 +243,7 @@ impl Plan<'_> {
             );
             if let Some(user) = settings.get("auth-user").and_then(|it| it.first()) {
                 text += &format!(
-                    "# Give this user the rights that docs/redis.md lists.\nusername = {}\n",
+                    "# Give this user the rights that docs/guides/redis.md lists.\nusername = {}\n",
                     quoted(user)
                 );
             }
@@ -270,7 +270,7 @@ impl Plan<'_> {
         let general = [
             (
                 true,
-                "Each agent needs a credentials file: `tenure invite node`, then `tenure join` there. docs/sentinel.md has the steps.",
+                "Each agent needs a credentials file: `tenure invite node`, then `tenure join` there. docs/guides/sentinel.md has the steps.",
             ),
             (
                 true,

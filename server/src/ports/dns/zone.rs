@@ -1,4 +1,4 @@
-//! The names of the domain and their records. `docs/dns.md` lists them.
+//! The names of the domain and their records. `docs/guides/dns.md` lists them.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
