@@ -1,7 +1,10 @@
 //! The automation settings: intervals, timeouts and limits. They are replicated, so every leader decides
 //! in the same way.
 
-use crate::{Millis, PolicyError, Revision, policy::within};
+use crate::{
+    Millis, PolicyError, Revision,
+    policy::{time_within, within},
+};
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -145,22 +148,22 @@ impl Automation {
     /// # Errors
     /// [`PolicyError`] names the setting; a retry cannot help.
     pub fn validate(&self) -> Result<(), PolicyError> {
-        within("fast_heartbeat", self.fast_heartbeat.0, 10, 10_000)?;
-        within("fast_lease", self.fast_lease.0, 30, 60_000)?;
-        within("slow_heartbeat", self.slow_heartbeat.0, 100, 60_000)?;
-        within("slow_lease", self.slow_lease.0, 300, 3_600_000)?;
+        time_within("fast_heartbeat", self.fast_heartbeat, 10, 10_000)?;
+        time_within("fast_lease", self.fast_lease, 30, 60_000)?;
+        time_within("slow_heartbeat", self.slow_heartbeat, 100, 60_000)?;
+        time_within("slow_lease", self.slow_lease, 300, 3_600_000)?;
         within("drift_permille", self.drift_permille.into(), 0, 100)?;
-        within("agent_grace", self.agent_grace.0, 30, 3_600_000)?;
-        within("replica_grace", self.replica_grace.0, 30, 3_600_000)?;
-        within("stuck_after", self.stuck_after.0, 100, 3_600_000)?;
-        within("survey", self.survey.0, 10, 10_000)?;
-        within("switchover", self.switchover.0, 10, 60_000)?;
-        within("storm_window", self.storm_window.0, 100, 3_600_000)?;
+        time_within("agent_grace", self.agent_grace, 30, 3_600_000)?;
+        time_within("replica_grace", self.replica_grace, 30, 3_600_000)?;
+        time_within("stuck_after", self.stuck_after, 100, 3_600_000)?;
+        time_within("survey", self.survey, 10, 10_000)?;
+        time_within("switchover", self.switchover, 10, 60_000)?;
+        time_within("storm_window", self.storm_window, 100, 3_600_000)?;
         within("storm_budget", self.storm_budget.into(), 1, 10_000)?;
         if self.away_max > Millis(0) {
-            within(
+            time_within(
                 "away_max",
-                self.away_max.0,
+                self.away_max,
                 self.agent_grace.0,
                 31_536_000_000,
             )?;

@@ -53,6 +53,7 @@ mod receipt;
 mod record;
 mod reject;
 mod rules;
+mod runbook;
 mod server;
 mod service;
 mod session;
@@ -103,6 +104,7 @@ pub use receipt::{Account, Cause, Completeness, Considered, FenceProof, Phase, R
 pub use record::{Key, Record};
 pub use reject::{Detail, Reject, RejectCode, RejectValues};
 pub use rules::Ask;
+pub use runbook::RunbookCode;
 pub use server::{ServerRecord, ServerStatus};
 pub use service::Service;
 pub use session::{

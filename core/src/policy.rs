@@ -206,6 +206,13 @@ pub enum PolicyError {
     #[n(3)] ShortGrace { #[n(0)] setting: String, #[n(1)] value: Millis, #[n(2)] least: Millis },
     /// The setting is about data, and the service has none.
     #[n(4)] NeedsData { #[n(0)] setting: String },
+    /// The length of time is outside its fixed range.
+    #[n(5)] TimeOutOfRange {
+        #[n(0)] setting: String,
+        #[n(1)] value: Millis,
+        #[n(2)] least: Millis,
+        #[n(3)] most: Millis,
+    },
 }
 
 impl std::error::Error for PolicyError {}
@@ -219,6 +226,25 @@ pub(crate) fn within(name: &str, value: u64, least: u64, most: u64) -> Result<()
             value,
             least,
             most,
+        })
+    }
+}
+
+/// Checks a length of time. `least` and `most` are in milliseconds.
+pub(crate) fn time_within(
+    name: &str,
+    value: Millis,
+    least: u64,
+    most: u64,
+) -> Result<(), PolicyError> {
+    if (least..=most).contains(&value.0) {
+        Ok(())
+    } else {
+        Err(PolicyError::TimeOutOfRange {
+            setting: name.to_owned(),
+            value,
+            least: Millis(least),
+            most: Millis(most),
         })
     }
 }
@@ -265,8 +291,8 @@ impl Policy {
         match self {
             Self::Primary(p) => {
                 within("replicas", p.replicas.into(), 0, 64)?;
-                within("anti_flap_ms", p.anti_flap_ms.0, 0, 86_400_000)?;
-                within("outage_ms", p.outage_ms.0, 0, 60_000)?;
+                time_within("anti_flap", p.anti_flap_ms, 0, 86_400_000)?;
+                time_within("outage", p.outage_ms, 0, 60_000)?;
                 let about_data = [
                     ("write_acks", p.write_acks > 0),
                     ("loss", p.loss != LossPolicy::Never),
@@ -283,8 +309,8 @@ impl Policy {
             Self::Copies(p) => {
                 within("copies", p.copies.into(), 1, 16)?;
                 within("write_min", p.write_min.into(), 1, 16)?;
-                within("repair_grace_ms", p.repair_grace_ms.0, 0, 604_800_000)?;
-                within("verify_every_ms", p.verify_every_ms.0, 0, 31_536_000_000)?;
+                time_within("repair_grace", p.repair_grace_ms, 0, 604_800_000)?;
+                time_within("verify_every", p.verify_every_ms, 0, 31_536_000_000)?;
                 within("transfers_per_node", p.transfers_per_node.into(), 1, 128)?;
                 at_most("write_min", p.write_min, "copies", p.copies)
             }

@@ -1,9 +1,7 @@
 //! Subjects: what a finding, a reject or an entry of the history is about.
 
 use crate::wording::Unknown;
-use crate::{
-    ClientId, Epoch, NodeId, NodeName, NodeRef, Scope, ServerId, ServiceName, State, UserName,
-};
+use crate::{ClientId, Epoch, NodeName, NodeRef, Scope, ServerId, ServiceName, State, UserName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +32,7 @@ pub enum Subject {
     /// A node.
     #[n(9)] Node(#[n(0)] NodeRef),
     /// The pin of a node.
-    #[n(10)] Pin(#[n(0)] NodeId),
+    #[n(10)] Pin(#[n(0)] NodeRef),
     /// All services.
     #[n(11)] Services,
     /// A service.
@@ -79,6 +77,8 @@ pub enum Subject {
     #[n(31)] Ca,
     /// A caller whose name is not proven.
     #[n(32)] Caller,
+    /// The pause of a node.
+    #[n(33)] NodePause(#[n(0)] NodeRef),
 }
 
 impl Subject {

@@ -15,8 +15,26 @@ use std::time::{Duration, UNIX_EPOCH};
 pub struct Millis(#[n(0)] pub u64);
 
 impl fmt::Display for Millis {
+    /// Prints the time as people say it, rounded down: `350 ms`, `1.5 s`, `59 s`, `12 min`, `3 h`, `7 days`.
+    /// [`Period`] is the exact form, for settings.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ms", self.0)
+        let ms = self.0;
+        let (seconds, tenths) = (ms / 1_000, ms % 1_000 / 100);
+        f.pad(&match ms {
+            0..1_000 => format!("{ms} ms"),
+            1_000..10_000 if tenths > 0 => format!("{seconds}.{tenths} s"),
+            1_000..120_000 => format!("{seconds} s"),
+            120_000..7_200_000 => format!("{} min", seconds / 60),
+            7_200_000..172_800_000 => format!("{} h", seconds / 3_600),
+            172_800_000.. => format!("{} days", seconds / 86_400),
+        })
+    }
+}
+
+impl From<Duration> for Millis {
+    /// Rounds down.
+    fn from(duration: Duration) -> Self {
+        Self(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
@@ -57,6 +75,20 @@ impl std::str::FromStr for Timestamp {
 }
 
 impl Millis {
+    /// The next time that prints without rounding. An upper bound must be printed this way, or it would promise too much.
+    #[must_use]
+    pub fn rounded_up(self) -> Self {
+        let step = match self.0 {
+            0..1_000 => 1,
+            1_000..10_000 => 100,
+            10_000..120_000 => 1_000,
+            120_000..7_200_000 => 60_000,
+            7_200_000..172_800_000 => 3_600_000,
+            172_800_000.. => 86_400_000,
+        };
+        Self(self.0.div_ceil(step).saturating_mul(step))
+    }
+
     /// The sum, at most the longest possible time.
     #[must_use]
     pub fn plus(self, more: Self) -> Self {
@@ -112,7 +144,12 @@ pub struct PeriodError(String);
 
 impl fmt::Display for PeriodError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} is no time: write {}", self.0, Period::FORM)
+        write!(
+            f,
+            "{:?} is not a length of time; write {}",
+            self.0,
+            Period::FORM
+        )
     }
 }
 

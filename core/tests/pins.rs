@@ -45,21 +45,17 @@ fn pinning() {
         (
             "there is one",
             pin(3, None, PinKind::Down, None),
-            Rejects(RejectCode::AlreadyExists, Subject::Pin(NodeId(3)), None),
+            Rejects(RejectCode::AlreadyExists, pin_of("n3"), None),
         ),
         (
             "there is none",
             pin(1, Some(at), PinKind::Down, None),
-            Rejects(RejectCode::NotFound, Subject::Pin(NodeId(1)), None),
+            Rejects(RejectCode::NotFound, pin_of("n1"), None),
         ),
         (
             "stale",
             pin(3, Some(Revision(1)), PinKind::Down, None),
-            Rejects(
-                RejectCode::Changed,
-                Subject::Pin(NodeId(3)),
-                Some((1, at.0)),
-            ),
+            Rejects(RejectCode::Changed, pin_of("n3"), Some((1, at.0))),
         ),
         (
             "removed node",
@@ -82,16 +78,12 @@ fn unpinning() {
         (
             "stale",
             unpin(3, Revision(1)),
-            Rejects(
-                RejectCode::Changed,
-                Subject::Pin(NodeId(3)),
-                Some((1, at.0)),
-            ),
+            Rejects(RejectCode::Changed, pin_of("n3"), Some((1, at.0))),
         ),
         (
             "there is none",
             unpin(1, at),
-            Rejects(RejectCode::NotFound, Subject::Pin(NodeId(1)), None),
+            Rejects(RejectCode::NotFound, pin_of("n1"), None),
         ),
         (
             "unknown node",
@@ -99,4 +91,8 @@ fn unpinning() {
             Rejects(RejectCode::NotFound, Subject::Node(id(9)), None),
         ),
     ]);
+}
+
+fn pin_of(node: &str) -> Subject {
+    Subject::Pin(node.parse().expect("a name"))
 }

@@ -1,10 +1,10 @@
-//! The findings on servers, and on what operators have decided. `failover/scenarios/health.rs` has those on services.
+//! The findings on servers, and on what operators have decided. `failover/scenarios/assessments.rs` has those on services.
 
 use crate::fixture::*;
 use tenure_core::{DiskUsage, Finding, Lifecycle, Millis, ServerId, Severity};
 
 fn lines(found: impl IntoIterator<Item = Finding>) -> Vec<String> {
-    let line = |it: Finding| format!("{}: {}: {}", it.severity, it.subject, it.what);
+    let line = |it: Finding| format!("{} [{}] {}", it.severity, it.what.runbook(), it.subject);
     found.into_iter().map(line).collect()
 }
 
@@ -20,13 +20,15 @@ fn a_log_that_differs_or_lags_is_named() {
     let found = |other: LogState| {
         let finding = other.finding(LogIndex(21), &log(1, 4, 23, 23));
         finding
-            .map(|it| format!("{} {}: {}", it.severity, it.subject, it.what))
+            .map(|it| format!("{} {it}", it.severity))
             .unwrap_or_default()
     };
     assert_eq!(found(log(2, 4, 23, 21)), "");
-    assert!(found(log(2, 4, 526, 526)).starts_with("CRITICAL server 2: its log differs"));
-    assert!(found(log(2, 4, 23, 9)).starts_with("WARNING server 2: has not caught up"));
-    assert!(found(log(2, 7, 23, 23)).ends_with("it is in term 7, the leader in 4"));
+    assert!(
+        found(log(2, 4, 526, 526)).starts_with("CRITICAL Tenure's server 2 has another history")
+    );
+    assert!(found(log(2, 4, 23, 9)).starts_with("WARNING Tenure's server 2 is behind"));
+    assert!(found(log(2, 7, 23, 23)).contains("its Raft term is 7, the leader's is 4"));
 }
 
 #[test]
@@ -58,8 +60,8 @@ fn nodes_out_of_service_are_named() {
     assert_eq!(
         lines(world.state.findings()),
         [
-            "WARNING: node n1: is in maintenance (as asked)",
-            "WARNING: node n2: is draining (as asked)"
+            "WARNING [node-out-of-service] node n1",
+            "WARNING [node-out-of-service] node n2"
         ]
     );
 }

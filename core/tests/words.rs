@@ -132,5 +132,22 @@ fn a_list_is_the_same_in_pages_of_any_size() {
     }
     assert_eq!(RecordKind::of(&Key::History(Revision(1))), None);
     assert_eq!(state.servers().len(), 3);
-    assert_eq!(Millis(5).to_string(), "5 ms");
+}
+
+#[test]
+fn a_time_is_printed_as_people_say_it_and_a_bound_never_shrinks() {
+    let table = [
+        (5, "5 ms", "5 ms"),
+        (1_000, "1 s", "1 s"),
+        (1_157, "1.1 s", "1.2 s"),
+        (9_999, "9.9 s", "10 s"),
+        (59_743, "59 s", "60 s"),
+        (150_000, "2 min", "3 min"),
+        (7_200_001, "2 h", "3 h"),
+        (31_536_000_000, "365 days", "365 days"),
+    ];
+    for (ms, plain, bound) in table {
+        assert_eq!(Millis(ms).to_string(), plain);
+        assert_eq!(Millis(ms).rounded_up().to_string(), bound);
+    }
 }

@@ -165,7 +165,7 @@ pub async fn findings(client: &Client) -> Result<String, Error> {
     let lines = status
         .findings
         .iter()
-        .map(|it| format!("{} {}: {}\n", it.severity, it.subject, it.what));
+        .map(|it| format!("{} {it}\n", it.severity));
     Ok(lines.collect())
 }
 

@@ -30,7 +30,7 @@ pub async fn a_replica_whose_replication_has_broken_is_left_out_and_says_why(dia
             .await;
         println!("{said}");
         let (code, why) = deployment.switchover_refused(broken).await;
-        println!("{code}: {why}");
+        println!("{code:?}: {why}");
         load.acknowledged(200).await;
 
         deployment.kill(primary);

@@ -34,7 +34,7 @@ impl Deployment {
     async fn warns_of(&self, words: &str) {
         let named = async || {
             let found = self.client.admin().findings(&service()).await.ok()?;
-            let mut sentences = found.iter().map(|it| it.what.to_string());
+            let mut sentences = found.iter().map(|it| it.to_string());
             sentences.find(|it| it.contains(words))
         };
         self.until(words, named).await;

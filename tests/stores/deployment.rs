@@ -533,7 +533,7 @@ impl<S: Kind> Deployment<S> {
     pub async fn judged(&self, wanted: Severity) -> String {
         let judged = async || {
             let found = self.client.admin().findings(&self.service).await.ok()?;
-            let sentences = found.iter().map(|it| format!("{}\n", it.what)).collect();
+            let sentences = found.iter().map(|it| format!("{it}\n")).collect();
             (Severity::worst(&found) == wanted).then_some(sentences)
         };
         self.until(&format!("the outcome {wanted}"), judged).await

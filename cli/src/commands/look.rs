@@ -1,6 +1,6 @@
 //! `primary`, `explain`, `what-if` and `history`: questions that change nothing.
 
-use super::Context;
+use super::{Context, status};
 use crate::{
     args::OfNode,
     exit::{CommandError, Exit},
@@ -13,7 +13,7 @@ use tenure_core::{Problem, ServiceName, Severity};
 /// The service to look up.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit code 0 when the primary has just confirmed a write, 2 when it takes none or there is no primary, 3 when\nthat is unknown.\n\nExample:\n  tenure primary redis-server"
+    after_help = "The exit code is 0 if the primary takes writes, 2 if it takes none or there is no primary, and 3 if that is\nunknown.\n\nExample:\n  tenure primary redis-server"
 )]
 pub struct PrimaryArgs {
     /// Name of the service
@@ -21,10 +21,10 @@ pub struct PrimaryArgs {
 }
 
 pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit, CommandError> {
-    let judged = context.ops().await?.primary(&args.service).await?;
-    let now = &judged.answer;
+    let reply = context.ops().await?.primary(&args.service).await?;
+    let now = &reply.answer;
     // The endpoint comes first, because scripts cut it out.
-    context.out.show(&judged, || match &now.primary {
+    context.out.show(&reply, || match &now.primary {
         Some(it) => escape(&format!(
             "{} epoch {} node {}",
             dash(it.endpoint.as_ref()),
@@ -33,27 +33,26 @@ pub(super) async fn primary(args: PrimaryArgs, context: &Context) -> Result<Exit
         )),
         None => format!("{} has no primary (epoch {})", now.service, now.epoch),
     })?;
-    let suspects = judged
+    let outages = reply
         .findings
         .iter()
         .filter(|it| it.severity > Severity::Warning);
-    for it in suspects.filter(|_| now.primary.is_some()) {
-        remark(&escape(&format!(
-            "{}: {} {}",
-            it.severity, it.subject, it.what
-        )));
+    for it in outages.filter(|_| now.primary.is_some()) {
+        remark(&format!("{} [{}] {}", it.severity, it.runbook, it.what));
     }
-    Ok(match judged.status {
+    Ok(match reply.status {
         Severity::Ok | Severity::Warning => Exit::Ok,
-        suspect @ (Severity::Unknown | Severity::Critical) => suspect.into(),
+        severity @ (Severity::Unknown | Severity::Critical) => severity.into(),
     })
 }
 
 /// The service to explain.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The first line is the leader's decision. The findings of `tenure status` on this service follow, and then one fact
-a line. The exit code is the health of this service: 0 OK, 1 warning, 2 it does not serve, 3 unknown.
+The first line says what Tenure is doing about the service, or why it does nothing. The service's other problems
+follow, and then what Tenure knows about each instance.
+
+The exit code is 0 for OK, 1 for WARNING, 2 for CRITICAL and 3 for UNKNOWN.
 
 Example:
   tenure explain redis-server")]
@@ -63,9 +62,13 @@ pub struct ExplainArgs {
 }
 
 pub(super) async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, CommandError> {
-    let judged = context.ops().await?.explain(&args.service).await?;
-    let why = &judged.answer;
-    let heading = format!("{}: {}", why.service, why.sentence());
+    let reply = context.ops().await?.explain(&args.service).await?;
+    let why = &reply.answer;
+    let code = why.blocker.as_ref().and_then(|it| it.runbook);
+    let heading = match code {
+        Some(code) => format!("{} [{code}] {}", reply.status, why.sentence()),
+        None => format!("{}: {}", reply.status, why.sentence()),
+    };
     // These findings would repeat the first line.
     let is_new = |it: &&FindingView| {
         !matches!(
@@ -73,16 +76,20 @@ pub(super) async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit
             Problem::Blocked(_) | Problem::Moving(_) | Problem::Unguarded(_)
         )
     };
-    let findings = judged
-        .findings
-        .iter()
-        .filter(is_new)
-        .map(|it| format!("  {}: {}", it.severity, it.what));
-    let facts = why.facts.iter().map(|fact| format!("  {fact}"));
-    context.out.show(&judged, || {
-        lines([heading].into_iter().chain(findings).chain(facts))
-    })?;
-    Ok(judged.status.into())
+    let out = context.out;
+    let mut messages = vec![out.paragraph(&heading)];
+    let findings = reply.findings.iter().filter(is_new);
+    messages.extend(findings.map(|it| status::finding(out, it)));
+    let mut parts = vec![messages.join("\n")];
+    if !why.facts.is_empty() {
+        let facts = lines(why.facts.iter().map(|fact| format!("  {fact}")));
+        parts.push(format!("What Tenure knows about {}:\n{facts}", why.service));
+    }
+    if code.is_some() || messages.len() > 1 {
+        parts.push(status::RUNBOOK.to_owned());
+    }
+    out.show(&reply, || parts.join("\n\n"))?;
+    Ok(reply.status.into())
 }
 
 /// What `what-if` assumes to have happened.
@@ -121,7 +128,7 @@ pub(super) async fn what_if(
     let (primaries, others) = all.split_at(all.partition_point(|it| it.spread.is_none()));
     let moves = match primaries.is_empty() {
         true => format!(
-            "{} is not primary of any service: no primary would move",
+            "{} is not the primary of any service, so no primary would move.",
             of.node
         ),
         false => forecasts(context.out, primaries, verbose),
@@ -143,7 +150,7 @@ pub(super) async fn what_if(
 }
 
 fn forecasts(out: Out, all: &[ForecastView], verbose: bool) -> String {
-    let mut text = out.table(["service", "new primary", "outage", "why not"], all, |it| {
+    let mut text = out.table(["service", "new primary", "outage"], all, |it| {
         let outage = match it.outage_least_ms.zip(it.outage_most_ms) {
             Some((least, most)) => {
                 format!("{:.1} to {:.1} s", least as f64 / 1e3, most as f64 / 1e3)
@@ -151,13 +158,20 @@ fn forecasts(out: Out, all: &[ForecastView], verbose: bool) -> String {
             None => "until an operator acts".to_owned(),
         };
         let to = it.takes_over.as_deref().unwrap_or("none");
-        [
-            it.service.to_string(),
-            to.to_owned(),
-            outage,
-            dash(it.blocker.as_ref().map(|it| &it.blocker)),
-        ]
+        [it.service.to_string(), to.to_owned(), outage]
     });
+    for one in all {
+        if let Some(why) = &one.blocker {
+            let code = why.runbook.map(|code| format!(" [{code}]"));
+            let message = format!(
+                "{}{}: {}",
+                one.service,
+                code.unwrap_or_default(),
+                why.blocker
+            );
+            text += &format!("\n\n{}", out.paragraph(&message));
+        }
+    }
     for one in all.iter().filter(|_| verbose) {
         text += &format!(
             "\n\n{}\n{}",

@@ -7,16 +7,16 @@ use crate::{
 };
 use clap::Args;
 use tenure_client::ops::ReceiptView;
-use tenure_core::{Completeness, Epoch, Millis, Phase, Receipt, ServiceName};
+use tenure_core::{Completeness, Epoch, Millis, Phase, Receipt, ServiceName, decision::Evidence};
 
 /// Width of the label column.
-const LABEL_WIDTH: usize = 13;
+const LABEL_WIDTH: usize = 12;
 
 /// Which receipts to show.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The newest receipt comes first. The times of a failover count from the last sign of life of the old primary.
-The times of a switchover count from the pause of its writes. Both are in milliseconds.
+A receipt is Tenure's record of one change of primary. It says why the primary changed, which writes are safe, how
+the old primary was stopped, and how long each step took. The newest receipt comes first.
 
 Example:
   tenure receipts redis-server --limit 3
@@ -39,7 +39,7 @@ pub(super) async fn run(args: ReceiptsArgs, context: &Context) -> Result<Exit, C
         (service, _) => ops.receipts(service.as_ref(), args.limit).await?,
     };
     context.out.show(&all, || match all.is_empty() {
-        true => "no receipts: no agent has moved a primary (see `tenure history`)".to_owned(),
+        true => "There are no receipts, because Tenure has not moved a primary yet.".to_owned(),
         false => Vec::from_iter(all.iter().map(block)).join("\n\n"),
     })?;
     Ok(Exit::Ok)
@@ -54,68 +54,57 @@ fn block(view: &ReceiptView) -> String {
         stamp_ms: at,
         ..
     } = view;
-    let from = view
-        .from
-        .as_ref()
-        .map_or("the first primary".to_owned(), |it| {
-            format!("in place of {it}")
-        });
-    let heading = format!(
-        "{service}, epoch {epoch}: {to}, {from}; {} ({at})",
-        view.record.account.cause
-    );
+    let cause = view.record.account.cause;
+    let heading = match &view.from {
+        None => format!("{to} became the first primary of {service} at {at} (epoch {epoch})."),
+        Some(from) if from == to => {
+            format!("{to} stayed the primary of {service} after a restart at {at} (epoch {epoch}).")
+        }
+        Some(from) => format!(
+            "{service} {} over from {from} to {to} at {at} (epoch {epoch}), because {}.",
+            if is_planned(&view.record) {
+                "switched"
+            } else {
+                "failed"
+            },
+            cause.clause()
+        ),
+    };
     format!("{}\n{}", escape(&heading), body(view))
 }
 
 /// The receipt without its heading.
 pub(super) fn body(view: &ReceiptView) -> String {
     let account = &view.record.account;
-    let heard = view
-        .completeness
-        .heard
-        .as_ref()
-        .map(|it| format!(": the most advanced of {} took over", it.join(", ")));
-    let mut lines = vec![
-        ("fence", account.fence.to_string()),
-        (
-            "data",
-            format!("{}{}", account.completeness, heard.unwrap_or_default()),
-        ),
-    ];
-    lines.extend(view.other_writes.clone().map(|it| ("", it)));
-    lines.push(("timeline", timeline(&view.record)));
-    let considered = account
-        .considered
-        .iter()
-        .zip(&view.considered)
-        .map(|(one, named)| {
-            let at = position(&one.position).filter(|_| one.position.history().is_some());
-            let at = at.map(|at| format!(" at {at}"));
-            format!(
-                "{}{}: {}",
-                named.node,
-                at.unwrap_or_default(),
-                account.outcome_of(one)
-            )
-        });
-    lines.extend(labelled("candidates", considered));
-    lines.extend(labelled(
-        "evidence",
-        view.evidence.iter().map(ToString::to_string),
-    ));
+    let data = [account.completeness.to_string()].into_iter();
+    let mut lines = Vec::from_iter(labelled("data", data.chain(view.other_writes.clone())));
     if let Some(name) = &view.from {
-        let text = match &view.returned {
-            None => format!("{name} has not come back as a replica yet"),
-            Some(returned) => format!("{name}: {}", returned.sentence),
+        let fenced = format!("{name} was fenced. {}", account.fence);
+        let now = match &view.returned {
+            None if *name == view.to => None,
+            None => Some(format!("{name} has not come back as a replica yet.")),
+            Some(returned) => Some(format!("{name} {}.", returned.sentence)),
         };
-        lines.push(("old primary", text));
+        lines.extend(labelled("old primary", [fenced].into_iter().chain(now)));
     }
-    if account.cause.is_failover() || view.record.is_open() {
-        let text = match view.acknowledged {
-            true => "yes".to_owned(),
-            false => format!("no; run `tenure service ack {}`", view.service),
-        };
-        lines.push(("acknowledged", text));
+    let candidates = account.considered.iter().zip(&view.considered);
+    let candidates = candidates.map(|(one, named)| {
+        let at = position(&one.position).filter(|_| one.position.history().is_some());
+        let at = at.map(|at| format!(" (position {at})")).unwrap_or_default();
+        format!("{} {}{at}", named.node, account.outcome_of(one))
+    });
+    lines.extend(labelled("candidates", candidates));
+    // The lines on data say this already.
+    let is_new = |it: &&Evidence| !matches!(it, Evidence::Covered { .. });
+    let evidence = account.evidence.iter().filter(is_new);
+    lines.extend(labelled("evidence", evidence.map(ToString::to_string)));
+    lines.extend(labelled("timeline", timeline(view).into_iter()));
+    if !view.acknowledged && (account.cause.is_failover() || view.record.is_open()) {
+        let ack = format!(
+            "When you have read this, run `tenure service ack {}`.",
+            view.service
+        );
+        lines.push(("next step", ack));
     }
     let lines = lines
         .iter()
@@ -132,7 +121,7 @@ pub(super) fn outage(receipt: &Receipt) -> Option<String> {
         (_, None) => Some("the new primary has not confirmed yet that it serves".to_owned()),
         (Completeness::Equal, Some(after)) => Some(format!("writes were paused for {after}")),
         (_, Some(after)) if is_planned(receipt) => Some(format!(
-            "the new primary served {after} after the old one was told to stop"
+            "the new primary served {after} after the old one was asked to stop"
         )),
         (
             Completeness::Proven { .. }
@@ -163,23 +152,38 @@ fn labelled(
         .map(move |(at, line)| (if at == 0 { label } else { "" }, line))
 }
 
-fn timeline(receipt: &Receipt) -> String {
-    let timeline = &receipt.account.timeline;
-    if timeline.is_empty() {
-        return "unknown".to_owned();
+/// One line for each step, with its time in milliseconds.
+fn timeline(view: &ReceiptView) -> Vec<String> {
+    let account = &view.record.account;
+    if account.timeline.is_empty() {
+        return vec!["not recorded".to_owned()];
     }
-    let since = match receipt.account.completeness {
-        Completeness::First => "after the request",
-        Completeness::Equal => "after writes were paused",
-        _ if is_planned(receipt) => "after the old primary was told to stop",
+    let (old, new) = (view.from.as_deref().unwrap_or("the old primary"), &view.to);
+    let start = match account.completeness {
+        Completeness::First => "the primary is requested".to_owned(),
+        Completeness::Equal => format!("{old} pauses its writes"),
+        _ if is_planned(&view.record) => format!("{old} is asked to stop"),
         Completeness::Proven { .. }
         | Completeness::Bounded { .. }
         | Completeness::Unknown
-        | Completeness::Stateless => "after the last sign of life",
+        | Completeness::Stateless => format!("last sign of life from {old}"),
     };
-    let step = |(phase, at): (&Phase, &Millis)| format!("{phase} {at}");
-    let steps: Vec<String> = timeline.iter().map(step).collect();
-    format!("{}, {since}", steps.join(", "))
+    let step = |(phase, at): (&Phase, &Millis)| {
+        let what = match phase {
+            Phase::Detected => "Tenure decides to move the primary".to_owned(),
+            Phase::Fenced => format!("{old} is fenced"),
+            Phase::Surveyed => "the candidates have reported their positions".to_owned(),
+            Phase::Committed => format!("the servers have agreed on {new}"),
+            Phase::Confirmed => format!("{new} serves as primary"),
+        };
+        (at.0, what)
+    };
+    let mut steps = vec![(0, start)];
+    steps.extend(account.timeline.iter().map(step));
+    steps.sort_by_key(|(at, _)| *at);
+    let width = steps.last().map_or(0, |(at, _)| at.to_string().len());
+    let line = |(at, what)| format!("{at:>width$} ms  {what}");
+    steps.into_iter().map(line).collect()
 }
 
 #[cfg(test)]
@@ -287,20 +291,25 @@ mod tests {
     #[test]
     fn a_failover_reads_as_a_few_lines() {
         let wanted = "\
-redis-server, epoch 5: db-2, in place of db-1; node lost (2000-02-28T23:59:59Z)
-  fence         its lease ran out (1010 ms silent)
-  data          no write that replicas had confirmed was lost: the most advanced of db-2, db-3 took over
-                writes that only the old primary had answered may be lost, and no bound is known
-  timeline      detected 1004 ms, fenced 1010 ms, surveyed 1013 ms, committed 1016 ms, confirmed 1024 ms, after the last sign of life
-  candidates    db-2 at 8f3a:1234: chosen
-                db-3 at 8f3a:1200: 34 behind
-  evidence      its instance does not answer db-2
-                its instance answers db-3
-  old primary   db-1 has not come back as a replica yet
-  acknowledged  no; run `tenure service ack redis-server`";
+redis-server failed over from db-1 to db-2 at 2000-02-28T23:59:59Z (epoch 5), because the primary's node stopped responding.
+  data         No write that a replica had acknowledged was lost.
+               Writes that had not reached a replica may be lost, and it is unknown how many.
+  old primary  db-1 was fenced. Its lease expired after 1 s without a heartbeat.
+               db-1 has not come back as a replica yet.
+  candidates   db-2 was chosen (position 8f3a:1234)
+               db-3 is behind by 34 in its replication position (position 8f3a:1200)
+  evidence     db-2 could not reach the old primary
+               db-3 could still reach the old primary
+  timeline        0 ms  last sign of life from db-1
+               1004 ms  Tenure decides to move the primary
+               1010 ms  db-1 is fenced
+               1013 ms  the candidates have reported their positions
+               1016 ms  the servers have agreed on db-2
+               1024 ms  db-2 serves as primary
+  next step    When you have read this, run `tenure service ack redis-server`.";
         assert_eq!(shown(&failover()), wanted);
         let outage = outage(&failover()).unwrap();
-        let served = "the new primary served 1024 ms after the last sign of life of the old one";
+        let served = "the new primary served 1 s after the last sign of life of the old one";
         assert_eq!(outage, served);
     }
 
@@ -329,10 +338,13 @@ redis-server, epoch 5: db-2, in place of db-1; node lost (2000-02-28T23:59:59Z)
             tail: note(""),
         });
         let text = shown(&receipt);
-        assert!(text.contains("timeline      confirmed 14 ms, after writes were paused"));
-        assert!(text.contains("old primary   db-1: identical"));
         assert!(
-            !text.contains("acknowledged  "),
+            text.contains("timeline      0 ms  db-1 pauses its writes\n"),
+            "{text}"
+        );
+        assert!(text.contains("db-1 came back with the same data"));
+        assert!(
+            !text.contains("next step"),
             "a switchover needs no ack: {text}"
         );
         let paused = "writes were paused for 14 ms".to_owned();

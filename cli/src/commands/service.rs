@@ -236,7 +236,7 @@ async fn start(
     let mut printed = String::new();
     let waiting = |why: String| {
         if why != printed && !context.out.json {
-            remark(&format!("waiting: {why}"));
+            remark(&format!("Waiting for {why}."));
         }
         printed = why;
     };
@@ -246,7 +246,7 @@ async fn start(
         .start(service, on, accept_loss, waiting)
         .await?;
     let heading = escape(&format!(
-        "{service}: {} is primary, epoch {}",
+        "{} is now the primary of {service} (epoch {}).",
         started.primary, started.epoch
     ));
     let pending = status::findings(context.out, &started.pending);

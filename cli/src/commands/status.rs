@@ -1,4 +1,4 @@
-//! `status`: prints the leader's health. Monitoring reads its exit code.
+//! `status`: prints the health of the cluster. Monitoring reads its exit code.
 
 use super::Context;
 use crate::{
@@ -7,17 +7,21 @@ use crate::{
 };
 use clap::Args;
 use tenure_client::ops::{FindingView, StatusView};
-use tenure_core::Severity;
+use tenure_core::{Severity, wording::counted};
 
 /// A larger deployment would push its problems off the screen.
 const PRIMARIES_SHOWN: usize = 20;
 
+/// Tells the reader what the codes are for. The packages install the documentation below `/usr/share/doc/tenure`.
+pub(super) const RUNBOOK: &str = "Each [code] has a page in the runbook: docs/runbook/CODE.md";
+
 /// The options of `status`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Exit code 0 when all is well, 1 for a warning, 2 when an operator must act, 3 when the evidence is old or missing,
-or no server answers. A primary counts as serving only if its agent's latest test write was confirmed. Pauses and
-unacknowledged failovers are warnings.
+Tenure tests each primary with real writes, and asks itself whether a failover would work now. Each problem has a
+code in brackets, which is the name of its page in the runbook.
+
+The exit code is 0 for OK, 1 for WARNING and 2 for CRITICAL. It is 3 if the health is unknown, or no server answers.
 
 Example:
   tenure status
@@ -39,21 +43,16 @@ pub(super) async fn run(args: StatusArgs, context: &Context) -> Result<Exit, Com
 }
 
 fn text(out: Out, status: &StatusView) -> String {
-    let StatusView {
-        cluster,
-        revision,
-        nodes,
-        services,
-        instances,
-        ..
-    } = status;
     let leader = match status.leader {
-        Some(id) => format!("server {id} leads in term {}", status.term),
-        None => "no leader".to_owned(),
+        Some(id) => format!("Server {id} is the leader."),
+        None => "Its servers have no leader.".to_owned(),
     };
     let heading = escape(&format!(
-        "{}: cluster {cluster}, {leader}, revision {revision}; {nodes} nodes, {services} services, {instances} instances",
-        status.status
+        "{}: cluster {} has {} on {}. {leader}",
+        status.status,
+        status.cluster,
+        counted(status.services, "service"),
+        counted(status.nodes, "node"),
     ));
     let header = ["server", "api", "role", "term", "applied", "behind", "pid"];
     let servers = out.table(header, &status.servers, |it| {
@@ -80,7 +79,7 @@ fn text(out: Out, status: &StatusView) -> String {
     parts.join("\n\n")
 }
 
-/// The primaries, those in trouble first.
+/// The primaries, those with a problem first.
 fn primaries(out: Out, status: &StatusView) -> String {
     let mut all = Vec::from_iter(&status.primaries);
     all.sort_by_key(|it| it.writes == "confirmed");
@@ -98,7 +97,10 @@ fn primaries(out: Out, status: &StatusView) -> String {
             dash(it.node.as_ref()),
             dash(it.endpoint.as_ref()),
             it.epoch.to_string(),
-            it.writes.clone(),
+            match it.writes.as_str() {
+                "confirmed" => "ok".to_owned(),
+                other => other.to_owned(),
+            },
             it.replicas_in_sync.to_string(),
         ]
     });
@@ -106,22 +108,29 @@ fn primaries(out: Out, status: &StatusView) -> String {
         0 => String::new(),
         1..=PRIMARIES_SHOWN => table,
         n => format!(
-            "{table}\nand {} more: `tenure service list`",
+            "{table}\nand {} more; `tenure service list` shows them all",
             n - PRIMARIES_SHOWN
         ),
     }
 }
 
-/// The findings as a table. Empty without any.
+/// One paragraph for each finding, and where the runbook is. Empty without any finding.
 pub(super) fn findings(out: Out, all: &[FindingView]) -> String {
     if all.is_empty() {
         return String::new();
     }
-    out.table(["severity", "subject", "what"], all, |it| {
-        [
-            it.severity.to_string(),
-            it.subject.to_string(),
-            it.what.to_string(),
-        ]
-    })
+    let each = all.iter().map(|it| finding(out, it));
+    let each: Vec<String> = each.collect();
+    format!("{}\n\n{RUNBOOK}", each.join("\n"))
+}
+
+/// One finding: its severity, its code, and its message.
+pub(super) fn finding(out: Out, finding: &FindingView) -> String {
+    let FindingView {
+        severity,
+        runbook,
+        what,
+        ..
+    } = finding;
+    out.paragraph(&format!("{severity} [{runbook}] {what}"))
 }

@@ -5,6 +5,7 @@ pub mod amount;
 mod bar;
 mod escape;
 mod table;
+mod wrap;
 
 pub use bar::Bar;
 pub use escape::escape;
@@ -12,6 +13,9 @@ pub use escape::escape;
 use crate::exit::{CommandError, Exit};
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
+
+/// Longer lines are hard to read, however wide the terminal is.
+const PARAGRAPH_WIDTH_MAX: usize = 110;
 
 /// The format of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +79,15 @@ impl Out {
         let mut grid = table::Grid::new(&header, self.width);
         items.into_iter().for_each(|it| grid.row(cells(it)));
         grid.to_string()
+    }
+
+    /// Escapes a message, and wraps it if stdout is a terminal. In a pipe it stays one line, for `grep`.
+    pub fn paragraph(self, text: &str) -> String {
+        let text = escape(text);
+        match self.width {
+            Some(width) => wrap::hanging(&text, usize::from(width).min(PARAGRAPH_WIDTH_MAX)),
+            None => text,
+        }
     }
 
     /// Prints the reason of a failure on stderr.

@@ -96,9 +96,7 @@ impl Ops {
         Ok(BalanceView {
             nodes: primaries.into_iter().map(load).collect(),
             moves: plan.into_iter().map(named).collect(),
-            blocked: blocked
-                .map(|it| format!("{}: {}", it.subject, it.what))
-                .collect(),
+            blocked: blocked.map(|it| it.what.to_string()).collect(),
         })
     }
 

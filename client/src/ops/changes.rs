@@ -201,7 +201,7 @@ impl Ops {
                 match self.client.admin().failover(service, options).await {
                     Ok(_) => {}
                     Err(why) if may_pass(&why) && Instant::now() < until => {
-                        waiting(super::OpsError::from(why).message)
+                        waiting(awaited_before_start(&why, service, node))
                     }
                     Err(why) => return Err(why),
                 }
@@ -230,7 +230,9 @@ impl Ops {
                         | Problem::DataReplaced { .. }
                 )
             }) {
-                Some(first) if Instant::now() < until => waiting(lack(&first.what)),
+                Some(first) if Instant::now() < until => {
+                    waiting(awaited_after_start(&first.what.reason))
+                }
                 Some(_) | None => {
                     let (service, primary, epoch) = (service.clone(), primary.node, now.epoch);
                     return Ok(StartView {
@@ -514,12 +516,29 @@ fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
     is_own || is_paused || matches!(what, Problem::NoQuorum | Problem::Incomplete)
 }
 
-/// What a new service waits for. The blocker of a failover would advise allowing loss, although nothing is wrong yet.
-fn lack(problem: &Worded<Problem>) -> String {
-    match matches!(problem.reason, Problem::Unguarded(_)) {
-        true => "no replica could take over yet".to_owned(),
-        false => problem.to_string(),
+/// What the first promotion waits for, to follow "waiting for". The refusal itself would read like a failure.
+fn awaited_before_start(why: &Error, service: &ServiceName, node: &NodeRef) -> String {
+    match why.blocked().and_then(|it| it.blocker) {
+        Some(Blocker::FirstHasNonMembers { .. }) => format!("an agent on each replica of {node}"),
+        Some(Blocker::Busy { .. }) => "another change of the primary to end".to_owned(),
+        Some(Blocker::NoQuorum | Blocker::NotLeading) | None => "Tenure's leader".to_owned(),
+        Some(_) => format!("the agent on {node} to report that {service} is running"),
     }
+}
+
+/// What a new service waits for, to follow "waiting for". Its findings would raise an alarm, although nothing is wrong.
+fn awaited_after_start(problem: &Problem) -> String {
+    let awaited = if matches!(problem, Problem::NoQuorum | Problem::Incomplete) {
+        "Tenure's leader"
+    } else if matches!(
+        problem,
+        Problem::Unguarded(_) | Problem::TooFewReplicas { .. }
+    ) {
+        "the replicas to catch up"
+    } else {
+        "all instances to become healthy"
+    };
+    awaited.to_owned()
 }
 
 fn moved(

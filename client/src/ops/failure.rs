@@ -4,7 +4,7 @@ use crate::{Error, Refusal};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt::Display;
-use tenure_core::wording::Worded;
+use tenure_core::{decision::Blocker, wording::Worded};
 
 /// The kind of a failure. Programs read these words, so they are stable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
@@ -113,15 +113,11 @@ impl OpsError {
 impl From<Error> for OpsError {
     fn from(error: Error) -> Self {
         if let Some(blocked) = error.blocked() {
-            let kind = blocked
-                .code
-                .map(|code| format!("{code}: "))
-                .unwrap_or_default();
-            return Self::new(
-                OpsErrorKind::Blocked,
-                format!("blocked: {kind}{}", blocked.why),
-            )
-            .because(blocked.blocker);
+            let message = match blocked.blocker.and_then(Blocker::runbook) {
+                Some(code) => format!("{} [{code}]", blocked.why),
+                None => blocked.why.to_owned(),
+            };
+            return Self::new(OpsErrorKind::Blocked, message).because(blocked.blocker);
         }
         match &error {
             Error::Rejected(reject) => {

@@ -9,10 +9,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{
     Completeness, Epoch, FenceProof, Millis, NodeId, Phase, Position, Receipt, Returned,
-    ServiceName, State, Timestamp,
+    RunbookCode, ServiceName, State, Timestamp,
     controller::{Explanation, Forecast},
     decision::{Activity, Blocker, BlockerKind, Evidence, Fact, PassedOver},
-    wording::{self, Worded},
+    wording::Worded,
 };
 
 /// The reason why the leader does nothing. `kind` and `number` name the kind of reason.
@@ -21,16 +21,19 @@ use tenure_core::{
 pub struct BlockerView {
     pub kind: BlockerKind,
     pub number: u32,
+    /// The name of the runbook's entry for this blocker. Null if all is well.
+    pub runbook: Option<RunbookCode>,
     #[serde(flatten)]
     pub blocker: Worded<Blocker>,
 }
 
-impl From<Blocker> for BlockerView {
-    fn from(blocker: Blocker) -> Self {
+impl BlockerView {
+    fn new(reason: Blocker, sentence: String) -> Self {
         Self {
-            kind: blocker.kind(),
-            number: blocker.kind().number(),
-            blocker: Worded::new(blocker),
+            kind: reason.kind(),
+            number: reason.kind().number(),
+            runbook: reason.runbook(),
+            blocker: Worded { reason, sentence },
         }
     }
 }
@@ -54,19 +57,19 @@ impl ExplanationView {
         Self {
             service: service.clone(),
             decision: explained.decision.clone().ok().map(Worded::new),
-            blocker: explained.decision.err().map(Into::into),
+            blocker: explained.decision.err().map(|blocker| {
+                let sentence = blocker.about(service);
+                BlockerView::new(blocker, sentence)
+            }),
             facts: explained.facts.into_iter().map(Worded::new).collect(),
             spread: None,
         }
     }
 
-    /// The decision or the blocker, as the second half of a sentence about the service.
+    /// The decision or the blocker, in whole sentences.
     #[must_use]
     pub fn sentence(&self) -> String {
-        let blocked = self
-            .blocker
-            .as_ref()
-            .map(|it| wording::blocked(&it.blocker.reason));
+        let blocked = self.blocker.as_ref().map(|it| it.blocker.to_string());
         blocked
             .or(self.decision.as_ref().map(ToString::to_string))
             .or(self.spread.as_ref().map(ToString::to_string))
@@ -112,7 +115,10 @@ impl ForecastView {
             service: forecast.service,
             takes_over: to.map(|node| node_name(state, node)),
             takes_over_id: to,
-            blocker: forecast.decision.err().map(Into::into),
+            blocker: forecast.decision.err().map(|blocker| {
+                let sentence = blocker.forecast();
+                BlockerView::new(blocker, sentence)
+            }),
             outage_least_ms: forecast.outage_ms.map(|(least, _)| least),
             outage_most_ms: forecast.outage_ms.map(|(_, most)| most),
             facts: forecast.facts.into_iter().map(Worded::new).collect(),

@@ -8,7 +8,7 @@
 //! # async fn example(client: tenure_client::Client) -> Result<(), tenure_client::Error> {
 //! let status = client.ops().status().await?;
 //! for finding in &status.findings {
-//!     println!("{}: {} {}", finding.severity, finding.subject, finding.what);
+//!     println!("{} [{}] {}", finding.severity, finding.runbook, finding.what);
 //! }
 //! # Ok(())
 //! # }

@@ -123,7 +123,7 @@ impl Ops {
             .iter()
             .find(|it| !matches!(it.what.reason, Problem::Access(_)))
         {
-            return Err(not_now(format!("{}: {}", suspect.subject, suspect.what)));
+            return Err(not_now(suspect.what.to_string()));
         }
         if state
             .pins()

@@ -7,7 +7,7 @@
 use crate::{ClusterStatus, PrimaryStatus, RaftStatus, ServerDigest, ServerState};
 use schemars::JsonSchema;
 use serde::Serialize;
-use tenure_core::{Finding, Problem, Severity, Subject, wording::Worded};
+use tenure_core::{Finding, Problem, RunbookCode, Severity, Subject, wording::Worded};
 
 /// The leader's health of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -32,7 +32,7 @@ pub struct StatusView {
 
 /// An answer about one service, with the leader's health of that service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-#[schemars(rename = "Judged{T}")]
+#[schemars(rename = "{T}WithHealth")]
 #[non_exhaustive]
 pub struct WithHealth<T> {
     #[serde(flatten)]
@@ -62,7 +62,10 @@ impl<T> WithHealth<T> {
 pub struct FindingView {
     pub severity: Severity,
     pub subject: Worded<Subject>,
+    /// The problem. Its sentence is the whole message: what is so, why, and what to do.
     pub what: Worded<Problem>,
+    /// The name of the runbook's entry for this problem, such as `copies-restarted`.
+    pub runbook: RunbookCode,
 }
 
 /// One server. The fields after `reachable` are its own words, and null when it does not answer.
@@ -140,10 +143,15 @@ fn worst(findings: &[FindingView]) -> Severity {
 
 impl From<Finding> for FindingView {
     fn from(finding: Finding) -> Self {
+        let sentence = finding.to_string();
         Self {
             severity: finding.severity,
+            runbook: finding.what.runbook(),
             subject: Worded::new(finding.subject),
-            what: Worded::new(finding.what),
+            what: Worded {
+                reason: finding.what,
+                sentence,
+            },
         }
     }
 }

@@ -43,7 +43,7 @@ impl Ops {
                 .findings
                 .iter()
                 .filter(is_blind)
-                .map(|it| format!("{} {}", it.subject, it.what)),
+                .map(|it| it.what.to_string()),
         );
         if let Some(server) = server {
             obstacles.extend(of_server(&status, server)?);
@@ -145,7 +145,7 @@ fn of_service(
             )
     };
     if let Some(it) = findings().find(is_open) {
-        return Some(format!("{name} {}", it.what));
+        return Some(it.what.to_string());
     }
     let serving = serving(status, state, name);
     // The leader's count is newer than the reports in the log.

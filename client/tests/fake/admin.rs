@@ -101,11 +101,11 @@ impl Admin for Server {
     async fn status(&self, _: Request<v1::StatusRequest>) -> Answer<v1::StatusResponse> {
         let inner = self.shared.lock();
         let leader = inner.leader.map_or(0, |at| id(at).0);
-        let finding = v1::Finding {
-            severity: v1::Severity::Warning.into(),
-            subject: Some(v1::Reason::of(&tenure_core::Subject::Services)),
-            what: Some(v1::Reason::of(&tenure_core::Problem::NoPrimary)),
-        };
+        let finding = tenure_core::Problem::NoPrimary.of(
+            tenure_core::Subject::Services,
+            tenure_core::Severity::Warning,
+        );
+        let finding = v1::Finding::from(&finding);
         Ok(Response::new(v1::StatusResponse {
             header: Some(inner.header(self.at)),
             leader,

@@ -156,7 +156,7 @@ fn set_in_sync(
     match now.primary {
         None => return bad(Detail::NoPrimary),
         Some(primary) if !in_sync.contains(&primary.node) => {
-            return bad(Detail::PrimaryLeftOut(primary.node));
+            return bad(Detail::PrimaryLeftOut(NodeRef::Id(primary.node)));
         }
         Some(_) => {}
     }
@@ -164,7 +164,7 @@ fn set_in_sync(
         .iter()
         .find(|node| change.state.instance(name, **node).is_none());
     if let Some(non_member) = non_member {
-        return bad(Detail::NoInstance(*non_member));
+        return bad(Detail::NoInstance(NodeRef::Id(*non_member)));
     }
     if *in_sync != now.in_sync {
         let next = Assignment {

@@ -245,14 +245,14 @@ pub(super) fn check_members(
     let count = in_sync.len().saturating_add(syncing.len());
     at_most(Subject::Members(name.clone()), count, IN_SYNC_MAX)?;
     if !in_sync.contains(&primary) {
-        return bad(Detail::PrimaryLeftOut(primary));
+        return bad(Detail::PrimaryLeftOut(NodeRef::Id(primary)));
     }
     if let Some(both) = in_sync.intersection(syncing).next() {
-        return bad(Detail::InBothSets(*both));
+        return bad(Detail::InBothSets(NodeRef::Id(*both)));
     }
     let mut all = in_sync.union(syncing);
     match all.find(|node| change.state.instance(name, **node).is_none()) {
-        Some(non_member) => bad(Detail::NoInstance(*non_member)),
+        Some(non_member) => bad(Detail::NoInstance(NodeRef::Id(*non_member))),
         None => Ok(()),
     }
 }

@@ -95,7 +95,7 @@ fn update(
 ) -> ApplyResult {
     let node = present_node(change.state, wanted)?;
     let now = instance(change, name, node.id)?;
-    unchanged(&Subject::instance(name, node.id), expected, now.modified)?;
+    unchanged(&Subject::instance(name, &node.name), expected, now.modified)?;
     if *endpoint != now.endpoint {
         check_endpoint(change.state, name, &node, endpoint)?;
     }
@@ -155,7 +155,7 @@ fn remove(
 ) -> ApplyResult {
     let node = node(change.state, wanted)?;
     let now = instance(change, name, node.id)?;
-    unchanged(&Subject::instance(name, node.id), expected, now.modified)?;
+    unchanged(&Subject::instance(name, &node.name), expected, now.modified)?;
     if let Some(assignment) = change.state.assignment(name).cloned() {
         if assignment
             .primary
@@ -190,7 +190,7 @@ fn take_report(
     }
     let now = instance(change, name, node.id)?;
     if let Some(expected) = expected {
-        unchanged(&Subject::instance(name, node.id), expected, now.modified)?;
+        unchanged(&Subject::instance(name, &node.name), expected, now.modified)?;
     }
     let next = Instance {
         report: report.clone(),

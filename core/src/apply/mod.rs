@@ -109,7 +109,7 @@ impl State {
             Err(reject) => {
                 change.roll_back();
                 return Applied {
-                    outcome: Outcome::Rejected(reject),
+                    outcome: Outcome::Rejected(reject.with_names(self)),
                     events: vec![],
                     hidden: vec![],
                 };

@@ -18,7 +18,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
             reason,
         } => {
             let node = present_node(change.state, node)?;
-            let subject = Subject::Pin(node.id);
+            let subject = Subject::Pin((&node.name).into());
             match (change.state.pins.get(&node.id), expected) {
                 (None, None) => {}
                 (Some(now), Some(expected)) => unchanged(&subject, *expected, now.modified)?,
@@ -54,7 +54,7 @@ pub(super) fn run(change: &mut Change<'_>, command: &Command) -> ApplyResult {
         }
         Command::RemovePin { node, expected } => {
             let node = present_node(change.state, node)?;
-            let subject = Subject::Pin(node.id);
+            let subject = Subject::Pin((&node.name).into());
             let Some(now) = change.state.pins.get(&node.id) else {
                 return Err(Reject::new(RejectCode::NotFound, subject));
             };

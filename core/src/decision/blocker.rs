@@ -1,8 +1,8 @@
-//! Holds: why the leader does not act.
+//! Blockers: why the leader does not act.
 
 use super::{Activity, PassedOver, SwitchoverStep};
 use crate::{
-    Epoch, Health, LossPolicy, Millis, NodeId, NodeName, NodeRef, Note, Reject, Scope, ServiceName,
+    Epoch, Health, LossPolicy, Millis, NodeName, NodeRef, Note, Reject, ServiceName, Subject,
     wording::Unknown,
 };
 use schemars::JsonSchema;
@@ -82,7 +82,7 @@ pub enum Blocker {
     /// The named node does not exist.
     NoSuchNode { node: NodeRef },
     /// The node named for a failover has no instance of the service.
-    NoInstance { service: ServiceName, node: NodeId },
+    NoInstance { service: ServiceName, node: NodeRef },
     /// The named node may not take over.
     Unfit { node: NodeName, why: PassedOver },
     /// The named node is the primary.
@@ -102,7 +102,7 @@ pub enum Blocker {
     /// No operator has acknowledged the failover to `epoch`. `left` is the rest of the anti-flap window.
     AntiFlap { service: ServiceName, epoch: Epoch, left: Millis },
     /// An operator has paused automation.
-    Paused { scope: Scope, reason: Note },
+    Paused { scope: Subject, reason: Note },
     /// An operator has pinned the primary's node up.
     PinnedUp { node: NodeName, reason: Note },
     /// This leader has not heard from a quorum lately.

@@ -14,7 +14,7 @@ pub use explanation::{Activity, Fact, LeaseLimit, Pledge, SwitchoverStep};
 pub use plan::{Obstacle, PlanBlocker, PlanStep};
 pub use problem::NodeProblem;
 
-use crate::{Cause, NodeId, ServiceName, copies::ItemName};
+use crate::{Cause, NodeName, ServiceName, copies::ItemName};
 
 /// An event for the leader's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub enum Notice {
     /// The leader has decided not to act.
     Blocked { service: ServiceName, blocker: Blocker },
     /// A node reports a copy that the leader did not order.
-    UnorderedCopy { node: NodeId, item: ItemName, version: u64 },
+    UnorderedCopy { node: NodeName, item: ItemName, version: u64 },
     /// A node reports that an order has failed. `error` quotes the node.
-    OrderFailed { node: NodeId, item: ItemName, version: u64, error: String },
+    OrderFailed { node: NodeName, item: ItemName, version: u64, error: String },
 }

@@ -1,7 +1,7 @@
 //! What a plan does to make the cluster match the topology, and what it cannot do.
 
 use crate::{
-    Lifecycle, NodeId, NodeName, Note, ServiceKind, ServiceName, Subject, wording::Unknown,
+    Lifecycle, NodeName, NodeRef, Note, ServiceKind, ServiceName, Subject, wording::Unknown,
 };
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +29,7 @@ pub enum PlanStep {
     /// Changes the endpoint or the preference of an instance.
     ChangeInstance { service: ServiceName, node: NodeName },
     /// Removes an instance.
-    RemoveInstance { service: ServiceName, node: NodeId },
+    RemoveInstance { service: ServiceName, node: NodeRef },
     /// Names the first primary of a service.
     FirstPrimary { service: ServiceName, node: NodeName },
 }

@@ -202,7 +202,7 @@ fn no_candidate(input: &FailoverInput<'_>) -> Blocker {
         },
         None => Blocker::NoInstance {
             service: input.assignment.service.clone(),
-            node,
+            node: node.into(),
         },
     }
 }

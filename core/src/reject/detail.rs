@@ -1,8 +1,8 @@
 //! Details of rejects: the facts beyond code and subject.
 
 use crate::{
-    Endpoint, FenceProof, Lifecycle, LossPolicy, Millis, NodeId, Note, PinKind, PolicyError,
-    Revision, ServiceKind, ServiceName, Subject, access::Denied, copies::ItemName,
+    Endpoint, FenceProof, Lifecycle, LossPolicy, Millis, NodeId, NodeRef, Note, PinKind,
+    PolicyError, Revision, ServiceKind, ServiceName, Subject, access::Denied, copies::ItemName,
     limits::NOTE_BYTES_MAX,
 };
 use minicbor::{Decode, Encode};
@@ -43,11 +43,11 @@ pub enum Detail {
     /// The service has no primary.
     #[n(13)] NoPrimary,
     /// The in-sync set lacks this node, which is the primary.
-    #[n(14)] PrimaryLeftOut(#[n(0)] NodeId),
+    #[n(14)] PrimaryLeftOut(#[n(0)] NodeRef),
     /// This member has no instance of the service.
-    #[n(15)] NoInstance(#[n(0)] NodeId),
+    #[n(15)] NoInstance(#[n(0)] NodeRef),
     /// This member is both in sync and syncing.
-    #[n(16)] InBothSets(#[n(0)] NodeId),
+    #[n(16)] InBothSets(#[n(0)] NodeRef),
     /// The fence proof that does not fit.
     #[n(17)] Fence(#[n(0)] FenceProof),
     /// The promotion claims to be the first, but the service has a primary.

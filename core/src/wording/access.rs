@@ -1,98 +1,57 @@
-//! The messages about refused callers and access findings. Each continues a sentence that starts with its subject.
+//! The messages about refused callers. Each continues the sentence of a reject, where "it" is the caller.
 
-use crate::access::{AccessProblem, Denied};
+use crate::access::Denied;
 use std::fmt;
 
 impl fmt::Display for Denied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const JOIN: &str =
-            "get a join token from an admin (`tenure invite`), and run `tenure join`";
+        const JOIN: &str = "Ask an admin for a join token (`tenure invite`), and run `tenure join`";
         match self {
-            Self::Anonymous => write!(f, "it has no client certificate; {JOIN}"),
+            Self::Anonymous => write!(f, "it has no client certificate. {JOIN}"),
             Self::Foreign => write!(
                 f,
-                "its certificate is not signed by this cluster's CA; {JOIN}"
+                "its certificate is not signed by this cluster's certificate authority. {JOIN}"
             ),
-            Self::UnknownIdentity => write!(f, "the cluster does not know it; {JOIN}"),
+            Self::UnknownIdentity => write!(f, "the cluster does not know it. {JOIN}"),
             Self::UnknownKey => write!(
                 f,
-                "its key was replaced, so its file is an old copy or was stolen; {JOIN}"
+                "its key was replaced, so this credentials file is an old copy or was stolen. {JOIN}"
             ),
-            Self::Revoked => write!(f, "an admin has revoked it; {JOIN}"),
+            Self::Revoked => write!(f, "an admin has revoked it. {JOIN}"),
             Self::Removed => write!(f, "it was removed from the cluster"),
             Self::Ended { until, now } => write!(
                 f,
-                "it expired at {until}, and the server's clock says {now}; {JOIN}"
+                "it expired at {until}, and the server's clock says {now}. {JOIN}"
             ),
             Self::NeedsRole { has, needs } => {
                 write!(f, "this needs the role {needs}, but it has the role {has}")
             }
-            Self::NotOwn => write!(f, "it may only speak for itself"),
+            Self::NotOwn => write!(f, "it may act only for itself"),
             Self::OtherService(name) => write!(
                 f,
-                "{name} is not one of its services; an admin adds it with `tenure access set`"
+                "{name} is not one of its services. An admin can add it with `tenure access set`"
             ),
             Self::LeaderOnly => write!(f, "only the leader may do this"),
             Self::UnknownJoinToken => {
                 write!(
                     f,
-                    "it is unknown, withdrawn or expired; ask for a new join token"
+                    "it is unknown, withdrawn or expired. Ask an admin for a new one"
                 )
             }
             Self::JoinTokenUsed => write!(
                 f,
-                "another key has used it; if that was not you, tell an admin: `tenure history` shows who"
+                "it has been used already. If that was not you, tell an admin; `tenure history` shows who used it"
             ),
             Self::NotInvited => write!(
                 f,
-                "the join token does not cover it; ask for a join token with its name"
+                "the join token was made for another name or role. Ask an admin for one with this name"
             ),
             Self::NotRenewed { count, first } => write!(
                 f,
-                "{count} node(s) still trust the old CA; start their agents, or use --force: {}",
-                super::join(first, ", ")
-            ),
-        }
-    }
-}
-
-impl fmt::Display for AccessProblem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Open => write!(f, "is open: anyone who can reach a port has all rights"),
-            Self::UserExpires(left) => write!(
-                f,
-                "expires within {} h; invite it again",
-                left.0.div_ceil(3_600_000)
-            ),
-            Self::OldKey { days } => write!(
-                f,
-                "its key is {days} days old; run `tenure access renew` with its file, or revoke it"
-            ),
-            Self::JoinTokenForMany { id, uses } => write!(
-                f,
-                "invite {id} lets {uses} more join; revoke it with `tenure access revoke invite {id}`"
-            ),
-            Self::RotationUnfinished => write!(
-                f,
-                "the old CA is still trusted; run `tenure access ca rotate --finish`"
-            ),
-            Self::Refusals { count, from } => {
-                write!(f, "has refused {count} calls lately, most from {from}")
-            }
-            Self::ReplacedKeyUsed { from } => write!(
-                f,
-                "its replaced key was used from {from}, so its file was copied; invite it again"
-            ),
-            Self::SeveralPlaces(places) => write!(
-                f,
-                "is connected from {} at once; its file may be stolen",
-                places.join(" and ")
-            ),
-            Self::ClockApart(by) => write!(
-                f,
-                "its clock differs by {} s; invites and users may expire at the wrong time",
-                by.0 / 1_000
+                "{} still {} only the old certificate authority, including {}. Start their agents, or add --force",
+                super::counted(count, "node"),
+                super::agreeing(count, "trusts", "trust"),
+                super::listed(first)
             ),
         }
     }

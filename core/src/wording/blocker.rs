@@ -1,314 +1,471 @@
 //! The messages that tell an operator why the leader does not act.
+//!
+//! Each has up to three parts: what is so ([`Blocker::about`]), why ([`Blocker::why`]), and what to do.
 
-use super::{aside, join};
-use crate::decision::{
-    Blocker, BlockerKind, Excluded, Missing, PassedOver, ProofGap, SwitchoverStep, Unusable,
-};
-use crate::{LossPolicy, NodeName, ServiceName};
+use super::{agreeing, counted, listed, quoted};
+use crate::decision::{Blocker, BlockerKind, Missing, ProofGap, SwitchoverStep, Unusable};
+use crate::{LossPolicy, NodeName, RunbookCode, ServiceName, Subject, runbook};
 use std::fmt::{self, Display, Formatter};
 
+const UNPROVEN: &str = "Tenure cannot prove that any candidate has every acknowledged write";
+
 impl Display for Blocker {
+    /// The cause, and then the next step.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.kind(), Why(self))
+        f.write_str(&self.why())?;
+        advice(self).map_or(Ok(()), |advice| write!(f, " {advice}"))
     }
 }
 
 impl Blocker {
-    /// The sentence without its kind: what is missing, the values that disagree, and what would help.
+    /// The whole message about a service whose primary the leader does not move now.
     #[must_use]
-    pub fn why(&self) -> String {
-        Why(self).to_string()
+    pub fn about(&self, service: impl Display) -> String {
+        use BlockerKind::{Aborted, AgentGrace, NoPrimary, NotThatKind, Watching};
+        let kind = self.kind();
+        if self.is_steady() || matches!(kind, NoPrimary | NotThatKind) {
+            self.to_string()
+        } else if matches!(kind, Watching | AgentGrace) {
+            format!("Tenure is not replacing the primary of {service} yet. {self}")
+        } else if kind == Aborted {
+            format!("The primary of {service} has not moved. {self}")
+        } else {
+            format!("Failover of {service} is blocked. {self}")
+        }
     }
-}
 
-struct Why<'a>(&'a Blocker);
+    /// The cause and the next step for a failure that has not happened. While the primary serves, it would be harmful
+    /// to accept a loss or to vouch for a fence, so this never advises either.
+    #[must_use]
+    pub fn forecast(&self) -> String {
+        const LOOK: &str = "Get the replicas back in sync";
+        if let Self::NotProven { service, gap, .. } = self {
+            let next = match gap {
+                ProofGap::NoWriteAcks => {
+                    format!("To change that, run `tenure service set {service} write_acks=1`.")
+                }
+                ProofGap::TooFewHeard { .. }
+                | ProofGap::NoneInSyncHeard { .. }
+                | ProofGap::OnlyPrimaryInSync
+                | ProofGap::NotComparable { .. }
+                | ProofGap::AheadButUnfit { .. }
+                | ProofGap::Restarted { .. } => {
+                    format!("{LOOK}; `tenure explain {service}` shows the state of each.")
+                }
+            };
+            return format!("{} {next}", self.why());
+        }
+        if let Self::MayLiveOnPledges { service, node } = self {
+            return format!(
+                "No in-sync replica answers, so nothing could prove that {node} has stopped. \
+                 {LOOK}; `tenure explain {service}` shows the state of each."
+            );
+        }
+        if let Self::MayHaveMore { .. } = self {
+            return self.why();
+        }
+        self.to_string()
+    }
 
-#[expect(
-    clippy::too_many_lines,
-    reason = "a table with one row for each blocker"
-)]
-impl Display for Why<'_> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Blocker::Unknown { reason, .. } => reason.fmt(f),
-            Blocker::Serving => write!(f, "the primary has just confirmed a write"),
-            Blocker::WritesFail { node, why } => {
-                write!(
-                    f,
-                    "{node} keeps its role, but does not confirm its agent's write{}",
-                    aside(why)
+    /// The cause alone, in whole sentences.
+    #[must_use]
+    #[expect(
+        clippy::too_many_lines,
+        reason = "a table with one row for each blocker"
+    )]
+    pub fn why(&self) -> String {
+        match self {
+            Self::Unknown { reason, .. } => reason.to_string(),
+            Self::Serving => "The primary takes writes, and nothing needs to be done.".to_owned(),
+            Self::Unguarded { blocker } => unguarded("The primary", blocker),
+            Self::WritesFail { node, why } => format!(
+                "{node} is still the primary, but its agent's test writes fail.{}",
+                quoted(why)
+            ),
+            Self::WritesUnknown { node, why } => format!(
+                "{node} is the primary, but no recent test write shows whether it takes writes.{}",
+                quoted(why)
+            ),
+            Self::SuccessorFails { node, why } => format!(
+                "{node} would become primary, but it would refuse writes.{}",
+                quoted(why)
+            ),
+            Self::LoginsDiffer { node, primary } => format!(
+                "{node} has other users or passwords than {primary}, so as primary it might refuse your applications."
+            ),
+            Self::LessMemory { node, primary } => format!(
+                "{node} has a lower memory limit than {primary} and has reached it, so as primary it would evict keys."
+            ),
+            Self::TooFewLeft { node, left, need } => format!(
+                "Without {node}, the primary would have {}, but each write must reach {need}.",
+                counted(left, "replica")
+            ),
+            Self::LaterEpoch { node, heard, own } => format!(
+                "Tenure's servers have lost part of their state: {node} has seen epoch {heard} of this service, but \
+                 the servers know only epoch {own}. A promotion could overwrite newer data."
+            ),
+            Self::SetBack { node } => format!(
+                "Tenure's servers seem to have gone back in time, because the agent of {node} remembers decisions \
+                 that they do not have."
+            ),
+            Self::Superseded { node } => format!(
+                "The cluster was restored on other servers, and the agent of {node} follows those."
+            ),
+            Self::RollCall { missing, .. } => roll_call(missing),
+            Self::NotThatKind { service } => {
+                format!("There is no service {service} of the kind that has a primary.")
+            }
+            Self::NoPrimary { service } | Self::NoPrimaryToMove { service } => {
+                format!("No first primary has been chosen for {service} yet.")
+            }
+            Self::FirstNotNamed { service } => {
+                format!(
+                    "{service} has never had a primary, and Tenure does not guess which node has your data."
                 )
             }
-            Blocker::WritesUnknown { node, why } => {
-                write!(
-                    f,
-                    "the agent of {node} reports no recent test write{}",
-                    aside(why)
-                )
+            Self::RoleNotTaken => {
+                "The primary's agent is running, but the primary has not started to take writes."
+                    .to_owned()
             }
-            Blocker::SuccessorFails { node, why } => {
-                write!(f, "{node} would take over, and refuse writes{}", aside(why))
+            Self::NotReported { service, node } => {
+                format!("The agent of {node} is running, but does not report {service}.")
             }
-            Blocker::LoginsDiffer { node, primary } => write!(
-                f,
-                "{node} may refuse the clients of {primary}; give both the same users, passwords and protected-mode"
+            Self::Starting { node } => format!("{node} is still starting."),
+            Self::Idle { node, idle } => format!(
+                "{node} has taken no writes for {idle}, which is too short to count as a failure."
             ),
-            Blocker::LessMemory { node, primary } => write!(
-                f,
-                "{node} has less memory than {primary}, and would evict keys when it takes over; give both the same maxmemory"
+            Self::ServersSilent { node } => format!(
+                "The leader hears neither {node} nor most other servers, so the fault may be in its own network."
             ),
-            Blocker::FirstFollows { node } => write!(
-                f,
-                "{node} is a replica, so the latest writes of its primary would be lost; start on that primary, or give --accept-loss"
+            Self::LeaseMayRun { node, silent } => format!(
+                "{node} has been silent for {silent}, but it may take writes until its lease expires."
             ),
-            Blocker::FirstHasNonMembers {
-                node,
-                attached,
-                heard,
-            } => write!(
-                f,
-                "{node} has {attached} replica(s), and only {heard} have a healthy agent; start the other agents, or set `replicas` \
-                 to {heard} to detach the rest"
-            ),
-            Blocker::TooFewLeft { node, left, need } => write!(
-                f,
-                "without {node}, {left} replica(s) would follow the primary, and a write needs {need}; bring a \
-                 replica back, or add one"
-            ),
-            Blocker::LaterEpoch { node, heard, own } => write!(
-                f,
-                "{node} has seen epoch {heard}, but the log ends at epoch {own}; a promotion could overwrite newer \
-                 data, so recover with `tenure restore` (docs/guides/disaster-recovery.md)"
-            ),
-            Blocker::SetBack { node } => write!(
-                f,
-                "{node} has heard of later decisions than the log has; the leader recovers once a second node says so, \
-                 and otherwise `tenure restore` does (docs/guides/disaster-recovery.md)"
-            ),
-            Blocker::Superseded { node } => write!(
-                f,
-                "{node} follows servers that were restored later than these; stop these servers (docs/guides/disaster-recovery.md)"
-            ),
-            Blocker::RollCall { service, missing } => roll_call(service, missing, f),
-            Blocker::FirstIsUnhealthy { node, health, why } => {
-                write!(
-                    f,
-                    "{node} is {health}{}; repair it, or start on another node",
-                    aside(why)
-                )
+            Self::NoOtherAgent { service } => {
+                format!("No other agent reports {service}, so nothing could take over.")
             }
-            Blocker::Unguarded { blocker } => unguarded(blocker, f),
-            Blocker::NotThatKind { service } => {
-                write!(f, "{service} does not exist, or its kind has no primary")
-            }
-            Blocker::NoPrimary { service } => {
-                write!(
-                    f,
-                    "choose one with `tenure service start {service} --on NODE`"
-                )
-            }
-            Blocker::NoPrimaryToMove { service } => write!(
-                f,
-                "{service} has no primary yet; choose the first one with `tenure service start \
-                 {service} --on NODE`"
+            Self::StillLinked { node, replicas } => format!(
+                "A newly started agent on {node} says that the primary is gone, but {} still {} from it.",
+                listed(replicas),
+                agreeing(replicas.len(), "replicates", "replicate")
             ),
-            Blocker::FirstNotNamed { service } => write!(
-                f,
-                "name the first primary: `tenure service start {service} --on NODE`"
-            ),
-            Blocker::RoleNotTaken => {
-                write!(f, "the primary is heard, but has not started to serve yet")
-            }
-            Blocker::NotReported { service, node } => {
-                write!(f, "the agent of {node} does not report {service}")
-            }
-            Blocker::Starting { node } => write!(f, "{node} is starting"),
-            Blocker::Idle { node, idle } => write!(f, "{node} has not acted as primary for {idle}"),
-            Blocker::ServersSilent { node } => {
-                write!(f, "{node} is silent, but so is a majority of the servers")
-            }
-            Blocker::LeaseMayRun { node, silent } => write!(
-                f,
-                "{node} has been silent for {silent}, but its lease may still run"
-            ),
-            Blocker::NoOtherAgent { service } => write!(
-                f,
-                "no other agent reports {service}: no instance could take over"
-            ),
-            Blocker::StillLinked { node, replicas } => write!(
-                f,
-                "a new agent process of {node} says that the instance is gone, but these replicas \
-                 are still linked to it: {}",
-                join(replicas, ", ")
-            ),
-            Blocker::AgentSilent {
+            Self::AgentSilent {
                 node,
                 silent,
                 replicas,
                 grace,
-            } => write!(
-                f,
-                "the agent of {node} has been silent for {silent}, but its instance answers {}; \
-                 the agent's grace is {grace}",
-                join(replicas, ", ")
+            } => format!(
+                "The agent of {node} has been silent for {silent}, but the primary there still answers {}. Tenure \
+                 waits {grace} for the agent (agent_grace).",
+                listed(replicas)
             ),
-            Blocker::MayLiveOnPledges { service, node } => write!(
-                f,
-                "the lease of {node} has expired, but {node} may still serve on pledges: no other \
-                 in-sync member has answered that it pledges nothing; if {node} is off, use \
-                 `tenure failover {service} --fenced`"
+            Self::MayLiveOnPledges { node, .. } => format!(
+                "The old primary {node} is silent, but it may still be taking writes, because no in-sync replica has \
+                 confirmed that it stopped supporting {node}. A second primary would cause a split brain."
             ),
-            Blocker::NotStopped {
-                service,
-                node,
-                replicas,
-            } => write!(
-                f,
-                "the agent of {node} has not stopped its instance, which {}; bring that agent back, or stop the \
-                 instance yourself and use `tenure failover {service} --fenced`",
+            Self::NotStopped { node, replicas, .. } => format!(
+                "The agent of {node} has not stopped the old primary, which {}. A second primary would cause a split \
+                 brain.",
                 match replicas.as_slice() {
-                    [] => "may still run".to_owned(),
-                    all => format!("still answers {}", join(all, ", ")),
+                    [] => "may still be running".to_owned(),
+                    all => format!("still answers {}", listed(all)),
                 }
             ),
-            Blocker::NotProven {
-                service, gap, loss, ..
-            } => write!(f, "{gap}; {}", advice(service, gap, *loss)),
-            Blocker::MayHaveMore {
-                service,
-                best,
-                awaited,
-            } => write!(
-                f,
-                "{} may be about to return with more data than {best} has; to go on at once, use `tenure failover \
-                 {service} --accept-loss`",
-                join(awaited, ", ")
+            Self::NotProven {
+                gap, storm: false, ..
+            } => gap.to_string(),
+            Self::NotProven {
+                gap, storm: true, ..
+            } => format!(
+                "Many nodes were lost at once, so for now Tenure allows no loss under any policy. {gap}"
             ),
-            Blocker::NoCandidate { excluded } => match excluded.as_slice() {
-                [] => write!(f, "there is no other instance"),
-                all => f.write_str(&join(all, "; ")),
-            },
-            Blocker::NoOtherInstance { service, node } => {
-                write!(f, "{node} has no other instance of {service}")
-            }
-            Blocker::NoSuchNode { node } => write!(f, "there is no node {node}"),
-            Blocker::NoInstance { service, node } => {
-                write!(f, "node {node} has no instance of {service}")
-            }
-            Blocker::Unfit { node, why } => {
-                if *why == PassedOver::NoAnswer {
-                    write!(f, "{node} {why}")
-                } else {
-                    write!(f, "{node}: {why}")
-                }
-            }
-            Blocker::AlreadyPrimary { node } => write!(f, "{node} is the primary"),
-            Blocker::FirstIsEmpty { node, other } => write!(
-                f,
-                "{node} reports no writes, but {other} does, and would lose them: \
-                 start on the node with the data, or add --accept-loss"
+            Self::MayHaveMore { best, awaited, .. } => format!(
+                "{} may be about to return with newer data than {best} has, so Tenure waits for a while.",
+                listed(awaited)
             ),
-            Blocker::NotRunning { node } => write!(
-                f,
-                "the agent of {node} is silent, or its instance does not run; start them and \
-                 try again"
-            ),
-            Blocker::NotServing { service, node } => write!(
-                f,
-                "{node} does not serve as primary now; `tenure failover {service}` replaces it"
-            ),
-            Blocker::AntiFlap {
-                service,
-                epoch,
-                left,
-            } => write!(
-                f,
-                "the failover to epoch {epoch} has not been acknowledged; `tenure service ack \
-                 {service}` allows another one now, otherwise in {left}"
-            ),
-            Blocker::Paused { scope, reason } => {
-                write!(f, "for {scope}: {reason}; resume it, or act by hand")
+            Self::NoCandidate { excluded } if excluded.is_empty() => {
+                "The service has no other instance that could become primary.".to_owned()
             }
-            Blocker::PinnedUp { node, reason } => write!(f, "{node} is pinned up: {reason}"),
-            Blocker::NoQuorum => write!(f, "this leader has not heard from a quorum lately"),
-            Blocker::Busy { service, activity } => {
-                write!(f, "the primary of {service} is being changed: {activity}")
+            Self::NoCandidate { excluded } => {
+                let each = excluded.iter().map(|it| format!("{} {}", it.node, it.why));
+                let each: Vec<String> = each.collect();
+                format!("No instance can become primary: {}.", each.join("; "))
             }
-            Blocker::FailoverOvertaken => write!(f, "the primary was changed meanwhile"),
-            Blocker::SwitchoverOvertaken => write!(f, "the primary was changed meanwhile"),
-            Blocker::SwitchoverTimedOut {
+            Self::NoOtherInstance { service, node } => {
+                format!("{node} is not a replica of {service}.")
+            }
+            Self::NoSuchNode { node } => format!("There is no node {node}."),
+            Self::NoInstance { service, node } => {
+                format!("{node} has not registered an instance of {service}.")
+            }
+            Self::Unfit { node, why } => format!("{node} cannot become primary, because it {why}."),
+            Self::AlreadyPrimary { node } => format!("{node} is the primary already."),
+            Self::NotRunning { node } => {
+                format!("The store on {node} is not running, or its agent is silent.")
+            }
+            Self::FirstIsUnhealthy { node, health, why } => format!(
+                "{node} cannot become the first primary while its state is \"{health}\".{}",
+                quoted(why)
+            ),
+            Self::FirstIsEmpty { node, other } => format!(
+                "{node} is empty, but {other} has data. As a replica of {node}, {other} would lose that data."
+            ),
+            Self::FirstFollows { node } => format!(
+                "{node} is still a replica of another instance, whose latest writes it may not have."
+            ),
+            Self::FirstHasNonMembers {
+                node,
+                attached,
+                heard,
+            } => format!(
+                "{node} has {}, but Tenure has a healthy agent for only {heard}, and would disconnect the rest.",
+                counted(attached, "replica")
+            ),
+            Self::NotServing { node, .. } => {
+                format!("A switchover needs a working primary, and {node} takes no writes now.")
+            }
+            Self::AntiFlap { left, .. } => format!(
+                "The service failed over a moment ago. To keep the primary from bouncing between machines, Tenure \
+                 waits another {left} (anti_flap)."
+            ),
+            Self::Paused { scope, reason } => {
+                format!("An operator has paused automatic failover for {scope} (\"{reason}\").")
+            }
+            Self::PinnedUp { node, reason } => {
+                format!("An operator has pinned the primary to {node} (\"{reason}\").")
+            }
+            Self::NoQuorum => {
+                "Tenure's leader has lost contact with most of the other servers.".to_owned()
+            }
+            Self::Busy { service, activity } => {
+                format!("The primary of {service} is being changed already. {activity}")
+            }
+            Self::FailoverOvertaken => {
+                "Another command changed the primary during the failover.".to_owned()
+            }
+            Self::SwitchoverOvertaken => {
+                "The switchover was cancelled, because another command changed the primary."
+                    .to_owned()
+            }
+            Self::SwitchoverTimedOut {
                 from,
                 to,
                 step,
                 waited,
-            } => write!(
-                f,
-                "{} within {waited}; {from} stays primary",
+            } => format!(
+                "The switchover was cancelled, because {} within {waited}. {from} is still the primary.",
                 missed(*step, from, to)
             ),
-            Blocker::WentAway { node } => write!(f, "{node} was lost during the switchover"),
-            Blocker::NotLeading => write!(f, "another server leads now, or none does; ask again"),
-            Blocker::NotCommitted { reject } => reject.fmt(f),
+            Self::WentAway { node } => {
+                format!("The switchover was cancelled, because {node} failed during it.")
+            }
+            Self::NotLeading => "This server is no longer the leader.".to_owned(),
+            Self::NotCommitted { reject } => {
+                format!("The servers rejected the change of primary, because {reject}.")
+            }
         }
     }
 }
 
-/// Writes the blocker that a failover would end in. Omits the advice to allow loss, which is wrong while the primary
-/// serves.
-fn unguarded(blocker: &Blocker, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    if let Blocker::NotProven { gap, .. } = blocker {
-        return write!(f, "{}: {gap}", blocker.kind());
-    }
-    write!(f, "{blocker}")
-}
-
-/// What an operator can do. Allowing loss is the advice only if no instance can complete the proof any more.
-fn advice(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String {
-    let first = if let ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing } =
-        gap
-        && missing
-            .iter()
-            .any(|it| matches!(it.why, Unusable::NoPosition | Unusable::OtherHistory))
-    {
-        "an instance without a comparable position may have the latest writes, so check its data and its agent's log \
-     before you"
-    } else {
-        "check the data before you"
-    };
-    match gap {
-        ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing }
-            if missing.iter().any(|it| it.why == Unusable::NoAnswer) =>
-        {
-            "bring the missing instances and their agents back; docs/guides/operating.md says what to do if they are gone \
-             for good"
+/// The next step, the safest first. None if the cause says it already.
+#[expect(
+    clippy::too_many_lines,
+    reason = "a table with one row for each blocker"
+)]
+fn advice(blocker: &Blocker) -> Option<String> {
+    Some(match blocker {
+        Blocker::Unknown { .. }
+        | Blocker::Serving
+        | Blocker::Unguarded { .. }
+        | Blocker::AlreadyPrimary { .. } => return None,
+        Blocker::WritesFail { node, .. } | Blocker::SuccessorFails { node, .. } => {
+            format!("Check the store on {node}.")
+        }
+        Blocker::WritesUnknown { node, .. } => format!("Check the agent's log on {node}."),
+        Blocker::LoginsDiffer { .. } => {
+            "Give both the same users, passwords and protected-mode.".to_owned()
+        }
+        Blocker::LessMemory { .. } => "Give both the same maxmemory.".to_owned(),
+        Blocker::TooFewLeft { .. } => "Bring a replica back, or add one.".to_owned(),
+        Blocker::LaterEpoch { .. } => {
+            "Stop all of Tenure's servers, and run `tenure restore` on one of them.".to_owned()
+        }
+        Blocker::SetBack { .. } => {
+            "The leader recovers by itself once a second agent says the same. If none does, \
+             stop all of Tenure's servers, and run `tenure restore` on one of them."
                 .to_owned()
         }
-        ProofGap::AheadButUnfit { node, .. } => format!("let {node} take over"),
-        ProofGap::NotComparable { .. } => "compare them, and choose with a policy that allows loss".to_owned(),
-        ProofGap::NoWriteAcks
-        | ProofGap::TooFewHeard { .. }
-        | ProofGap::OnlyPrimaryInSync
-        | ProofGap::NoneInSyncHeard { .. }
+        Blocker::Superseded { .. } => "Stop these old servers.".to_owned(),
+        Blocker::RollCall { service, missing } if missing.is_empty() => format!(
+            "Start the last primary's agent. Only if that machine is off for good, run `tenure failover {service} \
+             --fenced`."
+        ),
+        Blocker::RollCall { service, missing } => format!(
+            "Start the agent on {0}. Only if you are sure that the store on {0} is off, run `tenure failover \
+             {service} --fenced`.",
+            listed(missing)
+        ),
+        Blocker::NotThatKind { .. } => "`tenure service list` shows all services.".to_owned(),
+        Blocker::NoPrimary { service }
+        | Blocker::NoPrimaryToMove { service }
+        | Blocker::FirstNotNamed { service } => {
+            format!("Name the node that has the data: `tenure service start {service} --on NODE`.")
+        }
+        Blocker::RoleNotTaken | Blocker::Starting { .. } | Blocker::Idle { .. } => {
+            "This usually ends by itself. If it lasts, check the agent's log on the primary."
+                .to_owned()
+        }
+        Blocker::NotReported { node, .. } => {
+            format!("Check that agent.toml on {node} has this service.")
+        }
+        Blocker::ServersSilent { .. } | Blocker::NoQuorum => {
+            "Run `tenure raft status`, and check the network between the servers.".to_owned()
+        }
+        Blocker::LeaseMayRun { .. } => "The failover then begins by itself.".to_owned(),
+        Blocker::NoOtherAgent { .. } => "Start the agents of the other instances.".to_owned(),
+        Blocker::StillLinked { node, .. } => {
+            format!("Check the service's endpoint in agent.toml on {node}.")
+        }
+        Blocker::AgentSilent { node, .. } => format!("Start the agent on {node}."),
+        Blocker::MayLiveOnPledges { service, node } => format!(
+            "Bring {node} or a replica back. Only if you are sure that {node} is off, run `tenure failover {service} \
+             --fenced`."
+        ),
+        Blocker::NotStopped { service, node, .. } => format!(
+            "Start the agent on {node}. If you cannot, stop the old primary yourself, and then run `tenure failover \
+             {service} --fenced`."
+        ),
+        Blocker::NotProven {
+            service, gap, loss, ..
+        } => after_gap(service, gap, *loss),
+        Blocker::MayHaveMore { service, .. } => format!(
+            "To go on at once and give up that data, run `tenure failover {service} --accept-loss`."
+        ),
+        Blocker::NoCandidate { excluded } if excluded.is_empty() => {
+            "Bring the primary back, or add a replica.".to_owned()
+        }
+        Blocker::NoCandidate { .. } => "Fix one of these causes.".to_owned(),
+        Blocker::NoOtherInstance { service, .. } => {
+            format!("`tenure service show {service}` lists the instances.")
+        }
+        Blocker::NoSuchNode { .. } => "`tenure node list` shows all nodes.".to_owned(),
+        Blocker::NoInstance { node, .. } => {
+            format!("Check that the agent on {node} runs, and has this service in agent.toml.")
+        }
+        Blocker::Unfit { .. } | Blocker::FirstIsUnhealthy { .. } => {
+            "Fix that, or name another node.".to_owned()
+        }
+        Blocker::NotRunning { .. } => "Start both, and try again.".to_owned(),
+        Blocker::FirstIsEmpty { other, .. } => {
+            format!("Start on {other} instead, or add --accept-loss to discard its data.")
+        }
+        Blocker::FirstFollows { .. } => {
+            "Start on that instance instead, or add --accept-loss.".to_owned()
+        }
+        Blocker::FirstHasNonMembers { heard, .. } => format!(
+            "Start an agent for each replica, or set replicas={heard} for the service to let the rest go."
+        ),
+        Blocker::NotServing { service, .. } => {
+            format!("To replace it, run `tenure failover {service}`.")
+        }
+        Blocker::AntiFlap { service, .. } => {
+            format!("To end the wait, run `tenure service ack {service}`.")
+        }
+        Blocker::Paused { scope, .. } => format!(
+            "When their work is done, run `{}`. `tenure failover` still works by hand.",
+            resume(scope)
+        ),
+        Blocker::PinnedUp { node, .. } => {
+            format!("To let the primary move, run `tenure node unpin {node}`.")
+        }
+        Blocker::Busy { .. } => "Try again when that has ended.".to_owned(),
+        Blocker::FailoverOvertaken
+        | Blocker::SwitchoverOvertaken
+        | Blocker::WentAway { .. }
+        | Blocker::NotCommitted { .. } => {
+            "Run `tenure status` to see who is primary now.".to_owned()
+        }
+        Blocker::SwitchoverTimedOut { .. } => {
+            "Nothing was lost. Check the load and the replication lag, and try again.".to_owned()
+        }
+        Blocker::NotLeading => "Try again.".to_owned(),
+    })
+}
 
-        | ProofGap::Restarted { .. } => match loss {
-            // `failover` cannot name the restarted primary itself.
-            LossPolicy::Bounded(_) | LossPolicy::Available if !matches!(gap, ProofGap::Restarted { .. }) => {
-                format!("{first} use `tenure failover {service} --accept-loss`")
-            }
-            LossPolicy::Never | LossPolicy::Bounded(_) | LossPolicy::Available => {
-                format!("{first} allow loss with `tenure service set {service} loss=available`")
-            }
-        },
+/// The message about `who`, which takes writes now, although the next fault would end in `blocker`.
+pub(super) fn unguarded(who: impl Display, blocker: &Blocker) -> String {
+    let outcome = if blocker.kind() == BlockerKind::WritesWouldStop {
+        "its successor could not serve as it does"
+    } else {
+        "Tenure would not replace it"
+    };
+    format!(
+        "{who} takes writes, but if it failed now, {outcome}. {}",
+        blocker.forecast()
+    )
+}
+
+/// The command that ends the pause of a cluster, service or node.
+pub(super) fn resume(scope: &Subject) -> String {
+    if let Subject::Service(name) = scope {
+        format!("tenure resume {name}")
+    } else if let Subject::Node(node) = scope {
+        format!("tenure resume --node {node}")
+    } else {
+        "tenure resume --cluster".to_owned()
+    }
+}
+
+/// A loss is the advice only if no instance can complete the proof any more.
+fn after_gap(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String {
+    // `failover` cannot name the restarted primary itself.
+    let may_fail_over = loss != LossPolicy::Never && !matches!(gap, ProofGap::Restarted { .. });
+    let accept = if may_fail_over {
+        format!("run `tenure failover {service} --accept-loss`")
+    } else {
+        format!("run `tenure service set {service} loss=available`")
+    };
+    if let ProofGap::AheadButUnfit { node, .. } = gap {
+        return format!("Fix that, and {node} takes over without a loss.");
+    }
+    let code = runbook::of_gap(gap);
+    if code == RunbookCode::ReplicasMissing {
+        return "Bring the missing replicas and their agents back, and the failover goes on by itself. If they are \
+                gone for good, follow the runbook."
+            .to_owned();
+    }
+    let first = if code == RunbookCode::CopiesRestarted {
+        "Start any instance that is still down."
+    } else if matches!(gap, ProofGap::NoWriteAcks | ProofGap::OnlyPrimaryInSync) {
+        "If you can, get the old primary running again, because it has the latest data."
+    } else {
+        "Compare the data of the instances first, because any of them may have the latest writes."
+    };
+    format!(
+        "{first} To go on with the newest data that Tenure finds, and accept that writes may be lost, {accept}."
+    )
+}
+
+fn roll_call(missing: &[NodeName]) -> String {
+    const START: &str = "After a restore, Tenure must ask the agents which node is primary";
+    match missing {
+        [] => format!("{START}, and none of them knows yet."),
+        _ => format!(
+            "{START}, and {} {} not answered.",
+            listed(missing),
+            agreeing(missing.len(), "has", "have")
+        ),
     }
 }
 
 fn missed(step: SwitchoverStep, from: &NodeName, to: &NodeName) -> String {
     match step {
-        SwitchoverStep::Quiesce => format!("{from} did not hold its writes back"),
+        SwitchoverStep::Quiesce => format!("{from} did not pause its writes"),
         SwitchoverStep::Approach | SwitchoverStep::CatchUp | SwitchoverStep::Verify => {
             format!("{to} did not catch up")
         }
-        SwitchoverStep::Fence => format!("{from} did not confirm its fence"),
+        SwitchoverStep::Fence => {
+            format!("{from} did not confirm that it had stopped taking writes")
+        }
     }
 }
 
@@ -317,104 +474,73 @@ impl Display for ProofGap {
         match self {
             Self::NotComparable { node, best } => write!(
                 f,
-                "{node} may have writes that {best} lacks, because their histories differ"
+                "{node} and {best} have different replication histories, so each may have writes that the other lacks."
             ),
             Self::NoWriteAcks => write!(
                 f,
-                "write_acks is 0: an acknowledged write may be on the old primary alone"
+                "The service has write_acks=0, so the latest writes may be on the old primary alone."
             ),
-            Self::TooFewHeard {
-                heard,
-                members,
-                more_than,
-                missing,
-            } => write!(
-                f,
-                "{heard} of {members} replicas that may hold an acknowledged write gave a usable answer, but more \
-                 than {more_than} are needed; missing: {}",
-                join(missing, ", ")
-            ),
-            Self::OnlyPrimaryInSync => write!(f, "only the old primary was in sync"),
-            Self::NoneInSyncHeard { missing } => write!(
-                f,
-                "no other in-sync instance gave a usable answer; missing: {}",
-                join(missing, ", ")
-            ),
-            Self::AheadButUnfit { node, best, why } => {
-                write!(f, "{node} is ahead of {best} and cannot take over: {why}")
+            Self::TooFewHeard { missing, .. } | Self::NoneInSyncHeard { missing }
+                if missing.is_empty() =>
+            {
+                write!(f, "Too few replicas have answered, so {UNPROVEN}.")
             }
-            Self::Restarted { best } => {
-                write!(f, "{best} was restarted, and has not caught up since")
+            Self::TooFewHeard { missing, .. } | Self::NoneInSyncHeard { missing } => {
+                write!(f, "{}, so {UNPROVEN}.", unusable(missing))
             }
+            Self::OnlyPrimaryInSync => write!(
+                f,
+                "No replica was in sync, so the latest writes may be on the old primary alone."
+            ),
+            Self::AheadButUnfit { node, best, why } => write!(
+                f,
+                "{node} has newer data than {best}, but it cannot become primary, because it {why}."
+            ),
+            Self::Restarted { best } => write!(
+                f,
+                "{best} has restarted and may have lost its latest writes, so {UNPROVEN}."
+            ),
         }
     }
 }
 
-impl Display for Missing {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let why = match self.why {
-            Unusable::NoAnswer => return self.node.fmt(f),
-            Unusable::Restarted => "restarted, not caught up since",
-            Unusable::NoPosition => "cannot tell its position",
-            Unusable::NoData => "has lost its data",
-            Unusable::OtherHistory => "has another history of writes than the old primary",
-            Unusable::TooMany => "more replicas than a proof can count",
+/// Says why these replicas do not count. Those with the same cause share a clause.
+fn unusable(missing: &[Missing]) -> String {
+    let mut causes: Vec<Unusable> = Vec::new();
+    for it in missing {
+        if !causes.contains(&it.why) {
+            causes.push(it.why);
+        }
+    }
+    let clause = |why: &Unusable| {
+        let affected = missing.iter().filter(|it| it.why == *why);
+        let nodes: Vec<&NodeName> = affected.map(|it| &it.node).collect();
+        let (singular, plural) = match why {
+            Unusable::NoAnswer => ("does not answer", "do not answer"),
+            Unusable::Restarted => (
+                "has restarted and may have lost its latest writes",
+                "have restarted and may have lost their latest writes",
+            ),
+            Unusable::NoPosition => (
+                "cannot report its replication position",
+                "cannot report their replication positions",
+            ),
+            Unusable::NoData => ("has lost its data", "have lost their data"),
+            Unusable::OtherHistory => (
+                "has data that did not come from the old primary",
+                "have data that did not come from the old primary",
+            ),
+            Unusable::TooMany => (
+                "is beyond the number of replicas that a receipt can list",
+                "are beyond the number of replicas that a receipt can list",
+            ),
         };
-        write!(f, "{} ({why})", self.node)
-    }
-}
-
-impl Display for Excluded {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.node, self.why)
-    }
-}
-
-impl Display for BlockerKind {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Nothing => "nothing to do",
-            Self::NotThatKind => "not a service with a primary",
-            Self::NoPrimary => "no primary was ever chosen",
-            Self::Watching => "watching",
-            Self::NotFenced => "not fenced yet",
-            Self::NotProven => "completeness not proven",
-            Self::NoCandidate => "no candidate",
-            Self::NotThatOne => "that instance cannot take over",
-            Self::AntiFlap => "a failover happened recently",
-            Self::Paused => "automation is paused",
-            Self::Pinned => "pinned",
-            Self::Storm => "too many nodes were lost at once",
-            Self::NoQuorum => "the leader has no quorum",
-            Self::Busy => "another change is under way",
-            Self::Aborted => "cancelled",
-            Self::NotLeading => "this server does not lead",
-            Self::AgentGrace => "the agent may come back",
-            Self::NotCommitted => "not committed",
-            Self::Unguarded => "the primary serves, but would not be replaced",
-            Self::WritesFail => "writes fail",
-            Self::WritesUnknown => "not known to take writes",
-            Self::WritesWouldStop => "writes would stop",
-            Self::LogIsOld => "the servers were set back",
-        })
-    }
-}
-
-fn roll_call(
-    service: &crate::ServiceName,
-    missing: &[crate::NodeName],
-    f: &mut Formatter<'_>,
-) -> fmt::Result {
-    match missing {
-        [] => write!(
-            f,
-            "the roll call has not found the primary yet; if its agent is gone for good and its store is off"
-        )?,
-        _ => write!(
-            f,
-            "the roll call waits for {}; start each agent, or let its node join again; if they are off for sure",
-            super::join(missing, ", ")
-        )?,
-    }
-    write!(f, ", run `tenure failover {service} --fenced`")
+        format!(
+            "{} {}",
+            listed(&nodes),
+            agreeing(nodes.len(), singular, plural)
+        )
+    };
+    let clauses: Vec<String> = causes.iter().map(clause).collect();
+    clauses.join(", and ")
 }

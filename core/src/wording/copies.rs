@@ -1,5 +1,6 @@
 //! The error messages for refused requests about copies.
 
+use super::{counted, listed};
 use crate::NodeId;
 use crate::copies::{CopiesRefusal, Counted, ITEM_NAME_BYTES_MAX, NameFault, Obstacles};
 use std::fmt;
@@ -11,19 +12,28 @@ impl fmt::Display for CopiesRefusal {
             Self::BadName(fault) => write!(f, "invalid item name: {fault}"),
             Self::NoSuchItem(item) => write!(
                 f,
-                "item {item:?} does not exist: place it first",
+                "item {item:?} does not exist; place it first",
                 item = item.as_str()
             ),
-            Self::NoSuchNode(node) => write!(f, "node {node} holds no copies for this service"),
-            Self::NodeKnown(node) => write!(f, "node {node} is known already"),
+            Self::NoSuchNode(node) => write!(
+                f,
+                "the node with id {node} stores no copies for this service"
+            ),
+            Self::NodeKnown(node) => write!(f, "the node with id {node} is known already"),
             Self::NodeTakesNone(node) => {
-                write!(f, "node {node} is lost or drains and takes no new copies")
+                write!(
+                    f,
+                    "the node with id {node} is lost or draining, and takes no new copies"
+                )
             }
             Self::NotACopy { item, node } => {
-                write!(f, "node {node} was never given a copy of {item}")
+                write!(
+                    f,
+                    "the node with id {node} was never given a copy of {item}"
+                )
             }
             Self::AlreadyACopy { item, node } => {
-                write!(f, "node {node} has a copy of {item} already")
+                write!(f, "the node with id {node} has a copy of {item} already")
             }
             Self::Changed {
                 item,
@@ -31,7 +41,7 @@ impl fmt::Display for CopiesRefusal {
                 actual,
             } => write!(
                 f,
-                "{item} has changed (expected version {expected}, is {actual}): read it again before you retry"
+                "{item} has changed (expected version {expected}, found {actual}); read it again before you retry"
             ),
             Self::OldVersion {
                 item,
@@ -43,26 +53,30 @@ impl fmt::Display for CopiesRefusal {
             ),
             Self::ChecksumDiffers { item, version } => write!(
                 f,
-                "the checksum of {item} at version {version} differs: the copy does not have the same data"
+                "the checksum of {item} at version {version} differs, so the copy does not have the same data"
             ),
             Self::ChecksumLength { given, expected } => write!(
                 f,
-                "the checksum has {given} bytes, {expected} are expected (1 to 32 in a first report)"
+                "the checksum has {given} bytes, but {expected} are expected (1 to 32 in a first report)"
             ),
             Self::NothingToCompare(item) => write!(f, "no checksum of {item} was ever reported"),
             Self::TooFewCopies { item, have, need } => write!(
                 f,
-                "the write of {item} reached {have} copies, but must reach {need}"
+                "the write of {item} reached {}, but must reach {need}",
+                counted(have, "storage node")
             ),
             Self::TooMany { what, given, max } => {
-                write!(f, "{given} {what}, at most {max} are allowed")
+                write!(f, "there are {given} {what}, but at most {max} are allowed")
             }
             Self::BadWanted(wanted) => {
-                write!(f, "{wanted} copies are out of range: ask for 1 to 16")
+                write!(
+                    f,
+                    "the number of copies must be between 1 and 16, not {wanted}"
+                )
             }
             Self::CopyNeeded { item, node } => write!(
                 f,
-                "{item} would have too few fresh copies without the one on node {node}"
+                "{item} would have too few fresh copies without the one on the node with id {node}"
             ),
             Self::WouldLeaveTooFew { node, obstacles } => obstructed(f, *node, obstacles),
         }
@@ -72,13 +86,10 @@ impl fmt::Display for CopiesRefusal {
 fn obstructed(f: &mut fmt::Formatter<'_>, node: NodeId, obstacles: &Obstacles) -> fmt::Result {
     write!(
         f,
-        "without node {node}, {} item(s) would have too few fresh copies:",
-        obstacles.count
-    )?;
-    obstacles
-        .first
-        .iter()
-        .try_for_each(|item| write!(f, " {item}"))
+        "without the node with id {node}, {} would have too few up-to-date copies, including {}",
+        counted(obstacles.count, "item"),
+        listed(&obstacles.first)
+    )
 }
 
 impl fmt::Display for NameFault {
@@ -87,7 +98,7 @@ impl fmt::Display for NameFault {
             Self::Empty => write!(f, "it is empty"),
             Self::TooLong(bytes) => write!(
                 f,
-                "it has {bytes} bytes, at most {ITEM_NAME_BYTES_MAX} are allowed"
+                "it has {bytes} bytes, but at most {ITEM_NAME_BYTES_MAX} are allowed"
             ),
             Self::Control(at) => write!(f, "there is a control character at byte {at}"),
         }

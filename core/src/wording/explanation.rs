@@ -1,35 +1,49 @@
 //! The sentences of `explain`, of `what-if`, and of the leader's log.
 
-use super::{aside, join};
+use super::{agreeing, aside, counted, join, listed};
 use crate::decision::{Activity, Fact, LeaseLimit, Notice, Pledge, SwitchoverStep};
-use crate::{Millis, Presence, PrimaryState};
+use crate::{Cause, Health, Millis, Presence, PrimaryState};
 use std::fmt::{self, Display, Formatter};
 
 impl Display for Activity {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),
-            Self::FailoverDue { cause } => write!(f, "failover ({cause}) is due"),
-            Self::Fencing { cause } => write!(
+            Self::FailoverDue { cause } => write!(
                 f,
-                "failover ({cause}): waiting for a proof that the old primary has stopped"
+                "A failover is about to begin, because {}.",
+                cause.clause()
             ),
-            Self::Surveying { cause } => write!(
+            Self::Fencing { cause } => failover(
                 f,
-                "failover ({cause}): asking the others for their positions"
+                *cause,
+                "waiting for proof that the old primary has stopped",
             ),
-            Self::AwaitingPledges { cause, pledges } => {
-                write!(f, "failover ({cause}): waiting: {}", join(pledges, "; "))
+            Self::Surveying { cause } => {
+                failover(f, *cause, "asking the replicas how much data they have")
             }
-            Self::Committing { cause } => write!(
-                f,
-                "failover ({cause}): waiting for the log to commit the change"
-            ),
+            Self::AwaitingPledges { cause, pledges } => {
+                let waiting = format!("waiting for pledges to expire ({})", join(pledges, "; "));
+                failover(f, *cause, &waiting)
+            }
+            Self::Committing { cause } => failover(f, *cause, "recording the new primary"),
             Self::Switchover { cause, to, step } => {
-                write!(f, "switchover to {to} ({cause}): {step}")
+                write!(
+                    f,
+                    "A switchover to {to} is under way, because {}. {step}",
+                    cause.clause()
+                )
             }
         }
     }
+}
+
+fn failover(f: &mut Formatter<'_>, cause: Cause, step: &str) -> fmt::Result {
+    write!(
+        f,
+        "A failover is under way, because {}. Tenure is {step}.",
+        cause.clause()
+    )
 }
 
 impl Display for Pledge {
@@ -37,7 +51,7 @@ impl Display for Pledge {
         let Self { node, to, left } = self;
         write!(
             f,
-            "{node} pledged to {to} to refuse promotion, for {left} more"
+            "{node} has promised {to} not to take over for another {left}"
         )
     }
 }
@@ -45,10 +59,10 @@ impl Display for Pledge {
 impl Display for SwitchoverStep {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Approach => "the candidate applies what it has received",
-            Self::Quiesce => "writes are being paused",
-            Self::CatchUp | Self::Verify => "the candidate catches up",
-            Self::Fence => "the old primary is being fenced",
+            Self::Approach => "The new primary is applying the writes that it has received.",
+            Self::Quiesce => "Writes are being paused.",
+            Self::CatchUp | Self::Verify => "Writes are paused while the new primary catches up.",
+            Self::Fence => "The old primary is being made read-only.",
         })
     }
 }
@@ -59,15 +73,26 @@ impl Display for Fact {
             Self::Unknown(unknown) => unknown.fmt(f),
             Self::Policy { loss, write_acks } => write!(
                 f,
-                "policy: loss {loss}, {write_acks} replica(s) must acknowledge each write"
+                "the policy is loss={loss}, and {} must acknowledge each write",
+                counted(write_acks, "replica")
             ),
             Self::Primary { node, epoch } => write!(f, "{node} is primary in epoch {epoch}"),
-            Self::InSync { nodes } => write!(f, "in sync: {}", join(nodes, ", ")),
-            Self::Syncing { nodes } => write!(f, "syncing: {}", join(nodes, ", ")),
-            Self::NeverHeard { node } => write!(f, "{node}: this leader has never heard its agent"),
+            Self::InSync { nodes } => write!(
+                f,
+                "{} {} in sync",
+                listed(nodes),
+                agreeing(nodes.len(), "is", "are")
+            ),
+            Self::Syncing { nodes } => write!(
+                f,
+                "{} {} catching up",
+                listed(nodes),
+                agreeing(nodes.len(), "is", "are")
+            ),
+            Self::NeverHeard { node } => write!(f, "{node} has sent no heartbeat to this leader"),
             Self::NotReported { node, silent } => write!(
                 f,
-                "{node}: heard {silent} ago, but does not report this service"
+                "{node} sent a heartbeat {silent} ago, but its agent does not report this service"
             ),
             Self::Instance {
                 node,
@@ -82,7 +107,11 @@ impl Display for Fact {
                 note,
             } => {
                 let (process, role) = (process(*presence), role(*primary_state, *linked));
-                write!(f, "{node}: heard {silent} ago, {process}, {health}, {role}")?;
+                write!(
+                    f,
+                    "{node}: heartbeat {silent} ago, {process}, {}, {role}",
+                    state_of(*health)
+                )?;
                 progress(f, *offset, *stalled, *sees_primary)?;
                 f.write_str(&aside(note))
             }
@@ -92,7 +121,7 @@ impl Display for Fact {
             } => f.write_str(leader(*has_quorum, *hears_majority)),
             Self::Storm => write!(
                 f,
-                "mass loss: only a candidate that is proven complete takes over"
+                "many nodes were lost at once, so only a replica with every acknowledged write may take over"
             ),
             Self::Objective {
                 objective,
@@ -102,8 +131,8 @@ impl Display for Fact {
                 stuck,
             } => write!(
                 f,
-                "the objective of {objective} is {}met; predicted outage: node lost {node_lost}, \
-                 process exited {exited}, stuck {stuck}",
+                "the outage objective of {objective} is {}met. Expect {node_lost} without writes if the node is lost, \
+                 {exited} if the process exits, and {stuck} if it hangs",
                 if *met { "" } else { "not " }
             ),
             Self::Lease {
@@ -113,7 +142,7 @@ impl Display for Fact {
                 limit,
             } => write!(
                 f,
-                "{node}: lease {lease}; at least {shortest}, because {limit}"
+                "{node} has a lease of {lease}. It cannot be shorter than {shortest}, because {limit}"
             ),
         }
     }
@@ -122,14 +151,20 @@ impl Display for Fact {
 impl Display for LeaseLimit {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Measuring { left } => write!(f, "the leader measures the node for {left} more"),
-            Self::Election { took } => write!(f, "an election may take {took}"),
+            Self::Measuring { left } => write!(
+                f,
+                "the leader is still measuring the node's delays, for another {left}"
+            ),
+            Self::Election { took } => write!(f, "electing a new leader may take {took}"),
             Self::NodeStalled { took } => write!(
                 f,
-                "a renewal took {took} when the node or its network stalled"
+                "a lease renewal once took {took} when the node or its network stalled"
             ),
             Self::LeaderStalled { took } => {
-                write!(f, "a renewal took {took} when the leader stalled")
+                write!(
+                    f,
+                    "a lease renewal once took {took} when the leader stalled"
+                )
             }
         }
     }
@@ -138,8 +173,16 @@ impl Display for LeaseLimit {
 fn process(presence: Presence) -> &'static str {
     match presence {
         Presence::Running => "running",
-        Presence::Exited => "its process is gone",
-        Presence::Unknown => "its agent cannot reach it",
+        Presence::Exited => "process exited",
+        Presence::Unknown => "unreachable for its agent",
+    }
+}
+
+fn state_of(health: Health) -> String {
+    if health == Health::Unknown {
+        "health unknown".to_owned()
+    } else {
+        health.to_string()
     }
 }
 
@@ -147,8 +190,8 @@ fn role(primary_state: PrimaryState, linked: bool) -> String {
     match primary_state {
         PrimaryState::Primary(epoch) => format!("primary in epoch {epoch}"),
         PrimaryState::Quiesced(epoch) => format!("primary in epoch {epoch}, writes paused"),
-        PrimaryState::Idle(_) if linked => "following".to_owned(),
-        PrimaryState::Idle(_) => "takes no writes".to_owned(),
+        PrimaryState::Idle(_) if linked => "replicating".to_owned(),
+        PrimaryState::Idle(_) => "neither primary nor replicating".to_owned(),
     }
 }
 
@@ -159,24 +202,24 @@ fn progress(
     sees_primary: Option<bool>,
 ) -> fmt::Result {
     match offset {
-        Some(offset) => write!(f, ", at {offset}")?,
-        None => write!(f, ", position not known")?,
+        Some(offset) => write!(f, ", position {offset}")?,
+        None => write!(f, ", position unknown")?,
     }
     if stalled > Millis(0) {
         write!(f, ", no write has made progress for {stalled}")?;
     }
     match sees_primary {
-        Some(true) => write!(f, ", the primary answers it"),
-        Some(false) => write!(f, ", the primary does not answer it"),
+        Some(true) => write!(f, ", reaches the primary"),
+        Some(false) => write!(f, ", cannot reach the primary"),
         None => Ok(()),
     }
 }
 
 fn leader(has_quorum: bool, hears_majority: bool) -> &'static str {
     match (has_quorum, hears_majority) {
-        (true, true) => "this leader has a quorum and hears a majority of the servers",
-        (true, false) => "this leader has a quorum, but hears no majority of the servers",
-        (false, _) => "this leader has not heard from a quorum lately, so it moves no primary",
+        (true, true) => "Tenure's leader has a quorum",
+        (true, false) => "Tenure's leader has a quorum, but most servers relay no heartbeats to it",
+        (false, _) => "Tenure's leader has lost its quorum, so it moves no primary",
     }
 }
 
@@ -187,15 +230,24 @@ impl Display for Notice {
                 service,
                 cause,
                 evidence,
-            } => write!(f, "{cause} of {service}: {evidence}"),
-            Self::Blocked { blocker, .. } => write!(f, "blocked: {blocker}"),
+            } => write!(
+                f,
+                "{service} is failing over, because {} ({evidence}).",
+                cause.clause()
+            ),
+            Self::Blocked { service, blocker } => {
+                f.write_str(&blocker.about(service))?;
+                blocker
+                    .runbook()
+                    .map_or(Ok(()), |code| write!(f, " [{code}]"))
+            }
             Self::UnorderedCopy {
                 node,
                 item,
                 version,
             } => write!(
                 f,
-                "node {node} reports {item} at version {version} without an order: not counted"
+                "{node} reports a copy of {item} at version {version} that Tenure did not ask for, so it is ignored"
             ),
             Self::OrderFailed {
                 node,
@@ -204,7 +256,7 @@ impl Display for Notice {
                 error,
             } => write!(
                 f,
-                "node {node} did not carry out an order on {item} at version {version}: {error}"
+                "{node} could not fetch, drop or verify {item} at version {version}, and will be asked again ({error})"
             ),
         }
     }

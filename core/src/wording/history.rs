@@ -7,7 +7,7 @@ impl fmt::Display for HistoryEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.what)?;
         if !self.reason.as_str().is_empty() {
-            write!(f, ": {}", self.reason)?;
+            write!(f, " (\"{}\")", self.reason)?;
         }
         match self.more {
             0 => Ok(()),
@@ -32,12 +32,12 @@ impl fmt::Display for HistoryEvent {
             Self::Changed(subject) => write!(f, "{subject} was changed"),
             Self::Removed(subject) => write!(f, "{subject} was removed"),
             Self::LevelRaised(level) => write!(f, "feature level was raised to {level}"),
-            Self::Admitted { id, raft } => write!(f, "server {id} at {raft} was admitted"),
-            Self::Retired(id) => write!(f, "server {id} was retired"),
+            Self::Admitted { id, raft } => write!(f, "server {id} was added at {raft}"),
+            Self::Retired(id) => write!(f, "server {id} was removed"),
             Self::Joined(node) => write!(f, "node {node} joined"),
-            Self::Lifecycle { node, to } => write!(f, "node {node} is {to}"),
+            Self::Lifecycle { node, to } => write!(f, "node {node} is {}", super::stage(*to)),
             Self::Pinned { node, kind } => write!(f, "node {node} was pinned {kind}"),
-            Self::Unpinned(node) => write!(f, "pin of node {node} was removed"),
+            Self::Unpinned(node) => write!(f, "node {node} was unpinned"),
             Self::Paused(subject) => write!(f, "automation was paused for {subject}"),
             Self::Resumed(subject) => write!(f, "automation was resumed for {subject}"),
             Self::Promoted {
@@ -55,20 +55,33 @@ impl fmt::Display for HistoryEvent {
                 ..
             } => write!(f, "{name} was invited as {role}"),
             Self::Invited { role, uses, .. } => {
-                write!(f, "a join token was made for {uses} {role}(s)")
+                write!(
+                    f,
+                    "a join token was made for {}",
+                    super::counted(uses, &role.to_string())
+                )
             }
-            Self::Enrolled(subject) => write!(f, "{subject} got its identity"),
+            Self::Enrolled(subject) => write!(f, "{subject} joined with its own key"),
             Self::Revoked(subject) => write!(f, "{subject} was revoked"),
             Self::RightsSet { of, role, services } => {
-                let services = super::join(services, ", ");
-                write!(f, "{of} has the role {role} and the services [{services}]")
+                write!(f, "{of} has the role {role}")?;
+                match services.as_slice() {
+                    [] => Ok(()),
+                    all => write!(f, " for {}", super::listed(all)),
+                }
             }
-            Self::KeyRenewed(subject) => write!(f, "{subject} replaced its key"),
+            Self::KeyRenewed(subject) => write!(f, "{subject} renewed its key"),
             Self::Acknowledged { service, epoch } => {
-                write!(f, "epoch {epoch} of {service} was acknowledged")
+                write!(
+                    f,
+                    "the failover of {service} to epoch {epoch} was acknowledged"
+                )
             }
             Self::Destroyed { instance, what } => write!(f, "the agent of {instance} began {what}"),
-            Self::EraBegun(era) => write!(f, "era {era} began: the log was restored or set back"),
+            Self::EraBegun(era) => write!(
+                f,
+                "era {era} began, because the servers were restored or went back in time"
+            ),
             Self::Recovered {
                 service,
                 primary,
@@ -76,22 +89,28 @@ impl fmt::Display for HistoryEvent {
             } => match primary {
                 Some(node) => write!(
                     f,
-                    "the roll call of {service} found {node} in epoch {epoch}"
+                    "after the restore, the agents of {service} named {node} as primary in epoch {epoch}"
                 ),
-                None => write!(f, "the roll call of {service} found no primary"),
+                None => write!(
+                    f,
+                    "after the restore, the agents of {service} knew of no primary"
+                ),
             },
             Self::Readmitted(subject) => write!(
                 f,
                 "{subject} came with a key that is newer than the restored log"
             ),
-            Self::RotationFinished => write!(f, "the old CAs were retired"),
+            Self::RotationFinished => {
+                write!(f, "the old certificate authority is no longer trusted")
+            }
             Self::Accepted {
                 service,
                 items,
                 first,
             } => write!(
                 f,
-                "{items} item(s) of {service} were entered as the disks have them, the first being {first}"
+                "the catalog of {service} took {} from the disks, beginning with {first}",
+                super::counted(items, "item")
             ),
             Self::Emptied {
                 storage_node,

@@ -11,20 +11,28 @@
 //! 3. `Display`, in a file of this module.
 //!
 //! `core/tests/reasons` has an example of every reason.
+//!
+//! The messages are for somebody who was just woken. They say what is so, then why, and then what to do. They use
+//! names instead of ids, and [`counted`], [`listed`] and [`size`] for numbers.
 
 mod access;
 mod blocker;
 mod copies;
 mod explanation;
+mod finding;
+mod grammar;
 mod hearing;
 mod history;
 mod plan;
 mod policy;
 mod receipt;
 mod reject;
-mod status;
+
 mod subject;
 
+pub use grammar::{agreeing, counted, join, listed, size};
+
+use grammar::capitalized;
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
@@ -100,25 +108,9 @@ pub fn worded<T: Serialize + fmt::Display, S: Serializer>(
 #[must_use]
 pub fn until(end: Option<crate::Timestamp>) -> String {
     end.map_or_else(
-        || "until an operator removes it".to_owned(),
+        || "until further notice".to_owned(),
         |end| format!("until {end}"),
     )
-}
-
-/// A blocker as the second half of a sentence about its service. A primary that keeps its role does not count as held.
-#[must_use]
-pub fn blocked(blocker: &crate::decision::Blocker) -> String {
-    if blocker.is_steady() {
-        blocker.to_string()
-    } else {
-        format!("blocked: {blocker}")
-    }
-}
-
-/// The sentences of all items, with a separator between them.
-pub fn join<T: fmt::Display>(items: &[T], separator: &str) -> String {
-    let each: Vec<String> = items.iter().map(T::to_string).collect();
-    each.join(separator)
 }
 
 /// An agent's remark in parentheses, if it made one.
@@ -126,6 +118,14 @@ fn aside(note: &crate::Note) -> String {
     match note.as_str() {
         "" => String::new(),
         note => format!(" ({note})"),
+    }
+}
+
+/// An agent's remark as a sentence of its own, after a space. Empty if it made none.
+fn quoted(note: &crate::Note) -> String {
+    match note.as_str().trim_end_matches('.') {
+        "" => String::new(),
+        note => format!(" The agent reports: {note}."),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The sentences for the steps and the holds of a topology's plan.
+//! The sentences for the steps and the blockers of a topology's plan.
 
 use crate::decision::{Obstacle, PlanBlocker, PlanStep};
 use std::fmt;
@@ -16,7 +16,7 @@ impl fmt::Display for PlanStep {
             Self::AddInstance { service, node } => write!(f, "add {service} on {node}"),
             Self::ChangeInstance { service, node } => write!(f, "change {service} on {node}"),
             Self::RemoveInstance { service, node } => {
-                write!(f, "remove instance of {service} on node {node}")
+                write!(f, "remove {service} from {node}")
             }
             Self::FirstPrimary { service, node } => {
                 write!(f, "make {node} the first primary of {service}")
@@ -29,11 +29,13 @@ impl fmt::Display for PlanBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => write!(f, "{unknown}"),
-            Self::Unchanged { subject, why } => write!(f, "{subject}: {why}"),
+            Self::Unchanged { subject, why } => {
+                write!(f, "{subject} stays as it is, because {why}")
+            }
             Self::FirstPrimary { service, node, why } => {
                 write!(
                     f,
-                    "{service}: {node} should be its first primary, but {why}"
+                    "{node} cannot be the first primary of {service}, because {why}"
                 )
             }
         }
@@ -49,32 +51,39 @@ impl fmt::Display for Obstacle {
             }
             Self::KindFixed { from, to } => write!(
                 f,
-                "it is of kind {from} and the kind is fixed; remove it first to make it {to}"
+                "it is of kind {from} and the kind cannot be changed. Remove it first to make it {to}"
             ),
-            Self::KindWithoutPrimary { kind } => write!(f, "a service of kind {kind} has none"),
-            Self::NoInstance => write!(f, "has no instance of it"),
+            Self::KindWithoutPrimary { kind } => {
+                write!(f, "a service of kind {kind} has no primary")
+            }
+            Self::NoInstance => write!(f, "it has no instance of that service"),
             Self::NeverPrimary => write!(f, "its preference there is 0, which means never"),
             Self::HadPrimary => f.write_str(
-                "the service had a primary before, so the file may be outdated: \
-                 name the node with the data by `tenure service start`",
+                "the service had a primary before, so the file may be out of date. \
+                 Name the node that has the data with `tenure service start`",
             ),
             Self::PinnedDown { reason } => write!(f, "the node is pinned down ({reason})"),
             Self::RemovalNotAsked => {
+                write!(f, "it is not in the file, and --remove was not given")
+            }
+            Self::AgentRuns => write!(f, "an agent runs it. Stop that agent first"),
+            Self::IsPrimary => write!(f, "it is the primary. Run `tenure switchover` first"),
+            Self::HasCopies { copies } => {
                 write!(
                     f,
-                    "not in the topology; kept, because removal was not requested"
+                    "it stores {}. Drain its node first",
+                    super::counted(copies, "copy")
                 )
             }
-            Self::AgentRuns => write!(f, "an agent runs it; stop that agent first"),
-            Self::IsPrimary => write!(f, "it is the primary; make another one primary first"),
-            Self::HasCopies { copies } => {
-                write!(f, "it holds {copies} copies; drain its node first")
-            }
-            Self::HasItems { items } => write!(f, "it has {items} items; remove them first"),
-            Self::NodeActive => write!(f, "it is active; drain it first"),
-            Self::NamedByService => write!(f, "a service of the topology names it"),
+            Self::HasItems { items } => write!(
+                f,
+                "it has {}. Remove the items first",
+                super::counted(items, "item")
+            ),
+            Self::NodeActive => write!(f, "it is active. Drain it first"),
+            Self::NamedByService => write!(f, "a service in the file names it"),
             Self::PrimaryOf { service } => write!(f, "it is the primary of {service}"),
-            Self::StorageNodeOf { service } => write!(f, "it holds copies of {service}"),
+            Self::StorageNodeOf { service } => write!(f, "it stores copies of {service}"),
         }
     }
 }

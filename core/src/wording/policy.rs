@@ -1,6 +1,6 @@
 //! The error messages for invalid settings.
 
-use crate::PolicyError;
+use crate::{Period, PolicyError};
 use std::fmt;
 
 impl fmt::Display for PolicyError {
@@ -11,15 +11,33 @@ impl fmt::Display for PolicyError {
                 value,
                 least,
                 most,
-            } => write!(f, "{setting} ({value}) must be from {least} to {most}"),
+            } => write!(
+                f,
+                "{setting} must be between {least} and {most}, not {value}"
+            ),
+            Self::TimeOutOfRange {
+                setting,
+                value,
+                least,
+                most,
+            } => write!(
+                f,
+                "{setting} must be between {} and {}, not {}",
+                Period(*least),
+                Period(*most),
+                Period(*value)
+            ),
             Self::Exceeds {
                 setting,
                 value,
                 other,
                 most,
-            } => write!(f, "{setting} ({value}) must be at most {other} ({most})"),
+            } => write!(
+                f,
+                "{setting} is {value}, but cannot be more than {other}, which is {most}"
+            ),
             Self::NeedsData { setting } => {
-                write!(f, "a stateless service has no data: leave {setting} out")
+                write!(f, "a stateless service has no data, so leave {setting} out")
             }
             Self::ShortLease {
                 setting,
@@ -27,7 +45,9 @@ impl fmt::Display for PolicyError {
                 least,
             } => write!(
                 f,
-                "{setting} ({value}) must be at least three heartbeats ({least})"
+                "{setting} must last for three heartbeats, so it must be at least {}, not {}",
+                Period(*least),
+                Period(*value)
             ),
             Self::ShortGrace {
                 setting,
@@ -35,7 +55,9 @@ impl fmt::Display for PolicyError {
                 least,
             } => write!(
                 f,
-                "{setting} ({value}) must be at least the fast lease ({least})"
+                "{setting} must be at least as long as fast_lease, which is {}, not {}",
+                Period(*least),
+                Period(*value)
             ),
         }
     }

@@ -1,6 +1,6 @@
 //! The text of receipts: causes, evidence, fence proofs, and why candidates were not chosen.
 
-use super::{aside, join};
+use super::{aside, listed};
 use crate::decision::{Evidence, PassedOver};
 use crate::{
     Account, Cause, Completeness, Considered, FenceProof, Phase, Receipt, Rejoin, Returned,
@@ -11,12 +11,11 @@ impl Display for Evidence {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),
-            Self::NoPrimaryYet => write!(f, "there was no primary yet"),
+            Self::NoPrimaryYet => write!(f, "the service had no primary yet"),
             Self::OperatorAsked => write!(f, "an operator asked for it"),
             Self::WritesPaused { node } => write!(
                 f,
-                "{node}: its writes were paused, and it has nothing that the new primary \
-                 lacks"
+                "{node} paused its writes, and had none that the new primary lacks"
             ),
             Self::Rebooted {
                 node,
@@ -24,21 +23,18 @@ impl Display for Evidence {
                 primary_in,
             } => write!(
                 f,
-                "{node} was restarted: it is in incarnation {incarnation}, and was primary in \
-                 {primary_in}"
+                "{node} has rebooted or joined again since it became primary (incarnation {incarnation}, was {primary_in})"
             ),
             Self::Exited { service, node } => {
-                write!(f, "{service}: the agent of {node} saw its process exit")
+                write!(f, "the agent of {node} saw {service} exit")
             }
             Self::Resigned { node } => write!(f, "the program on {node} has given up the role"),
-            Self::Restarted { service, node } => write!(
-                f,
-                "{service}: the agent of {node} says that its process was restarted"
-            ),
+            Self::Restarted { service, node } => {
+                write!(f, "the agent of {node} saw that {service} had restarted")
+            }
             Self::MayLackWrites { service, node } => write!(
                 f,
-                "{service}: the agent of {node} says that its process was restarted, and may \
-                 lack acknowledged writes"
+                "the agent of {node} saw that {service} had restarted, so it may have lost acknowledged writes"
             ),
             Self::Stalled {
                 node,
@@ -46,29 +42,30 @@ impl Display for Evidence {
                 note,
             } => write!(
                 f,
-                "{node} answers, but a write has made no progress for {stalled}{}",
+                "{node} was running, but a test write made no progress for {stalled}{}",
                 aside(note)
             ),
             Self::Idle { node, idle, cause } => write!(
                 f,
-                "{node} is heard, and has not served for {idle} ({cause})"
+                "{node} sent heartbeats, but took no writes for {idle}, because {}",
+                cause.clause()
             ),
             Self::Silent { node, silent } => write!(
                 f,
-                "{node} was silent for {silent}, at this leader and at a majority of the \
-                 servers"
+                "no heartbeat of {node} reached the leader or a majority of the servers for {silent}"
             ),
             Self::Covered { node, within } => {
                 write!(
                     f,
-                    "the new primary has all that {node} took before its last {within}"
+                    "the new primary has every write that {node} took until {} before it stopped",
+                    within.rounded_up()
                 )
             }
             Self::DoesNotAnswer { replicas } => {
-                write!(f, "its instance does not answer {}", join(replicas, ", "))
+                write!(f, "{} could not reach the old primary", listed(replicas))
             }
             Self::Answers { replicas } => {
-                write!(f, "its instance answers {}", join(replicas, ", "))
+                write!(f, "{} could still reach the old primary", listed(replicas))
             }
         }
     }
@@ -80,8 +77,10 @@ impl Account {
     pub fn outcome_of(&self, candidate: &Considered) -> String {
         match &candidate.passed_over {
             Some(why) => why.to_string(),
-            None if self.completeness == Completeness::Equal => "chosen: it caught up".to_owned(),
-            None => "chosen".to_owned(),
+            None if self.completeness == Completeness::Equal => {
+                "was chosen after it had caught up".to_owned()
+            }
+            None => "was chosen".to_owned(),
         }
     }
 }
@@ -97,11 +96,12 @@ impl Receipt {
             };
             Some(within)
         });
-        let what = "writes that only the old primary had answered";
+        let within = within.map(|it| it.rounded_up());
+        let what = "Writes that had not reached a replica";
         Some(match (&self.returned, within) {
             (Some(returned), _) if returned.has_extra_writes() => {
                 format!(
-                    "the old primary came back with writes that its successor lacks{}",
+                    "The old primary came back with writes that the new one does not have{}.",
                     aside(&returned.tail)
                 )
             }
@@ -114,46 +114,67 @@ impl Receipt {
             }
             _ if account.cause == Cause::AgentLost => {
                 format!(
-                    "the old primary ran on without its agent: {what} are lost, until its successor or its agent fences it"
+                    "{what} are lost. The old primary kept running without its agent, so it may take more until it is fenced."
                 )
             }
             (_, Some(within)) if matches!(account.fence, FenceProof::LeaseOver { .. }) => format!(
-                "{what} may be lost: those of its last {within}, and later ones if its agent did not stop it"
+                "{what} may be lost, but only from the last {within} before the failure, provided that the old primary's agent stopped it."
             ),
-            (_, Some(within)) => format!("{what} may be lost: those of its last {within}"),
-            (_, None) => format!("{what} may be lost, and no bound is known"),
+            (_, Some(within)) => {
+                format!("{what} may be lost, but only from the last {within} before the failure.")
+            }
+            (_, None) => format!("{what} may be lost, and it is unknown how many."),
         })
     }
 }
 
+/// Continues a sentence that begins with the candidate's name, or with "it".
 impl Display for PassedOver {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),
             Self::NodeNotActive { lifecycle } => {
-                write!(f, "its node is {}", super::stage(*lifecycle))
+                write!(f, "is {}", super::stage(*lifecycle))
             }
-            Self::PinnedDown { reason } => write!(f, "its node is pinned down: {reason}"),
-            Self::PreferenceZero => write!(f, "its preference is 0, which means never"),
-            Self::Paused { reason } => write!(f, "automation is paused for its node: {reason}"),
-            Self::Silent => write!(f, "its agent is silent"),
-            Self::Pledged => write!(f, "it has pledged to refuse promotion"),
-            Self::Exited => write!(f, "its process is gone"),
-            Self::Unobservable => write!(f, "its agent cannot reach it"),
-            Self::Unhealthy { health } => write!(f, "it is {health}"),
-            Self::NotInSync => write!(f, "it is not in sync yet"),
-            Self::NotLinked => write!(f, "it does not follow the primary now"),
-            Self::NoAnswer => write!(f, "did not report its position"),
-            Self::Restarted => write!(f, "was restarted, and has not caught up since"),
-            Self::NotNamed => write!(f, "the operator named another node"),
-            Self::Behind { by } => write!(f, "{by} behind"),
+            Self::PinnedDown { reason } => write!(f, "is pinned down (\"{reason}\")"),
+            Self::PreferenceZero => write!(f, "has preference 0, which means never"),
+            Self::Paused { reason } => write!(f, "is paused (\"{reason}\")"),
+            Self::Silent => write!(f, "sends no heartbeats"),
+            Self::Pledged => write!(f, "has promised the old primary not to take over"),
+            Self::Exited => write!(f, "is not running"),
+            Self::Unobservable => write!(f, "does not answer its agent"),
+            Self::Unhealthy { health } => write!(f, "is not healthy ({health})"),
+            Self::NotInSync => write!(f, "is not in sync yet"),
+            Self::NotLinked => write!(f, "is not replicating from the primary"),
+            Self::NoAnswer => write!(f, "did not report its replication position"),
+            Self::Restarted => write!(f, "has restarted and has not caught up since"),
+            Self::NotNamed => write!(f, "is not the node that the operator named"),
+            Self::Behind { by } => write!(f, "is behind by {by} in its replication position"),
             Self::AheadButNotNamed { by } => {
-                write!(f, "{by} ahead, but the operator named another node")
+                write!(f, "is ahead by {by}, but the operator named another node")
             }
-            Self::LessPreferred => write!(f, "equally complete, less preferred"),
-            Self::OtherHistory => write!(f, "has another history of writes"),
-            Self::NoPosition => write!(f, "cannot tell its position"),
+            Self::LessPreferred => write!(f, "has the same data, but ranks lower"),
+            Self::OtherHistory => write!(f, "has a different replication history"),
+            Self::NoPosition => write!(f, "cannot report its replication position"),
             Self::NoData => write!(f, "has no data"),
+        }
+    }
+}
+
+impl Cause {
+    /// The cause as a clause that follows "because".
+    #[must_use]
+    pub fn clause(self) -> &'static str {
+        match self {
+            Self::First => "the service needed its first primary",
+            Self::Exited => "the primary's process exited",
+            Self::NodeLost => "the primary's node stopped responding",
+            Self::AgentLost => "the primary's agent stopped responding",
+            Self::Stuck => "the primary stopped taking writes",
+            Self::OneWayPartition => "the primary's agent no longer received the leader's messages",
+            Self::Switchover => "an operator asked for a switchover",
+            Self::Drain => "the primary's node is being drained or stopped",
+            Self::Operator => "an operator asked for a failover",
         }
     }
 }
@@ -162,14 +183,14 @@ impl Display for Cause {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::First => "first primary",
-            Self::Exited => "instance exited",
+            Self::Exited => "process exited",
             Self::NodeLost => "node lost",
             Self::AgentLost => "agent lost",
-            Self::Stuck => "stuck",
+            Self::Stuck => "primary hung",
             Self::OneWayPartition => "one-way partition",
             Self::Switchover => "switchover",
             Self::Drain => "drain",
-            Self::Operator => "operator",
+            Self::Operator => "manual failover",
         })
     }
 }
@@ -177,11 +198,13 @@ impl Display for Cause {
 impl Display for FenceProof {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Nobody => write!(f, "there was no primary"),
-            Self::Confirmed => write!(f, "its agent confirmed that it takes no writes"),
-            Self::Exited => write!(f, "its process was seen to exit"),
-            Self::LeaseOver { silent } => write!(f, "its lease ran out ({silent} silent)"),
-            Self::Operator => write!(f, "an operator vouched for it"),
+            Self::Nobody => write!(f, "There was no earlier primary."),
+            Self::Confirmed => write!(f, "Its agent confirmed that it takes no more writes."),
+            Self::Exited => write!(f, "Its agent saw the process exit."),
+            Self::LeaseOver { silent } => {
+                write!(f, "Its lease expired after {silent} without a heartbeat.")
+            }
+            Self::Operator => write!(f, "An operator stated that it is off (--fenced)."),
         }
     }
 }
@@ -189,15 +212,18 @@ impl Display for FenceProof {
 impl Display for Completeness {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::First => write!(f, "nothing was written before"),
-            Self::Stateless => write!(f, "the service has no data"),
-            Self::Equal => write!(f, "nothing lost: equal to the paused primary"),
-            Self::Proven { .. } => write!(f, "no write that replicas had confirmed was lost"),
+            Self::First => write!(f, "There were no earlier writes to keep."),
+            Self::Stateless => write!(f, "The service has no data to lose."),
+            Self::Equal => write!(f, "No write was lost."),
+            Self::Proven { .. } => write!(f, "No write that a replica had acknowledged was lost."),
             Self::Bounded { lacks } => write!(
                 f,
-                "confirmed writes may be lost: {lacks} of position behind the old primary's last report"
+                "Acknowledged writes may be lost, because the new primary is behind the old one's last reported position by {lacks}."
             ),
-            Self::Unknown => write!(f, "confirmed writes may be lost: the loss is unknown"),
+            Self::Unknown => write!(
+                f,
+                "Acknowledged writes may be lost, and it is unknown how many."
+            ),
         }
     }
 }
@@ -214,13 +240,14 @@ impl Display for Phase {
     }
 }
 
+/// Continues a sentence that begins with the old primary's name.
 impl Display for Rejoin {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.pad(match self {
-            Self::Identical => "identical",
-            Self::Behind => "behind",
-            Self::Ahead => "ahead",
-            Self::Diverged => "diverged",
+            Self::Identical => "came back with the same data as the new primary",
+            Self::Behind => "came back with no extra writes",
+            Self::Ahead => "came back with writes that the new primary does not have",
+            Self::Diverged => "came back with data that has diverged from the new primary's",
         })
     }
 }
@@ -229,7 +256,7 @@ impl Display for Returned {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.tail.as_str() {
             "" => self.rejoin.fmt(f),
-            tail => write!(f, "{}: {tail}", self.rejoin),
+            tail => write!(f, "{} ({tail})", self.rejoin),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The sentences of rejects: subject, code, the values that disagree, then a detail or advice.
 
+use super::{counted, listed};
 use crate::{Detail, Lifecycle, Reject, RejectCode, Subject};
 use std::fmt;
 
@@ -11,17 +12,15 @@ impl fmt::Display for Reject {
         }
         write!(f, "{} {}", values.subject, predicate(self.code))?;
         if let Some((expected, actual)) = values.expected.zip(values.actual) {
-            write!(f, " (expected {expected}, is {actual})")?;
+            write!(f, " (expected {expected}, found {actual})")?;
         }
-        let mut separator = ": ";
         if let Some(step) = values.step {
-            write!(f, ": (command {step} of the batch)")?;
-            separator = " ";
+            write!(f, " (command {step} of the batch)")?;
         }
         let detail = values.detail.as_ref().map(Detail::to_string);
         match detail.as_deref().unwrap_or_else(|| advice(self)) {
             "" => Ok(()),
-            more => write!(f, "{separator}{more}"),
+            more => write!(f, ": {more}"),
         }
     }
 }
@@ -29,13 +28,13 @@ impl fmt::Display for Reject {
 fn predicate(code: RejectCode) -> &'static str {
     match code {
         RejectCode::NotFound => "does not exist",
-        RejectCode::AlreadyExists => "exists already",
+        RejectCode::AlreadyExists => "already exists",
         RejectCode::Changed => "has changed since it was read",
-        RejectCode::WrongEpoch => "is at another epoch",
-        RejectCode::WrongIncarnation => "is in another incarnation",
+        RejectCode::WrongEpoch => "has changed its primary since it was read",
+        RejectCode::WrongIncarnation => "has rebooted or joined again since it was read",
         RejectCode::Invalid => "is not valid",
         RejectCode::LimitReached => "would exceed a limit",
-        RejectCode::TransitionNotAllowed => "cannot make this lifecycle step",
+        RejectCode::TransitionNotAllowed => "cannot change to that state",
         RejectCode::NodeHasInstances => "still has instances",
         RejectCode::NodeHoldsPrimary => "is the primary of a service",
         RejectCode::NodeNotPlaceable => "takes no new roles",
@@ -44,31 +43,31 @@ fn predicate(code: RejectCode) -> &'static str {
         RejectCode::InstanceIsPrimary => "is the primary",
         RejectCode::NotAPrimaryService => "is not a service with a primary",
         RejectCode::KindIsFixed => "cannot change its kind",
-        RejectCode::NotInSync => "is not known to hold every acknowledged write",
+        RejectCode::NotInSync => "is not known to have every acknowledged write",
         RejectCode::AlreadyPrimary => "is primary already",
         RejectCode::NeverPrimary => "must never be primary (preference 0)",
         RejectCode::BadInSyncSet => "cannot have this in-sync set",
         RejectCode::ServerIdUsed => "was removed, and its id is never used again",
         RejectCode::DirectoryMismatch => "now has another data directory",
-        RejectCode::UnknownClient => "is not registered (any more)",
-        RejectCode::RequestSettled => "has settled this request already",
+        RejectCode::UnknownClient => "is not registered, or its registration has expired",
+        RejectCode::RequestSettled => "has already received the answer to this request",
         RejectCode::RequestWindowFull => "has too many requests under way",
-        RejectCode::FeatureLevelTooLow => "needs a higher feature level",
+        RejectCode::FeatureLevelTooLow => "needs a newer feature level than the cluster has",
         RejectCode::NotInBatch => "cannot be part of a batch",
         RejectCode::LossForbidden => "may lack acknowledged writes, which its policy forbids",
-        RejectCode::NotFenced => "is not proven to be fenced",
-        RejectCode::NotProven => "is not proven to hold every acknowledged write",
-        RejectCode::KeptByAgents => "is managed by agents",
-        RejectCode::CopiesNeeded => "holds copies that are needed",
-        RejectCode::StorageNodeHasCopies => "still holds copies",
+        RejectCode::NotFenced => "may still be taking writes",
+        RejectCode::NotProven => "is not proven to have every acknowledged write",
+        RejectCode::KeptByAgents => "is managed by agents, and takes no manual changes",
+        RejectCode::CopiesNeeded => "stores copies that are still needed",
+        RejectCode::StorageNodeHasCopies => "still stores copies",
         RejectCode::ServiceHasItems => "still has items",
         RejectCode::NotACopiesService => "is not a service that stores copies of items",
-        RejectCode::NodeIsHeard => "has a running agent already",
-        RejectCode::NotAllowed => "is refused",
+        RejectCode::NodeIsHeard => "already has a running agent",
+        RejectCode::NotAllowed => "was refused",
         RejectCode::EndpointInUse => "has the endpoint of another instance",
-        RejectCode::StopsWrites => "would take no more writes",
+        RejectCode::StopsWrites => "would stop taking writes",
         RejectCode::Recovering => {
-            "is recovering from a lost log, so its state is unknown (see `tenure status`)"
+            "is still recovering after a restore, so its state is unknown (see `tenure status`)"
         }
     }
 }
@@ -77,20 +76,20 @@ fn predicate(code: RejectCode) -> &'static str {
 fn advice(reject: &Reject) -> &'static str {
     match (reject.code, &reject.values.subject) {
         (RejectCode::NotFound, Subject::Rebalance(_)) => "start one first",
-        (RejectCode::Changed, _) => "read it again before you retry",
-        (RejectCode::InstanceIsPrimary, _) => "make another one primary first",
-        (RejectCode::NotInSync, _) => {
-            "choose one of the in-sync set, or accept the loss explicitly"
+        (RejectCode::Changed, _) => {
+            "somebody else changed it at the same time. Check its state, and try again"
         }
+        (RejectCode::InstanceIsPrimary, _) => "move the primary with `tenure switchover` first",
+        (RejectCode::NotInSync, _) => "choose an in-sync replica, or add --accept-loss",
         (RejectCode::DirectoryMismatch, _) => {
             "remove it, and add it again with an id that was never used"
         }
         (RejectCode::StorageNodeHasCopies, _) => {
-            "drain the node and wait, or empty it first (that shows the items at risk)"
+            "run `tenure node drain`, and wait until its copies have moved"
         }
         (RejectCode::ServiceHasItems, _) => "remove its items first",
         (RejectCode::Invalid, Subject::Invite) => {
-            "a user needs a name, a named invite has one use, and only users can expire"
+            "a user needs a name, a join token with a name has one use, and only users can expire"
         }
         (RejectCode::AlreadyExists, Subject::Server(_)) => {
             "to replace it, run `tenure raft remove` first"
@@ -112,13 +111,14 @@ impl fmt::Display for Detail {
             Self::EndpointOf { endpoint, owner } => {
                 write!(
                     f,
-                    "{endpoint} belongs to {owner}; give each instance the address of its own store"
+                    "{endpoint} belongs to {owner}. Give each instance the address of its own store"
                 )
             }
             Self::AcksNeeded { need, have } => {
                 write!(
                     f,
-                    "a write would need {need} replica(s), but {have} follow; add replicas first"
+                    "each write would have to reach {}, but the service has {have}. Add replicas first",
+                    counted(need, "replica")
                 )
             }
 
@@ -126,34 +126,53 @@ impl fmt::Display for Detail {
             Self::Transition { from, to } => {
                 write!(f, "it is {from}, and this command cannot make it {to}")
             }
-            Self::NameOf(node) => write!(f, "it is node {node}"),
-            Self::Pinned { kind, since } => write!(f, "pinned {kind} at revision {since}"),
+            Self::NameOf(node) => write!(f, "its id is {node}"),
+            Self::Pinned { kind, since } => write!(f, "it was pinned {kind} at revision {since}"),
             Self::PinReason(reason) => reason.fmt(f),
-            Self::Paused { since, reason } => write!(f, "since revision {since}: {reason}"),
+            Self::Paused { since, reason } => {
+                write!(f, "it was paused at revision {since} (\"{reason}\")")
+            }
             Self::Kind(kind) => write!(f, "it is of kind {kind}"),
             Self::MayRun => write!(
                 f,
-                "its primary may still run; stop it first, or replace a dead one with `tenure failover --fenced`"
+                "its primary may still be running. Stop it first, or replace a dead one with `tenure failover --fenced`"
             ),
-            Self::Fixed(key) => write!(f, "{key} is fixed; remove the service and add it again"),
+            Self::Fixed(key) => write!(
+                f,
+                "{key} cannot be changed. Remove the service, and add it again"
+            ),
             Self::KindChange { from, to } => {
-                write!(f, "it is of kind {from}; remove it and add it as {to}")
+                write!(
+                    f,
+                    "it is of kind {from}. Remove it, and add it again as {to}"
+                )
             }
-            Self::PrimaryOf(names) => list(f, "first make another instance the primary of", names),
-            Self::InstancesOf(names) => list(f, "remove its instances first", names),
+            Self::PrimaryOf(names) => write!(
+                f,
+                "first move the primary of {} with `tenure switchover`",
+                listed(names)
+            ),
+            Self::InstancesOf(names) => {
+                write!(f, "first remove its instances of {}", listed(names))
+            }
             Self::Replicas(count) => write!(
                 f,
-                "remove the {count} instance(s) that are not its primary first"
+                "first remove {} with `tenure service instance remove`",
+                counted(count, "replica")
             ),
             Self::Items { count, first } => {
-                write!(f, "{count} item(s) would have too few fresh copies")?;
-                list(f, ", or in too few zones", first)
+                write!(
+                    f,
+                    "{} would have too few up-to-date copies, or copies in too few zones, including {}",
+                    counted(count, "item"),
+                    listed(first)
+                )
             }
             Self::NoPrimary => write!(f, "there is no primary yet"),
-            Self::PrimaryLeftOut(node) => write!(f, "the primary, node {node}, is not in it"),
-            Self::NoInstance(node) => write!(f, "node {node} has no instance of it"),
-            Self::InBothSets(node) => write!(f, "node {node} is both in sync and syncing"),
-            Self::Fence(proof) => proof.fmt(f),
+            Self::PrimaryLeftOut(node) => write!(f, "the primary, {node}, is not in it"),
+            Self::NoInstance(node) => write!(f, "{node} has no instance of it"),
+            Self::InBothSets(node) => write!(f, "{node} is listed as both in sync and catching up"),
+            Self::Fence(proof) => write!(f, "this is not enough proof here. {proof}"),
             Self::NotFirst => write!(f, "the service has a primary already"),
             Self::NotPaused => write!(f, "the old primary did not confirm its fence"),
             Self::LacksMore => write!(
@@ -162,19 +181,26 @@ impl fmt::Display for Detail {
             ),
             Self::EraFull => write!(
                 f,
-                "this era has no number left; a backup and `tenure restore` begin the next one"
+                "its counters have reached their limit. Take a backup, and run `tenure restore` to begin a new era"
             ),
             Self::Surveyed(count) => {
-                write!(f, "the answers of {count} instance(s) do not prove it")
+                write!(
+                    f,
+                    "the answers of {} are not enough",
+                    counted(count, "instance")
+                )
             }
             Self::LossPolicy(loss) => write!(
                 f,
-                "the policy is {loss}; change it first, if the service may lose data"
+                "the policy is loss={loss}. If the service may lose data, change that with `tenure service set` first"
             ),
-            Self::ManualPrimary => write!(f, "move its primary with `switchover` or `failover`"),
-            Self::ManualMembers => write!(f, "its members follow what the agents report"),
-            Self::LevelLowered => write!(f, "it is never lowered"),
-            Self::LevelUnsupported => write!(f, "this build does not support it"),
+            Self::ManualPrimary => write!(
+                f,
+                "move its primary with `tenure switchover` or `tenure failover`"
+            ),
+            Self::ManualMembers => write!(f, "its agents decide which replicas are in sync"),
+            Self::LevelLowered => write!(f, "it cannot be lowered"),
+            Self::LevelUnsupported => write!(f, "this version of Tenure does not support it"),
             Self::RequestIdOnItems => write!(f, "send a command on items without a request id"),
             Self::RequestTooOld => {
                 write!(f, "a request cannot be older than the first incomplete one")
@@ -182,21 +208,16 @@ impl fmt::Display for Detail {
             Self::DirectoryIdZero => write!(f, "the id of its data must not be 0"),
             Self::AgentHeard(ago) => write!(
                 f,
-                "it was heard {ago} ago; two agents have this node name, or a copied state directory: \
-                 give each its own"
+                "it sent a heartbeat {ago} ago. Either two agents have this node name, or one has a copy of the other's \
+                 state directory. Give each its own"
             ),
             Self::LeaderIsNew(ago) => write!(
                 f,
-                "the leader was elected {ago} ago, and does not know yet whether its agent is alive; \
-                 try again"
+                "the leader was elected {ago} ago, and does not know yet whether its agent is alive. \
+                 Try again"
             ),
         }
     }
-}
-
-fn list(f: &mut fmt::Formatter<'_>, start: &str, names: &[impl ToString]) -> fmt::Result {
-    let names: Vec<String> = names.iter().map(ToString::to_string).collect();
-    write!(f, "{start}: {}", names.join(", "))
 }
 
 #[cfg(test)]
@@ -211,11 +232,11 @@ mod tests {
         let table = [
             (
                 reject(RejectCode::WrongEpoch).values(3, 4),
-                "service redis is at another epoch (expected 3, is 4)",
+                "service redis has changed its primary since it was read (expected 3, found 4)",
             ),
             (
                 reject(RejectCode::ServiceHasItems).step(2),
-                "service redis still has items: (command 2 of the batch) remove its items first",
+                "service redis still has items (command 2 of the batch): remove its items first",
             ),
             (
                 reject(RejectCode::BadInSyncSet).detail(Detail::NoPrimary),

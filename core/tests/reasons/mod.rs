@@ -1,7 +1,10 @@
-//! One example of every reason, in the text files of this directory: its JSON, its sentence and its stored bytes.
+//! One example of every reason, in the text files of this directory: its JSON, its message and its stored bytes.
+//! The files are also where the messages of the core can be read as a whole.
 //!
-//! To add an example, add a paragraph with its JSON, and run the test with `TENURE_WRITE_GOLDEN=1`. A sentence may
+//! To add an example, add a paragraph with its JSON, and run the test with `TENURE_WRITE_GOLDEN=1`. A message may
 //! change freely. Other JSON breaks clients, and other bytes break servers of another version.
+
+mod runbook;
 
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Display};
@@ -11,27 +14,73 @@ use tenure_core::decision::{
     ProofGap,
 };
 use tenure_core::{
-    Detail, HistoryEvent, PolicyError, Problem, Reject, Subject, copies::CopiesRefusal,
+    Detail, HistoryEvent, NodeName, PolicyError, Problem, Reject, RunbookCode, ServerId,
+    ServiceName, Severity, Subject, copies::CopiesRefusal,
 };
 
-/// The line with the bytes of a reason that is replicated state.
+fn sentence<T: Display>(reason: &T) -> String {
+    format!("{reason}\n")
+}
+
+/// The sentence and the bytes of a reason that is replicated state.
 fn stored<T>(reason: &T) -> String
 where
-    T: minicbor::Encode<()> + for<'a> minicbor::Decode<'a, ()> + PartialEq + Debug,
+    T: Display + minicbor::Encode<()> + for<'a> minicbor::Decode<'a, ()> + PartialEq + Debug,
 {
     let bytes = minicbor::to_vec(reason).expect("encoded");
     assert_eq!(&minicbor::decode::<T>(&bytes).expect("decoded"), reason);
     let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    hex.concat() + "\n"
+    format!("{reason}\n{}\n", hex.concat())
 }
 
-fn check<T: Serialize + DeserializeOwned + Display + Debug>(name: &str, bytes: fn(&T) -> String) {
-    let path = format!("{}/tests/reasons/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+/// A problem as `tenure status` shows it, with a subject that can have this problem.
+fn finding(problem: &Problem) -> String {
+    let code = problem.runbook();
+    let is_about = |words: &[&str]| words.iter().any(|it| code.as_str().starts_with(it));
+    let subject = if is_about(&["node-", "duplicate-agent", "unknown-service"]) {
+        Subject::from(&NodeName::new("db-1").expect("a name"))
+    } else if is_about(&[
+        "server-", "disk-", "data-dir", "backup-", "calls-", "clock-", "cluster-",
+    ]) {
+        Subject::Server(ServerId(2))
+    } else if is_about(&["credentials-"]) {
+        Subject::User("ann".parse().expect("a name"))
+    } else if is_about(&["items-", "too-few-storage"]) {
+        Subject::from(&ServiceName::new("git").expect("a name"))
+    } else if is_about(&["too-few-peers"]) {
+        Subject::from(&ServiceName::new("web").expect("a name"))
+    } else {
+        // An example that names its service must be about that one.
+        let values = serde_json::json!(problem);
+        let named = ["/values/service", "/values/values/service"]
+            .iter()
+            .find_map(|it| values.pointer(it)?.as_str());
+        Subject::from(&ServiceName::new(named.unwrap_or("cache")).expect("a name"))
+    };
+    format!(
+        "[{code}] {}\n",
+        problem.clone().of(subject, Severity::Warning)
+    )
+}
+
+fn blocker(blocker: &Blocker) -> String {
+    match blocker.runbook() {
+        Some(code) => format!("[{code}] {blocker}\n"),
+        None => sentence(blocker),
+    }
+}
+
+fn path(name: &str) -> String {
+    format!("{}/tests/reasons/{name}.txt", env!("CARGO_MANIFEST_DIR"))
+}
+
+fn check<T: Serialize + DeserializeOwned + Debug>(name: &str, describe: impl Fn(&T) -> String) {
+    let path = path(name);
     let kept = std::fs::read_to_string(&path).expect("the examples");
     let example = |json: &str| {
         let reason: T = serde_json::from_str(json).expect(json);
         let json = serde_json::to_string(&reason).expect(json);
-        format!("{json}\n{reason}\n{}", bytes(&reason))
+        format!("{json}\n{}", describe(&reason))
     };
     let examples = kept.lines().filter(|line| line.starts_with('{'));
     let now = examples.map(example).collect::<Vec<_>>().join("\n");
@@ -60,20 +109,32 @@ fn every_reason_keeps_its_json_and_its_bytes() {
     check::<Subject>("subject", stored);
     check::<Reject>("reject", stored);
     check::<Denied>("denied", stored);
-    check::<AccessProblem>("concern", |_| String::new());
     check::<Detail>("detail", stored);
     check::<PolicyError>("policy-error", stored);
     check::<HistoryEvent>("history-event", stored);
     check::<Evidence>("evidence", stored);
     check::<PassedOver>("passed-over", stored);
-    check::<Blocker>("blocker", |_| String::new());
-    check::<NodeProblem>("node-problem", |_| String::new());
-    check::<PlanStep>("plan-step", |_| String::new());
-    check::<PlanBlocker>("plan-blocker", |_| String::new());
-    check::<Obstacle>("obstacle", |_| String::new());
-    check::<ProofGap>("gap", |_| String::new());
-    check::<Activity>("activity", |_| String::new());
-    check::<Fact>("fact", |_| String::new());
-    check::<Problem>("problem", |_| String::new());
-    check::<CopiesRefusal>("copies-refusal", |_| String::new());
+    check::<Blocker>("blocker", blocker);
+    check::<PlanStep>("plan-step", sentence);
+    check::<PlanBlocker>("plan-blocker", sentence);
+    check::<Obstacle>("obstacle", sentence);
+    check::<ProofGap>("gap", sentence);
+    check::<Activity>("activity", sentence);
+    check::<Fact>("fact", sentence);
+    check::<CopiesRefusal>("copies-refusal", sentence);
+    check::<Problem>("problem", finding);
+    check::<AccessProblem>("access-problem", |it| finding(&Problem::Access(it.clone())));
+    check::<NodeProblem>("node-problem", |it| finding(&Problem::Unheard(it.clone())));
+}
+
+/// The messages of the examples that have this code, without the code.
+fn messages_of(code: RunbookCode) -> Vec<String> {
+    let files = ["problem", "blocker", "access-problem", "node-problem"];
+    let examples = files.map(|name| std::fs::read_to_string(path(name)).expect("the examples"));
+    let lines = examples.iter().flat_map(|it| it.lines());
+    let start = format!("[{code}] ");
+    lines
+        .filter_map(|line| line.strip_prefix(&start))
+        .map(str::to_owned)
+        .collect()
 }

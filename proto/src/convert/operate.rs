@@ -61,7 +61,7 @@ impl From<&Blocker> for v1::Blocker {
         Self {
             code: blocker.kind().number(),
             why: Some(v1::Reason {
-                sentence: blocker.why(),
+                sentence: blocker.to_string(),
                 ..v1::Reason::of(blocker)
             }),
         }

@@ -9,6 +9,11 @@ use tenure_core::wording::Unknown;
 impl v1::Reason {
     /// The message for a reason of the core.
     pub fn of(reason: &(impl Serialize + Display)) -> Self {
+        Self::worded(reason, reason.to_string())
+    }
+
+    /// The message for a reason whose sentence needs more than its own values.
+    pub(super) fn worded(reason: &impl Serialize, sentence: String) -> Self {
         // A reason without a JSON form still reaches people by its sentence.
         let tagged = serde_json::to_value(reason).unwrap_or_default();
         Self {
@@ -17,7 +22,7 @@ impl v1::Reason {
                 .get("values")
                 .map(Value::to_string)
                 .unwrap_or_default(),
-            sentence: reason.to_string(),
+            sentence,
         }
     }
 
@@ -52,7 +57,7 @@ impl v1::Reason {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenure_core::{Problem, Reject, RejectCode};
+    use tenure_core::{Problem, Reject, RejectCode, Severity, Subject, decision::PassedOver};
 
     fn message(code: &str, values: &str, sentence: &str) -> v1::Reason {
         v1::Reason {
@@ -65,26 +70,19 @@ mod tests {
     #[test]
     fn a_reason_travels_as_code_values_and_sentence() {
         let table = [
+            (PassedOver::NoData, message("no_data", "", "has no data")),
             (
-                Problem::NoPrimary,
-                message("no_primary", "", "has no primary"),
-            ),
-            (
-                Problem::ItemsLackCopies(2),
-                message("items_lack_copies", "2", "2 item(s) with too few copies"),
-            ),
-            (
-                Problem::TooFewStorageNodes { have: 1, need: 2 },
+                PassedOver::Behind { by: 2 },
                 message(
-                    "too_few_storage_nodes",
-                    r#"{"have":1,"need":2}"#,
-                    "1 healthy storage node(s) for 2 copies",
+                    "behind",
+                    r#"{"by":2}"#,
+                    "is behind by 2 in its replication position",
                 ),
             ),
         ];
-        for (problem, wire) in table {
-            assert_eq!(v1::Reason::of(&problem), wire);
-            assert_eq!(wire.read::<Problem>(), problem);
+        for (reason, wire) in table {
+            assert_eq!(v1::Reason::of(&reason), wire);
+            assert_eq!(wire.read::<PassedOver>(), reason);
         }
     }
 
@@ -100,7 +98,8 @@ mod tests {
             ("", ""),
         ] {
             let read: Problem = message(code, values, "is far away").read();
-            assert_eq!(read.to_string(), "is far away", "{code}");
+            let finding = read.of(Subject::Cluster, Severity::Warning);
+            assert_eq!(finding.to_string(), "is far away", "{code}");
         }
     }
 

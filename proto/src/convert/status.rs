@@ -38,7 +38,7 @@ impl From<&Finding> for v1::Finding {
         Self {
             severity: v1::Severity::from(finding.severity).into(),
             subject: Some(v1::Reason::of(&finding.subject)),
-            what: Some(v1::Reason::of(&finding.what)),
+            what: Some(v1::Reason::worded(&finding.what, finding.to_string())),
         }
     }
 }

@@ -204,7 +204,7 @@ fn outcomes_findings_and_requests_come_back_as_they_were() {
         assert_eq!(Done::from(v1::ExecuteResponse::from(done)), done);
     }
     for code in RejectCode::ALL {
-        let reject = Reject::new(*code, Subject::Pin(NodeId(1)))
+        let reject = Reject::new(*code, Subject::Pin(NodeId(1).into()))
             .values(0, u64::MAX)
             .detail(Detail::PinReason(note("x")))
             .step(2);

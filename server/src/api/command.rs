@@ -85,7 +85,11 @@ fn check_space(consensus: &Consensus, command: &Command) -> Result<(), Status> {
     if helps {
         Ok(())
     } else {
-        Err(refusal::overloaded(format!("server {id}: {what}")))
+        let finding = what.of(
+            tenure_core::Subject::Server(id),
+            tenure_core::Severity::Critical,
+        );
+        Err(refusal::overloaded(finding.to_string()))
     }
 }
 

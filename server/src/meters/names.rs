@@ -211,12 +211,12 @@ pub(crate) const FAILOVER_READY: Metric = Metric(
 );
 pub(crate) const FAILOVER_BLOCKED: Metric = Metric(
     "service_failover_blocked",
-    &["service", "reason"],
+    &["service", "code"],
     "1 for the reason why that failover would be held.",
 );
-pub(crate) const HELD: Metric = Metric(
+pub(crate) const BLOCKED: Metric = Metric(
     "service_held",
-    &["service", "reason"],
+    &["service", "code"],
     "1 while something is wrong now and the leader does not act.",
 );
 pub(crate) const BEHIND: Metric = Metric(

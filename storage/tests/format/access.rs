@@ -92,7 +92,7 @@ pub fn client() -> ClientRecord {
             created,
         })
     };
-    let reject = Reject::new(RejectCode::WrongEpoch, Subject::Pin(NodeId(7)))
+    let reject = Reject::new(RejectCode::WrongEpoch, Subject::Pin(NodeId(7).into()))
         .values(3, 4)
         .detail(Detail::NameOf(NodeId(8)))
         .step(2);

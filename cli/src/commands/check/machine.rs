@@ -163,7 +163,7 @@ fn disk(directory: &Path) -> Vec<Checked> {
     );
     let found = Vec::from_iter(
         disk.findings(ServerId(0))
-            .map(|it| Checked::new(it.severity, &subject, it.what)),
+            .map(|it| Checked::new(it.severity, &subject, &it)),
     );
     if found.is_empty() {
         vec![Checked::new(Severity::Ok, subject, fine)]

@@ -116,7 +116,7 @@ impl CopiesState {
             self.tally.claimed_at = Some(ctx.now);
             let (item, version) = (of.item.clone(), of.version);
             effects.log(Notice::UnorderedCopy {
-                node,
+                node: ctx.name_of(node),
                 item,
                 version,
             });
@@ -218,7 +218,7 @@ impl CopiesState {
     ) {
         if self.tally.may_note(ctx.now, NOTE_EVERY) {
             effects.log(Notice::OrderFailed {
-                node,
+                node: ctx.name_of(node),
                 item: key.item.clone(),
                 version: ordered.order.version,
                 error: why.to_owned(),

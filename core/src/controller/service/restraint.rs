@@ -2,7 +2,7 @@
 
 use super::{View, candidates, failover::choose_automatically, observed::Observed};
 use crate::controller::cluster::AgentEvidence;
-use crate::{Cause, LossPolicy, Millis, NodeId, Phase, PinKind, Scope, decision::Blocker};
+use crate::{Cause, LossPolicy, Millis, NodeId, Phase, PinKind, Scope, Subject, decision::Blocker};
 
 /// Whether an automatic failover may begin now.
 pub(super) fn check(view: &View<'_>) -> Result<(), Blocker> {
@@ -16,6 +16,7 @@ pub(super) fn check(view: &View<'_>) -> Result<(), Blocker> {
         .chain(view.primary_node().map(Scope::Node))
     {
         if let Some(reason) = view.ctx.paused(&scope).cloned() {
+            let scope = Subject::of_scope(view.ctx.state, &scope);
             return Err(Blocker::Paused { scope, reason });
         }
     }

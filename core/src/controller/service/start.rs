@@ -241,6 +241,10 @@ fn check_candidate(
         let node = view.ctx.name_of(node);
         return Err(Blocker::AlreadyPrimary { node });
     }
+    if let Some(node) = to.filter(|it| view.instance(*it).is_none()) {
+        let (service, node) = (view.name.clone(), view.ctx.state.named(node));
+        return Err(Blocker::NoInstance { service, node });
+    }
     let mut input = candidates::input(view, observed, None, false);
     input.only = to;
     match choose(&input) {
@@ -262,8 +266,8 @@ fn first_primary(
     let to = to.ok_or(Blocker::FirstNotNamed { service })?;
     // An agent sends heartbeats before it has registered its instance. The log would reject the promotion.
     if view.ctx.state.instance(view.name, to).is_none() {
-        let service = view.name.clone();
-        return Err(Blocker::NoInstance { service, node: to });
+        let (service, node) = (view.name.clone(), view.ctx.state.named(to));
+        return Err(Blocker::NoInstance { service, node });
     }
     let Some(known) = view.heard(to).filter(|_| view.is_running(to)) else {
         let node = view.ctx.name_of(to);

@@ -20,7 +20,7 @@ pub(super) fn plan(plan: &mut TopologyPlan, state: &State, topology: &Topology, 
             let goes_with_service = remove && is_primary && wanted.is_none();
             if !keep && !goes_with_service {
                 let stays = stays(state, instance, is_primary);
-                surplus_instance(plan, instance, stays, remove);
+                surplus_instance(state, plan, instance, stays, remove);
             }
         }
         if wanted.is_none() {
@@ -100,6 +100,7 @@ fn holds_items(state: &State, service: &Service) -> Option<Obstacle> {
 }
 
 fn surplus_instance(
+    state: &State,
     plan: &mut TopologyPlan,
     instance: &Instance,
     stays: Option<Obstacle>,
@@ -111,7 +112,7 @@ fn surplus_instance(
         modified,
         ..
     } = instance;
-    let subject = Subject::instance(service, NodeRef::Id(*node));
+    let subject = Subject::instance(service, state.named(*node));
     if !remove {
         plan.blocker(subject, Obstacle::RemovalNotAsked);
     } else if let Some(why) = stays {
@@ -119,7 +120,7 @@ fn surplus_instance(
     } else {
         let what = PlanStep::RemoveInstance {
             service: service.clone(),
-            node: *node,
+            node: state.named(*node),
         };
         let (service, node) = (service.clone(), NodeRef::Id(*node));
         let command = Command::RemoveInstance {

@@ -7,7 +7,6 @@ use tenure_core::{
     RejectCode,
     controller::{ControllerInput, Hearing},
     decision::NodeProblem,
-    wording,
 };
 
 /// The number of a forger's session: larger than any that an honest agent chooses.
@@ -215,9 +214,15 @@ fn a_silent_node_is_reported_although_enough_others_remain() {
             bench.beat(node, beat(7, sequence, (5, 1), status));
         }
     }
-    assert_eq!(
-        wording::join(&hearing(&bench, 2).problems(), "; "),
-        "was last heard from 3 s ago"
+    let problems = hearing(&bench, 2).problems();
+    assert!(
+        matches!(
+            problems[..],
+            [NodeProblem::Silent {
+                silent: Millis(2_001..=3_000)
+            }]
+        ),
+        "{problems:?}"
     );
     assert_eq!(hearing(&bench, 3).problems(), [] as [NodeProblem; 0]);
 }

@@ -100,7 +100,7 @@ fn no_automatic_change_happens_while_automation_is_paused() {
         let blocked = world.blocked().unwrap();
         assert_eq!(blocked.kind(), BlockerKind::Paused, "{blocked}");
         let paused = Blocker::Paused {
-            scope: scope.clone(),
+            scope: tenure_core::Subject::of_scope(&world.state, &scope),
             reason: note("a test"),
         };
         assert_eq!(blocked, paused);

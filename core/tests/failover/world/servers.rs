@@ -147,7 +147,7 @@ impl World {
                 ControllerOutput::Answer { ask, answer } => drop(self.answers.insert(ask, answer)),
                 ControllerOutput::Note(notice) => {
                     if let Notice::Blocked { blocker, .. } = &notice {
-                        self.count(&format!("blocked: {}", blocker.kind()));
+                        self.count(&format!("blocked: {:?}", blocker.kind()));
                     }
                     let text = notice.to_string();
                     self.note(&format!("s{id}: {text}"));

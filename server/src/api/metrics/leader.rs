@@ -173,10 +173,7 @@ fn write_health<'a>(
     {
         // The worst finding comes first.
         worst.entry(subject).or_insert(*severity);
-        let code = serde_json::json!(what)["code"]
-            .as_str()
-            .unwrap_or_default()
-            .to_owned();
+        let code = what.runbook();
         *counts
             .entry((severity.to_string().to_lowercase(), subject, code))
             .or_default() += 1;
@@ -204,19 +201,13 @@ fn write_forecast(page: &mut Page, service: &ServiceName, forecast: &ServiceFore
         &[service],
         forecast.successor.is_ok(),
     );
-    if let Err(blocker) = &forecast.successor {
-        page.put(names::FAILOVER_BLOCKED, &[service, &reason(blocker)], 1);
+    if let Some(code) = forecast.successor.as_ref().err().and_then(Blocker::runbook) {
+        page.put(names::FAILOVER_BLOCKED, &[service, &code], 1);
     }
-    if let Some(blocker) = &forecast.blocked {
-        page.put(names::HELD, &[service, &reason(blocker)], 1);
+    if let Some(code) = forecast.blocked.as_ref().and_then(Blocker::runbook) {
+        page.put(names::BLOCKED, &[service, &code], 1);
     }
     for (node, behind) in &forecast.behind {
         page.put(names::BEHIND, &[service, node], *behind);
     }
-}
-
-/// The kind of a blocker, by its name in JSON.
-fn reason(blocker: &Blocker) -> String {
-    let name = serde_json::json!(blocker.kind());
-    name.as_str().unwrap_or_default().to_owned()
 }

@@ -65,9 +65,13 @@ fn a_failover_is_held_if_no_instance_may_take_over() {
         it.of(4).unfit = Some(FAILING);
     });
     let (service, node) = (word(ServiceName::new, "db"), NodeId(9));
-    held(Blocker::NoInstance { service, node }, |it| {
-        it.only = Some(9)
-    });
+    held(
+        Blocker::NoInstance {
+            service,
+            node: node.into(),
+        },
+        |it| it.only = Some(9),
+    );
     let unfit = |why| Blocker::Unfit {
         node: name("n3"),
         why,

@@ -1,0 +1,383 @@
+//! The messages of findings. Each says what is so, then why, and then what to do, and needs no heading.
+
+use super::{agreeing, blocker, capitalized, counted, listed, quoted, size, stage, until};
+use crate::access::AccessProblem;
+use crate::decision::NodeProblem;
+use crate::{Finding, Health, Lifecycle, Problem, Subject};
+use std::fmt::{self, Display, Formatter};
+
+impl Display for Finding {
+    #[expect(
+        clippy::too_many_lines,
+        reason = "a table with one row for each problem"
+    )]
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let (subject, name) = (&self.subject, name_of(&self.subject));
+        match &self.what {
+            Problem::Unknown(unknown) => unknown.fmt(f),
+            Problem::Access(problem) => of_access(f, subject, problem),
+            Problem::Unheard(problem) => of_node(f, &name, problem),
+            Problem::Moving(activity) => {
+                write!(
+                    f,
+                    "The primary of {name} is being changed. {activity} No action is needed unless this lasts."
+                )
+            }
+            Problem::Blocked(why) => f.write_str(&why.about(&name)),
+            Problem::Unguarded(why) => {
+                f.write_str(&blocker::unguarded(format!("The primary of {name}"), why))
+            }
+            Problem::NoPrimary => write!(f, "{name} has no primary, so it takes no writes."),
+            Problem::WritesFail { node, why } => write!(
+                f,
+                "{name} takes no writes, because its primary {node} fails Tenure's test write.{} Run `tenure explain \
+                 {name}` to see whether a failover is coming.",
+                quoted(why)
+            ),
+            Problem::WritesUnknown { node, why } => write!(
+                f,
+                "It is unknown whether {name} takes writes, because its primary {node} has no recent test write.{} \
+                 Check the agent on {node}.",
+                quoted(why)
+            ),
+            Problem::Unwatched { node } => write!(
+                f,
+                "It is unknown whether {name} takes writes, and it cannot fail over, because no agent watches its \
+                 primary {node}. Start an agent on {node}."
+            ),
+            Problem::TooFewReport {
+                have,
+                unknown,
+                need,
+            } => write!(
+                f,
+                "It is unknown whether {name} works. It needs {} and has {have} for certain, but no agent reports on \
+                 {unknown} more. Start the missing agents; `tenure service show {name}` lists the instances.",
+                counted(need, "healthy instance")
+            ),
+            Problem::TooFewReplicas { have, need } => write!(
+                f,
+                "{name} has {} in sync, but should have {need}. Run `tenure explain {name}` to see which one is \
+                 missing, and bring it back.",
+                counted(have, "replica")
+            ),
+            Problem::SuccessorLags { node, lag } => write!(
+                f,
+                "A failover of {name} would be slow, because the replica {node} is {lag} behind in applying writes \
+                 and would have to catch up first. Check the load on {node}."
+            ),
+            Problem::InstanceUnhealthy { node, health, why } => write!(
+                f,
+                "{name} on {node} is {}.{} Check the store and the agent's log on {node}.",
+                if *health == Health::Unknown {
+                    "in an unknown state".to_owned()
+                } else {
+                    health.to_string()
+                },
+                quoted(why)
+            ),
+            Problem::InstanceWarns { node, warning } => {
+                write!(
+                    f,
+                    "The agent on {node} warns about {name}: {}.",
+                    warning.trim_end_matches('.')
+                )
+            }
+            Problem::MoreInstances(count) => write!(
+                f,
+                "The instances of {name} have {}. Run `tenure service show {name}` to see them.",
+                counted(count, "more problem")
+            ),
+            Problem::FailedOver {
+                service,
+                to,
+                epoch,
+                at,
+                cause,
+                completeness,
+            } => write!(
+                f,
+                "{service} failed over to {to} at {at}, because {}. {completeness} Read `tenure receipts {service} \
+                 --epoch {epoch}`, then clear this warning with `tenure service ack {service}`.",
+                cause.clause()
+            ),
+            Problem::WritesLost {
+                service,
+                node,
+                epoch,
+                tail,
+            } => write!(
+                f,
+                "{service} lost writes in a failover. The old primary {node} came back with writes that the new \
+                 primary does not have.{} Decide whether to replay them (`tenure receipts {service} --epoch {epoch}`), \
+                 then run `tenure service ack {service}`.",
+                quoted(tail)
+            ),
+            Problem::DataReplaced { node, tail } => write!(
+                f,
+                "{name} on {node} had data that the primary does not have, and its agent has replaced it with a copy \
+                 of the primary.{} Decide whether you need that data, then restart the agent on {node} to clear this \
+                 warning.",
+                quoted(tail)
+            ),
+            Problem::Paused { until: end, reason } => write!(
+                f,
+                "Automatic failover and repair are paused for {subject} {} (\"{reason}\"). When the work is done, run \
+                 `{}`.",
+                until(*end),
+                blocker::resume(subject)
+            ),
+            Problem::TooFewPeers { have, need } => write!(
+                f,
+                "{name} has {} taking requests, but needs {need}. Start an instance, or end a drain with `tenure node \
+                 activate NODE`.",
+                counted(have, "healthy instance")
+            ),
+            Problem::TooFewStorageNodesToWrite { have, need } => write!(
+                f,
+                "{name} takes no writes, because it has {} and each write must reach {need}. Bring a storage node \
+                 back; `tenure copies status` lists them.",
+                counted(have, "healthy storage node")
+            ),
+            Problem::TooFewStorageNodes { have, need } => write!(
+                f,
+                "{name} works, but cannot keep {} of each item with {}. Bring a storage node back, or add one.",
+                counted(need, "copy"),
+                counted(have, "healthy storage node")
+            ),
+            Problem::ItemsUnreadable(count) => write!(
+                f,
+                "{} of {name} cannot be read, because every up-to-date copy is on a lost storage node. Bring those \
+                 nodes back; `tenure copies status` lists them.",
+                counted(count, "item")
+            ),
+            Problem::ItemsSuspect(count) => write!(
+                f,
+                "Up to {} of {name} may be unreadable, because some storage nodes do not serve. Start them; `tenure \
+                 copies status` lists them.",
+                counted(count, "item")
+            ),
+            Problem::ItemsLackCopies(count) => write!(
+                f,
+                "{} of {name} {} fewer copies than wanted, but can be read. Tenure repairs this by itself if there are \
+                 enough storage nodes; `tenure copies status` shows the progress.",
+                counted(count, "item"),
+                agreeing(count, "has", "have")
+            ),
+            Problem::CatalogSuspect(service) => write!(
+                f,
+                "{service} serves no reads or writes, because its catalog of items came from a backup and may be out \
+                 of date. Start all storage nodes, then run `tenure copies rebuild --service {service}`."
+            ),
+            Problem::AwayLong(most) => write!(
+                f,
+                "{name} has been away for a long time. After {most} (away_max), Tenure stops giving it roles. Bring it \
+                 back, or run `tenure node maintenance {name}` if the absence is planned."
+            ),
+            Problem::Ineligible(node) => write!(
+                f,
+                "{node} gets no roles, because it was away for longer than away_max and may have missed changes of \
+                 configuration. Check it, then run `tenure node unpin {node}`."
+            ),
+            Problem::NotActive { lifecycle, reason } => write!(
+                f,
+                "{name} is {}{}, so it gets no {}. When the work is done, run `tenure node activate {name}`.",
+                stage(*lifecycle),
+                if reason.as_str().is_empty() {
+                    String::new()
+                } else {
+                    format!(" (\"{reason}\")")
+                },
+                if *lifecycle == Lifecycle::Draining {
+                    "roles or new data"
+                } else {
+                    "roles"
+                }
+            ),
+            Problem::NoQuorum => write!(
+                f,
+                "Tenure's servers have no quorum, so nothing can fail over, and this output may be out of date. \
+                 Healthy primaries keep running by default. Start a majority of the servers. Only if they are gone \
+                 for good, stop a surviving server and run `tenure restore` there."
+            ),
+            Problem::Incomplete => write!(
+                f,
+                "The health of the services is unknown, because Tenure's leader did not answer in time. Try again, \
+                 and check the leader with `tenure raft status`."
+            ),
+            Problem::Withheld => write!(
+                f,
+                "{} has a problem that your credentials do not allow you to read. Ask a user with the role reader to \
+                 run `tenure status`.",
+                capitalized(subject)
+            ),
+            Problem::TooFewVoters(voters) => write!(
+                f,
+                "The cluster has only {}, so the loss of one server would stop all failovers. Add servers until there \
+                 are three, starting with `tenure invite server`.",
+                counted(voters, "voting server")
+            ),
+            Problem::NoAnswer(api) => write!(
+                f,
+                "Tenure's {subject} does not answer at {api}. Start it, and do not stop another server until it is back."
+            ),
+            Problem::Behind { applied, committed } => write!(
+                f,
+                "Tenure's {subject} is behind the leader: it has applied {applied} of {committed} log entries. It \
+                 usually catches up by itself. If not, check its disk and its network."
+            ),
+            Problem::OtherTerm {
+                term,
+                leader,
+                leader_term,
+            } => write!(
+                f,
+                "Tenure's {subject} does not follow the leader, server {leader} (its Raft term is {term}, the \
+                 leader's is {leader_term}). If this lasts, check the network between the two."
+            ),
+            Problem::LogDiffers {
+                server,
+                entry,
+                leader,
+                leader_entry,
+            } => write!(
+                f,
+                "Tenure's server {server} has another history than the leader: its log has entry {entry}, but that of \
+                 server {leader} ends at {leader_entry}. Run `tenure raft remove {server}`, and add a new server with \
+                 an empty data directory."
+            ),
+            Problem::NotJoined(raft) => write!(
+                f,
+                "Tenure's {subject} was added with the address {raft}, but has never joined. Start it, or remove it \
+                 with `tenure raft remove`."
+            ),
+            Problem::DirectoryLost(why) => write!(
+                f,
+                "Tenure's {subject} is running, but could not start again, because its data directory is gone ({why}). \
+                 Replace this server before you stop any other."
+            ),
+            Problem::DiskLow { free, total } => write!(
+                f,
+                "The disk of {name} is nearly full, with {} of {} free. Free some space.",
+                size(*free),
+                size(*total)
+            ),
+            Problem::DiskFull { free, total } => write!(
+                f,
+                "The disk of {name} is full, with {} of {} free. As leader, this server refuses all changes except \
+                 failovers, removals and revocations. Free some space.",
+                size(*free),
+                size(*total)
+            ),
+            Problem::DiskSlow(sync) => write!(
+                f,
+                "The disk of {name} takes at least {sync} for each fsync, which delays elections and failovers. Move \
+                 its data directory to a faster or less busy disk."
+            ),
+            Problem::BackupOld { age, why } => write!(
+                f,
+                "Tenure's {subject} has written no scheduled backup for {age} ({why}). Check the [backup] section of \
+                 its server.toml."
+            ),
+            Problem::HookFails { hook, why } => write!(
+                f,
+                "Events are not reaching the hook {hook}{}. They are queued meanwhile. Fix the program or URL that \
+                 receives them.",
+                super::aside(why)
+            ),
+            Problem::NotFinalized(level) => write!(
+                f,
+                "The upgrade is not finalized. All servers and agents support feature level {level}, but the cluster \
+                 keeps the old one so that you can roll back. When you are sure, run `tenure cluster finalize`."
+            ),
+        }
+    }
+}
+
+/// A service or node by its bare name, as commands take it. Anything else as it reads in a sentence.
+fn name_of(subject: &Subject) -> String {
+    if let Subject::Service(name) = subject {
+        name.to_string()
+    } else if let Subject::Node(node) = subject {
+        node.to_string()
+    } else {
+        subject.to_string()
+    }
+}
+
+fn of_node(f: &mut Formatter<'_>, node: &str, problem: &NodeProblem) -> fmt::Result {
+    match problem {
+        NodeProblem::Silent { silent } => write!(
+            f,
+            "{node} has sent no heartbeat for {silent}. Check the machine, its network and its agent."
+        ),
+        NodeProblem::NeverHeard { silent } => write!(
+            f,
+            "{node} has sent no heartbeat since Tenure's leader was elected {silent} ago. Check the machine, its \
+             network and its agent."
+        ),
+        NodeProblem::LostService => write!(
+            f,
+            "{node} is the primary of a service that the restored backup does not have, so that service cannot fail \
+             over. Find its name in the agent's log on {node}, and run `tenure service add` for it."
+        ),
+        NodeProblem::SecondAgent { ago } => write!(
+            f,
+            "Two agents claim to be {node}, and Tenure refused the second one {ago} ago. They have the same node name, \
+             or one has a copy of the other's state directory. Stop the wrong one, and give it its own."
+        ),
+    }
+}
+
+fn of_access(f: &mut Formatter<'_>, who: &Subject, problem: &AccessProblem) -> fmt::Result {
+    match problem {
+        AccessProblem::Open => write!(
+            f,
+            "The cluster has no authentication, so anyone who can reach {who} has all rights. Restrict its ports, or \
+             set up a secure cluster with `tenure init`."
+        ),
+        AccessProblem::UserExpires(left) => write!(
+            f,
+            "The credentials of {who} expire in {left}. To extend them, make a new join token with `tenure invite user`."
+        ),
+        AccessProblem::OldKey { days } => write!(
+            f,
+            "The key of {who} is {} old, and should have been renewed. Run `tenure access renew` with its credentials \
+             file, or revoke it if it is unused.",
+            counted(days, "day")
+        ),
+        AccessProblem::JoinTokenForMany { id, uses } => write!(
+            f,
+            "The join token {id} still lets {} join the cluster. If all yours have joined, run `tenure access revoke \
+             invite {id}`.",
+            counted(uses, "more machine")
+        ),
+        AccessProblem::RotationUnfinished => write!(
+            f,
+            "The rotation of the certificate authority is not finished, so the old one is still trusted. Run `tenure \
+             access ca rotate --finish`."
+        ),
+        AccessProblem::Refusals { count, from } => write!(
+            f,
+            "Tenure's {who} has recently refused {} for invalid credentials or missing rights, most of them from \
+             {from}. Find out what runs there; the server's log has each reason.",
+            counted(count, "call")
+        ),
+        AccessProblem::ReplacedKeyUsed { from } => write!(
+            f,
+            "Somebody at {from} used an old key of {who}, so its credentials file was copied or stolen. Replace those \
+             credentials with a new join token from `tenure invite`."
+        ),
+        AccessProblem::SeveralPlaces(places) => write!(
+            f,
+            "The credentials of {who} are in use at {} at the same time, so they may have been copied or stolen. \
+             Check those machines, and run `tenure access revoke` if one is not yours.",
+            listed(places)
+        ),
+        AccessProblem::ClockApart(by) => write!(
+            f,
+            "The clock of {who} is off by {by}, so join tokens and credentials may expire at the wrong time. Check NTP \
+             on the servers."
+        ),
+    }
+}
