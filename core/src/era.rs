@@ -108,12 +108,22 @@ pub struct HighWaterMark {
     pub revision: Revision,
 }
 
+/// Identifies one log among those that may run side by side. The later one is greater, and the fields count in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ballot {
+    restored: Timestamp,
+    era: Era,
+}
+
 impl HighWaterMark {
     /// Orders the logs that may run side by side: the latest restore wins. An agent that has heard of one log promises
     /// to ignore all earlier ones, as an acceptor does with ballots in Paxos (Lamport, 1998).
     #[must_use]
-    pub fn ballot(self) -> (Timestamp, Era) {
-        (self.restored, self.revision.era())
+    pub fn ballot(self) -> Ballot {
+        Ballot {
+            restored: self.restored,
+            era: self.revision.era(),
+        }
     }
 
     pub(crate) fn further(self, other: Self) -> Self {

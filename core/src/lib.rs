@@ -69,14 +69,14 @@ mod violation;
 mod watch;
 pub mod wording;
 
-pub use apply::Restore;
+pub use apply::{Restore, RestoredIdentities};
 pub use assignment::Assignment;
 pub use automation::{Automation, ControlLoss};
 pub use client::{ClientRecord, RequestId};
 pub use command::{Command, Envelope};
 pub use delivery::Delivery;
 pub use digest::Digest;
-pub use era::{Era, HighWaterMark, MembershipRecord};
+pub use era::{Ballot, Era, HighWaterMark, MembershipRecord};
 pub use event::Event;
 pub use history::{HistoryEntry, HistoryEvent};
 pub use id::{ClientId, Epoch, Incarnation, LogIndex, Loss, Member, NodeId, Revision, ServerId};

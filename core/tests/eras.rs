@@ -11,7 +11,7 @@ fn restore(world: &mut World) {
     let restore = Restore {
         actor: Note::default(),
         stamp: Timestamp(1_000),
-        forgets_access: false,
+        identities: tenure_core::RestoredIdentities::Keep,
     };
     let restored = restore.apply(&mut world.state, ServerId(7), endpoint(71), endpoint(72));
     restored.expect("restored");

@@ -7,7 +7,9 @@ use std::{fs, io};
 
 use futures::future::join_all;
 use tenure_core::access::Fingerprint;
-use tenure_core::{Endpoint, Note, Restore, ServerStatus, State, Timestamp, Topology};
+use tenure_core::{
+    Endpoint, Note, Restore, RestoredIdentities, ServerStatus, State, Timestamp, Topology,
+};
 use tenure_proto::identity::{PrivateKey, decrypt};
 use tenure_proto::{net::Security, secret};
 use tenure_storage::{Backup, DirectoryOwner, Label, types::ServerAddr};
@@ -50,7 +52,7 @@ impl RestorePlan {
     /// # Errors
     /// The topology is invalid.
     pub fn of_topology(cluster: &str, topology: &Topology) -> io::Result<Backup> {
-        let state = restore(Note::default(), false)
+        let state = restore(Note::default(), RestoredIdentities::Keep)
             .state_of(topology)
             .map_err(io::Error::other)?;
         let label = Label {
@@ -118,7 +120,12 @@ impl RestorePlan {
             api: address(&config.api),
         };
         let endpoint = |it: &str| Endpoint::new(it).map_err(io::Error::other);
-        let restore = restore(actor, keys.is_new);
+        let identities = if keys.is_new {
+            RestoredIdentities::Forget
+        } else {
+            RestoredIdentities::Keep
+        };
+        let restore = restore(actor, identities);
         let applied = restore.apply(
             &mut state,
             config.server,
@@ -178,12 +185,12 @@ impl RestorePlan {
     }
 }
 
-fn restore(actor: Note, forgets_access: bool) -> Restore {
+fn restore(actor: Note, identities: RestoredIdentities) -> Restore {
     let stamp: Timestamp = clock::wall();
     Restore {
         actor,
         stamp,
-        forgets_access,
+        identities,
     }
 }
 

@@ -258,7 +258,10 @@ mod tests {
         let (mut file, _) = open(&directory, 1);
         let mut known = kept_by_rules();
         for service in known.services.values_mut() {
-            service.ack_settings = Some((2, true));
+            service.ack_settings = Some(tenure_core::agent::AckSettings {
+                write_acks: 2,
+                strict: true,
+            });
         }
         file.write(&known).unwrap();
         assert_eq!(open(&directory, 1).1, Some(known));

@@ -19,7 +19,7 @@ impl Instance {
                 write_acks,
                 strict,
             } => {
-                self.effects.ack_settings = Some((write_acks, strict));
+                self.effects.ack_settings = Some(super::AckSettings { write_acks, strict });
                 self.observation.seen.role = Observed::Writable;
                 // The old position is no longer valid: a new primary may begin a new history.
                 self.observation.seen.position = Position::Unknown;

@@ -206,7 +206,7 @@ impl Instance {
         // instance again with the new ones.
         let steady =
             directive.quiesce.is_none() && matches!(self.primary_state, PrimaryState::Primary(_));
-        let other = self.effects.ack_settings != Some((write_acks, strict));
+        let other = self.effects.ack_settings != Some(super::AckSettings { write_acks, strict });
         if self.effects.promoted != Some(directive.epoch) || (steady && other) {
             let epoch = directive.epoch;
             return self.may_promote(now).then_some(Action::Promote {

@@ -176,7 +176,7 @@ pub struct PersistentService {
     /// The terms of the last promotion: how many replicas must have a write, and whether that is strict.
     /// None while unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub ack_settings: Option<(u32, bool)>,
+    pub ack_settings: Option<AckSettings>,
 }
 
 /// What an agent is started with.
@@ -199,4 +199,12 @@ pub struct Start {
     pub heartbeat: Millis,
     /// The longest lease that this member can have had before the machine booted.
     pub lease: Millis,
+}
+
+/// How a promoted instance waits for its replicas. The fields mean what they mean in [`Action::Promote`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the comment of the type explains its fields")]
+pub struct AckSettings {
+    pub write_acks: u32,
+    pub strict: bool,
 }

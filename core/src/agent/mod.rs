@@ -17,7 +17,10 @@ mod pledges;
 mod standing;
 
 pub use action::{Action, ActionError, ActionResult, Observation, Observed, Shape};
-pub use io::{AgentInput, AgentOutput, PersistentRules, PersistentService, PersistentState, Start};
+pub use io::{
+    AckSettings, AgentInput, AgentOutput, PersistentRules, PersistentService, PersistentState,
+    Start,
+};
 pub use standing::WriteRight;
 
 use crate::{

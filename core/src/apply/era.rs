@@ -4,10 +4,10 @@ use super::{ApplyResult, assignment::assignment, failover, unchanged, within_lim
 use crate::access::{AccessKey, Principal};
 use crate::{
     Assignment, Attributes, Command, Detail, Endpoint, Envelope, Epoch, Era, Health, Incarnation,
-    Instance, Key, Lifecycle, LogIndex, Member, MembershipRecord, NodeId, NodeName, NodeRecord,
-    NodeRef, Note, Outcome, Pause, Policy, Record, Reject, RejectCode, Report, Revision, Scope,
-    ServerId, ServerRecord, ServerStatus, ServiceName, Settings, State, Subject, Timestamp,
-    Topology, change::Change, limits::NODES_MAX, topology,
+    Instance, Key, Lifecycle, LogIndex, Loss, Member, MembershipRecord, NodeId, NodeName,
+    NodeRecord, NodeRef, Note, Outcome, Pause, Policy, Record, Reject, RejectCode, Report,
+    Revision, Scope, ServerId, ServerRecord, ServerStatus, ServiceName, Settings, State, Subject,
+    Timestamp, Topology, change::Change, limits::NODES_MAX, topology,
 };
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> Apply
             .0
             .saturating_add(change.state.applied.0),
     );
-    let (modified, state) = (change.revision, &*change.state);
+    let modified = change.revision;
+    let state = &*change.state;
     // The lost log may have used up a join token, or answered a client's request.
     let clients = state.clients.keys().map(|it| Key::Client(*it));
     let invites = state.access.invites.keys();
@@ -34,7 +35,7 @@ pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> Apply
     for key in Vec::from_iter(clients.chain(invites)) {
         change.delete(&key);
     }
-    for record in suspects(change.state, modified) {
+    for record in suspensions(change.state, modified) {
         change.put(record);
     }
     let settings = Settings {
@@ -73,8 +74,8 @@ fn within_era(change: &Change<'_>, subject: Subject, number: u64) -> Result<(), 
 }
 
 /// The records that keep the leader from acting on what the log knows of each service.
-fn suspects(state: &State, modified: Revision) -> Vec<Record> {
-    let suspect = |(name, policy): (&ServiceName, Policy)| match policy {
+fn suspensions(state: &State, modified: Revision) -> Vec<Record> {
+    let suspension = |(name, policy): (&ServiceName, Policy)| match policy {
         Policy::Primary(policy) if !is_manual(state, name) => {
             let now = state.assignment(name)?;
             let known = || Box::new(MembershipRecord::of(now, policy.write_acks));
@@ -94,7 +95,7 @@ fn suspects(state: &State, modified: Revision) -> Vec<Record> {
         Policy::Primary(_) | Policy::Peers(_) => None,
     };
     let all = state.services.iter().map(|(name, it)| (name, it.policy));
-    all.filter_map(suspect).collect()
+    all.filter_map(suspension).collect()
 }
 
 /// Whether an operator reports the service's primary. No agent could answer its roll call.
@@ -106,59 +107,49 @@ fn is_manual(state: &State, name: &ServiceName) -> bool {
     !state.is_kept_by_agents(name) && instance.is_some_and(|it| is_by_operator(&it.report))
 }
 
+/// Makes the result of a roll call the assignment of a service.
 pub(super) fn adopt(
     change: &mut Change<'_>,
     name: &ServiceName,
     expected: Revision,
-    membership_record: &MembershipRecord,
+    record: &MembershipRecord,
 ) -> ApplyResult {
     let now = assignment(change, name)?;
     unchanged(&Subject::Assignment(name.clone()), expected, now.modified)?;
     // Promise 1: this era's own epochs begin at its floor.
-    let highest = Epoch(change.state.era().floor());
-    let is_earlier = membership_record.epoch < highest
-        || (membership_record.epoch == highest && membership_record.primary.is_none());
-    if now.primary.is_some() || membership_record.epoch < now.epoch || !is_earlier {
-        return Err(Reject::new(RejectCode::WrongEpoch, name)
-            .values(membership_record.epoch.0, now.epoch.0));
+    let floor = Epoch(change.state.era().floor());
+    let is_earlier = record.epoch < floor || (record.epoch == floor && record.primary.is_none());
+    if now.primary.is_some() || record.epoch < now.epoch || !is_earlier {
+        return Err(Reject::new(RejectCode::WrongEpoch, name).values(record.epoch.0, now.epoch.0));
     }
+    let reported_loss = Loss(record.loss.0.min(record.epoch.0));
     let mut next = Assignment {
-        epoch: membership_record.epoch,
-        loss: now.loss.max(crate::Loss(
-            membership_record.loss.0.min(membership_record.epoch.0),
-        )),
+        epoch: record.epoch,
+        loss: now.loss.max(reported_loss),
         ..Assignment::vacant(name.clone(), change.revision)
     };
-    if let Some(primary) = membership_record.primary {
+    if let Some(primary) = record.primary {
         let is_placed = |node: &NodeId| change.state.instance(name, *node).is_some();
         next.primary = Some(primary);
-        next.in_sync = membership_record
-            .in_sync
-            .iter()
-            .copied()
-            .filter(is_placed)
-            .collect();
-        next.syncing = membership_record
-            .syncing
-            .iter()
-            .copied()
-            .filter(is_placed)
-            .collect();
-        // Promise 3: the sets prove nothing under other terms, or without a member that has acknowledged writes.
+        next.in_sync = record.in_sync.iter().copied().filter(is_placed).collect();
+        next.syncing = record.syncing.iter().copied().filter(is_placed).collect();
+        // Promise 3: the sets prove nothing under another `write_acks`, or without a member that has acknowledged writes.
         let write_acks = failover::primary_policy(change, name)?.write_acks;
-        if write_acks != membership_record.write_acks
-            || !membership_record.members().all(|it| is_placed(&it))
-        {
+        let has_all_members = record.members().all(|it| is_placed(&it));
+        if write_acks != record.write_acks || !has_all_members {
             next = next.restated();
         }
-        let (in_sync, syncing) = (&next.in_sync, &next.syncing);
-        let followers = failover::Followers { in_sync, syncing };
+        let followers = failover::Followers {
+            in_sync: &next.in_sync,
+            syncing: &next.syncing,
+        };
         failover::check_members(change, name, primary.node, followers)?;
     }
     change.put(Record::Assignment(Arc::new(next)));
     Ok(None)
 }
 
+/// Takes back a node, or an incarnation of it, that only the lost part of the log knew.
 pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeName) -> ApplyResult {
     let era = change.state.era();
     let known = change.state.nodes.get(&member.node).cloned();
@@ -184,7 +175,8 @@ pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeNa
     if node.lifecycle == Lifecycle::Joining && member.has_joined() {
         node.lifecycle = Lifecycle::Active;
     }
-    (node.incarnation, node.modified) = (member.incarnation, change.revision);
+    node.incarnation = member.incarnation;
+    node.modified = change.revision;
     change.put(Record::Node(Arc::new(node)));
     Ok(None)
 }
@@ -192,7 +184,7 @@ pub(super) fn return_node(change: &mut Change<'_>, member: Member, name: &NodeNa
 /// Adds a node under its earlier id. A topology file may have declared it under another id, and that record goes.
 fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<NodeRecord, Reject> {
     within_limit(Subject::Nodes, change.state.nodes.len(), NODES_MAX)?;
-    let (created, modified) = (change.revision, change.revision);
+    let modified = change.revision;
     let Some(declared) = change.state.find_node(&NodeRef::from(name)).cloned() else {
         return Ok(NodeRecord {
             id,
@@ -203,22 +195,21 @@ fn add_lost(change: &mut Change<'_>, id: NodeId, name: &NodeName) -> Result<Node
             incarnation: Incarnation(0),
             lifecycle: Lifecycle::Joining,
             reason: Note::default(),
-            created,
+            created: modified,
             modified,
         });
     };
     let state = &*change.state;
     let services = Vec::from_iter(state.services_on(declared.id).cloned());
     let has_role = |it: &ServiceName| state.assignment(it).is_some_and(|it| it.primary.is_some());
-    if declared.member().has_joined()
-        || services.iter().any(has_role)
-        || state
-            .access
-            .identities
-            .contains_key(&Principal::Node(declared.id))
-        || state.pins.contains_key(&declared.id)
-        || state.pauses.contains_key(&Scope::Node(declared.id))
-    {
+    let has_identity = state
+        .access
+        .identities
+        .contains_key(&Principal::Node(declared.id));
+    let is_restrained = state.pins.contains_key(&declared.id)
+        || state.pauses.contains_key(&Scope::Node(declared.id));
+    let is_in_use = declared.member().has_joined() || services.iter().any(has_role);
+    if is_in_use || has_identity || is_restrained {
         return Err(Reject::new(RejectCode::AlreadyExists, name));
     }
     let node = NodeRecord {
@@ -258,8 +249,17 @@ pub struct Restore {
     pub actor: Note,
     /// The wall clock. Of two restored clusters, agents follow the one with the later time.
     pub stamp: Timestamp,
-    /// Whether the keys of the CAs are lost. Everybody must then join again.
-    pub forgets_access: bool,
+    /// What becomes of the certificate authorities and the identities.
+    pub identities: RestoredIdentities,
+}
+
+/// What a restore does with the certificate authorities and the identities that they have signed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoredIdentities {
+    /// They stay valid.
+    Keep,
+    /// The keys of the authorities are lost, so every node and user must join again.
+    Forget,
 }
 
 impl Restore {
@@ -321,7 +321,7 @@ impl Restore {
             state.put(Record::Server(Arc::new(unbound)));
         }
         state.access.identities.remove(&Principal::Server(server));
-        if self.forgets_access {
+        if self.identities == RestoredIdentities::Forget {
             state.access = Default::default();
         }
         let after_last = state
@@ -329,12 +329,18 @@ impl Restore {
             .restored
             .map_or(0, |it| it.0.saturating_add(1));
         Arc::make_mut(&mut state.settings).restored = Some(self.stamp.max(Timestamp(after_last)));
-        let (succeeds, above) = (state.era(), Era(0));
+        let succeeds = state.era();
         // An earlier restore of this backup has used the same era. A watcher must not take its cursor from there for one of
         // this log. So the log goes on at an index that grows with time, and faster than a log does on average.
         let index = LogIndex((self.stamp.0 / MILLIS_PER_INDEX).min(INDEX_MAX));
         state.resume_at(state.applied.max(index), state.revision);
-        self.commit(state, Command::BeginEra { succeeds, above })
+        self.commit(
+            state,
+            Command::BeginEra {
+                succeeds,
+                above: Era(0),
+            },
+        )
     }
 
     fn commit(&self, state: &mut State, command: Command) -> Result<(), Reject> {

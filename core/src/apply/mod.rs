@@ -18,7 +18,7 @@ mod server;
 mod service;
 mod settings;
 
-pub use era::Restore;
+pub use era::{Restore, RestoredIdentities};
 
 use crate::change::Change;
 use crate::limits::{BATCH_COMMANDS_MAX, CLIENT_TEXT_BYTES_MAX, CLIENT_WINDOW_MAX};

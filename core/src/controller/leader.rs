@@ -201,10 +201,13 @@ impl LeaderState {
         mut beat: Heartbeat,
     ) {
         let (session, sequence) = (beat.session, beat.sequence);
-        let latest = (self.cluster.term, self.effects.latest_number());
-        self.cluster.witnesses.hear(ctx, member.node, &beat, latest);
+        let term = self.cluster.term;
+        let number = self.effects.latest_number();
+        self.cluster
+            .witnesses
+            .hear(ctx, member.node, &beat, term, number);
         // The terms of another era say nothing about this leader's grants.
-        if beat.high_water_mark.ballot() != ctx.high_water_mark(latest.0).ballot() {
+        if beat.high_water_mark.ballot() != ctx.high_water_mark(term).ballot() {
             beat.heard = (0, 0);
         }
         match self.cluster.on_heartbeat(ctx, via, member, beat) {

@@ -198,7 +198,7 @@ fn is_silent(
 /// keeps sending clients to the instance during the agent's grace.
 fn answers_replicas(ctx: Context<'_>, cluster: &Cluster, instance: &Instance) -> bool {
     View::of(ctx, cluster, &instance.service).is_some_and(|view| {
-        view.primary_node() == Some(instance.node) && !view.witnesses(true).is_empty()
+        view.primary_node() == Some(instance.node) && !view.reaching_primary().is_empty()
     })
 }
 

@@ -99,9 +99,9 @@ impl Link {
 pub(in crate::agent) struct Effects {
     /// The epoch for which the driver confirmed that the instance takes writes.
     pub promoted: Option<Epoch>,
-    /// The terms of the last promotion: how many replicas must have a write, and whether that is strict.
+    /// The settings of the last promotion.
     /// None while unknown, such as during a promotion. Then the agent promotes the instance again.
-    pub ack_settings: Option<(u32, bool)>,
+    pub ack_settings: Option<crate::agent::AckSettings>,
     /// Whether `promoted` comes from an earlier agent process, which may not have finished the promotion.
     pub taken_over: bool,
     pub link: Link,

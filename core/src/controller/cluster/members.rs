@@ -172,7 +172,7 @@ impl Members {
             avoided: known
                 .as_ref()
                 .and_then(|it| it.avoided)
-                .filter(|it| now < it.1),
+                .filter(|(_, until)| now < *until),
             heard_at: now,
             hears_at,
             tracks,

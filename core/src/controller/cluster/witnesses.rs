@@ -27,8 +27,14 @@ pub(in crate::controller) enum AgentEvidence {
 pub(in crate::controller) struct Witnesses {
     /// The revision at the election. It covers every revision that an earlier leader has named.
     elected_at: Revision,
-    /// Each evidence, and when the leader first heard it.
-    all: BTreeMap<NodeId, (AgentEvidence, Moment)>,
+    all: BTreeMap<NodeId, Witness>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Witness {
+    evidence: AgentEvidence,
+    /// When the leader first heard this evidence.
+    since: Moment,
 }
 
 impl Witnesses {
@@ -43,31 +49,23 @@ impl Witnesses {
     }
 
     pub fn of(&self, node: NodeId) -> Option<AgentEvidence> {
-        self.all.get(&node).map(|it| it.0)
+        self.all.get(&node).map(|it| it.evidence)
     }
 
-    /// Notes what a heartbeat proves. `latest` are the term and the number of this leader's latest grant.
-    pub fn hear(&mut self, ctx: Context<'_>, node: NodeId, beat: &Heartbeat, latest: (u64, u64)) {
-        let (own, heard) = (ctx.high_water_mark(latest.0), beat.high_water_mark);
-        let era = heard.revision.era();
-        let evidence = if heard.restored > own.restored {
-            Some(AgentEvidence::Superseded)
-        } else if heard.restored < own.restored {
-            (era >= ctx.state.era() && is_restoring(ctx)).then_some(AgentEvidence::EraUsed(era))
-        } else {
-            let reached = if heard.term < own.term {
-                self.elected_at
-            } else {
-                own.revision
-            };
-            let is_later_term =
-                era == ctx.state.era() && (heard.term > own.term || beat.heard > latest);
-            (heard.revision > reached || is_later_term).then_some(AgentEvidence::SetBack(era))
-        };
-        match evidence {
-            Some(it) if self.of(node) == Some(it) => {}
-            Some(it) if self.all.len() < WITNESSES_MAX => {
-                self.all.insert(node, (it, ctx.now));
+    /// Notes what a heartbeat proves. `term` and `number` are those of this leader's latest grant.
+    pub fn hear(
+        &mut self,
+        ctx: Context<'_>,
+        node: NodeId,
+        beat: &Heartbeat,
+        term: u64,
+        number: u64,
+    ) {
+        match self.evidence_in(ctx, beat, term, number) {
+            Some(evidence) if self.of(node) == Some(evidence) => {}
+            Some(evidence) if self.all.len() < WITNESSES_MAX => {
+                let since = ctx.now;
+                self.all.insert(node, Witness { evidence, since });
             }
             Some(_) | None => {
                 self.all.remove(&node);
@@ -75,32 +73,68 @@ impl Witnesses {
         }
     }
 
+    fn evidence_in(
+        &self,
+        ctx: Context<'_>,
+        beat: &Heartbeat,
+        term: u64,
+        number: u64,
+    ) -> Option<AgentEvidence> {
+        let own = ctx.high_water_mark(term);
+        let heard = beat.high_water_mark;
+        let era = heard.revision.era();
+        if heard.restored > own.restored {
+            return Some(AgentEvidence::Superseded);
+        }
+        if heard.restored < own.restored {
+            let is_used = era >= ctx.state.era() && is_restoring(ctx);
+            return is_used.then_some(AgentEvidence::EraUsed(era));
+        }
+        let reached = if heard.term < own.term {
+            self.elected_at
+        } else {
+            own.revision
+        };
+        let has_later_grant = heard.term > own.term || beat.heard > (term, number);
+        let is_later_term = era == ctx.state.era() && has_later_grant;
+        (heard.revision > reached || is_later_term).then_some(AgentEvidence::SetBack(era))
+    }
+
     /// The command that begins a new era, once the evidence is complete.
     ///
-    /// A deposed leader hears of later terms too. So an evidence counts only if a quorum has confirmed this leader since,
+    /// A deposed leader hears of later terms too. So evidence counts only if a quorum has confirmed this leader since,
     /// at `confirmed`. And a single node must not be able to stop the failovers of all services.
     pub fn decision(&self, ctx: Context<'_>, confirmed: Moment) -> Option<Command> {
         let succeeds = ctx.state.era();
-        let (mut above, mut witnesses, mut is_used) = (succeeds, 0_usize, false);
-        for (evidence, _) in self.all.values().filter(|it| it.1 < confirmed) {
-            let (AgentEvidence::SetBack(era) | AgentEvidence::EraUsed(era)) = *evidence else {
-                return None;
-            };
-            if era.0 <= succeeds.0.saturating_add(ERAS_AHEAD_MAX) {
-                (above, witnesses) = (above.max(era), witnesses.saturating_add(1));
-                is_used |= *evidence == AgentEvidence::EraUsed(era);
+        let highest_credible = Era(succeeds.0.saturating_add(ERAS_AHEAD_MAX));
+        let mut eras = Vec::new();
+        let mut is_used = false;
+        for witness in self.all.values().filter(|it| it.since < confirmed) {
+            match witness.evidence {
+                AgentEvidence::Superseded => return None,
+                AgentEvidence::SetBack(era) | AgentEvidence::EraUsed(era)
+                    if era > highest_credible => {}
+                AgentEvidence::SetBack(era) => eras.push(era),
+                AgentEvidence::EraUsed(era) => {
+                    eras.push(era);
+                    is_used = true;
+                }
             }
         }
-        let nodes = ctx.state.nodes().values();
-        let is_alone = || {
-            nodes
-                .filter(|it| it.is_present() && it.member().has_joined())
-                .nth(1)
-                .is_none()
+        let is_proven = match eras.len() {
+            0 => false,
+            1 => is_used || has_one_node_at_most(ctx),
+            _ => true,
         };
-        let is_proven = is_used || witnesses > 1 || (witnesses == 1 && is_alone());
+        let above = eras.into_iter().fold(succeeds, Ord::max);
         is_proven.then_some(Command::BeginEra { succeeds, above })
     }
+}
+
+fn has_one_node_at_most(ctx: Context<'_>) -> bool {
+    let nodes = ctx.state.nodes().values();
+    let mut joined = nodes.filter(|it| it.is_present() && it.member().has_joined());
+    joined.nth(1).is_none()
 }
 
 fn is_restoring(ctx: Context<'_>) -> bool {

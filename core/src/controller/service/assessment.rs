@@ -192,8 +192,8 @@ pub(super) fn stops_with_its_lease(view: &View<'_>) -> Result<(), Blocker> {
     else {
         return Ok(());
     };
-    let replicas = view.witnesses(true);
-    if replicas.is_empty() && !view.witnesses(false).is_empty() {
+    let replicas = view.reaching_primary();
+    if replicas.is_empty() && !view.missing_primary().is_empty() {
         return Ok(());
     }
     let (service, node) = (view.name.clone(), view.ctx.name_of(primary));
@@ -232,7 +232,7 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
     // The decision uses the silence minus the leader's own stalls. The report shows the whole silence.
     let base = view.primary().map_or(leader.since, |known| known.heard_at);
     let silent = view.now.since(base);
-    let (replicas, unanswered) = (view.witnesses(true), view.witnesses(false));
+    let (replicas, unanswered) = (view.reaching_primary(), view.missing_primary());
     if !replicas.is_empty() && within_grace {
         return Assessment::AgentGrace(Blocker::AgentSilent {
             node,

@@ -12,16 +12,30 @@ use crate::{
 /// MySQL opens its port only after its crash recovery.
 const CRASH_RECOVERY_MAX: Millis = Millis(300_000);
 
+/// Who wants the change of primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Initiator {
+    /// The leader acts by itself, so it gives no role to a paused node.
+    Leader,
+    /// An operator has asked for the change, or has taken the node out of service. Pauses do not apply.
+    Operator,
+}
+
+/// What an automatic failover would decide on, if the latest heartbeats were the answers to a survey.
+pub(super) fn from_heartbeats<'a>(view: &View<'a>, observed: &Observed) -> FailoverInput<'a> {
+    input(view, observed, None, Initiator::Leader)
+}
+
 /// The input of a failover's choice. Positions come from the answers to the survey, or else from the latest
 /// heartbeats.
 pub(super) fn input<'a>(
     view: &View<'a>,
     observed: &Observed,
     survey_id: Option<u64>,
-    automatic: bool,
+    initiator: Initiator,
 ) -> FailoverInput<'a> {
     let one = |node| {
-        let mut candidate = candidate(view, node, survey_id, automatic)?;
+        let mut candidate = candidate(view, node, survey_id, initiator)?;
         candidate.data_intact &= !observed.restarted.contains_key(&node);
         candidate.data_intact |= view.policy.stateless;
         Some(candidate)
@@ -47,10 +61,10 @@ pub(super) fn others_have_more(view: &View<'_>, observed: &Observed) -> bool {
     let Some(primary) = view.primary_node() else {
         return false;
     };
-    let mut input = input(view, observed, None, true);
+    let mut input = from_heartbeats(view, observed);
     input
         .candidates
-        .extend(candidate(view, primary, None, true));
+        .extend(candidate(view, primary, None, Initiator::Leader));
     another_has_more(&input, primary)
 }
 
@@ -78,8 +92,8 @@ pub(super) fn none_awaited(
     let is_awaited = |node: &NodeId| {
         let status = view.status(*node).filter(|it| it.has_process());
         let is_surveyed = survey_id.is_some() && view.others().any(|it| it == *node);
-        let has_answered =
-            !is_surveyed || candidate(view, *node, survey_id, true).is_some_and(|it| it.answered);
+        let has_answered = !is_surveyed
+            || candidate(view, *node, survey_id, Initiator::Leader).is_some_and(|it| it.answered);
         match status.map(|it| it.report.health) {
             Some(Health::Starting) => true,
             Some(health) if health.serves() && has_answered => false,
@@ -138,11 +152,11 @@ pub(super) fn primary_position<'a>(
 pub(super) fn for_switchover(
     view: &View<'_>,
     named: Option<NodeId>,
-    automatic: bool,
+    initiator: Initiator,
 ) -> Result<Member, Blocker> {
     let (mut fit, mut excluded) = (Vec::new(), Vec::new());
     let wanted = view.others().filter(|it| named.is_none_or(|to| to == *it));
-    for it in wanted.filter_map(|node| candidate(view, node, None, automatic)) {
+    for it in wanted.filter_map(|node| candidate(view, node, None, initiator)) {
         let in_sync = view.assignment.in_sync.contains(&it.node);
         let unfit = it
             .unfit
@@ -168,7 +182,7 @@ fn candidate(
     view: &View<'_>,
     node: NodeId,
     survey_id: Option<u64>,
-    automatic: bool,
+    initiator: Initiator,
 ) -> Option<Candidate> {
     let (record, instance) = (view.ctx.state.nodes().get(&node)?, view.instance(node)?);
     let status = view.status(node);
@@ -193,7 +207,7 @@ fn candidate(
         test_write: facts.and_then(|it| it.test_write),
         answered: reported.is_some() && !pledged,
         data_intact: status.is_some_and(|status| status.data_intact),
-        unfit: forbidden(view, record, instance, automatic).or_else(|| unable(status, pledged)),
+        unfit: forbidden(view, record, instance, initiator).or_else(|| unable(status, pledged)),
     })
 }
 
@@ -202,7 +216,7 @@ fn forbidden(
     view: &View<'_>,
     node: &NodeRecord,
     instance: &Instance,
-    automatic: bool,
+    initiator: Initiator,
 ) -> Option<PassedOver> {
     let lifecycle = node.lifecycle;
     if !lifecycle.accepts_placement() {
@@ -215,7 +229,7 @@ fn forbidden(
         return Some(PassedOver::PreferenceZero);
     }
     let reason = view.ctx.paused(&Scope::Node(node.id))?.clone();
-    automatic.then_some(PassedOver::Paused { reason })
+    (initiator == Initiator::Leader).then_some(PassedOver::Paused { reason })
 }
 
 /// Why an instance cannot become primary, by its agent's report.

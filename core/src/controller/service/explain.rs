@@ -207,7 +207,7 @@ impl ServiceState {
     /// Decides as if the primary's node were lost now. The latest heartbeats take the place of a survey.
     fn successor(&self, view: &View<'_>) -> Result<NodeId, Blocker> {
         restraint::check(view)?;
-        let mut input = candidates::input(view, &self.observed, None, true);
+        let mut input = candidates::from_heartbeats(view, &self.observed);
         // Between heartbeats, positions differ by the writes in flight. A real survey comes after the fence, when
         // linked replicas have received them. So a linked replica counts as complete, if its position can be compared.
         let primary_at = input.primary.clone();

@@ -2,7 +2,8 @@
 //! the choice, and the commit.
 
 use super::{
-    View, assessment, candidates,
+    View, assessment,
+    candidates::{self, Initiator},
     change::{Change, Promotion},
     observed::Observed,
 };
@@ -139,8 +140,11 @@ impl Failover {
         observed: &Observed,
         survey: Survey,
     ) -> Result<FailoverDecision, Blocker> {
-        let automatic = self.change.request.is_none();
-        let mut input = candidates::input(view, observed, Some(survey.id), automatic);
+        let initiator = match self.change.request {
+            Some(_) => Initiator::Operator,
+            None => Initiator::Leader,
+        };
+        let mut input = candidates::input(view, observed, Some(survey.id), initiator);
         input.only = self.only;
         input.lossless = self.lossless;
         // A primary that was not fenced may go on taking writes. So its last report bounds nothing.
@@ -148,7 +152,7 @@ impl Failover {
         if self.change.cause == Cause::NodeLost {
             input.avoid = view.ctx.zone_of(self.change.primary.node);
         }
-        if !automatic {
+        if initiator == Initiator::Operator {
             return choose(&input);
         }
         let decision = choose_automatically(view, input)?;

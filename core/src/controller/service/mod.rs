@@ -41,7 +41,7 @@ use change::{Change, Unconfirmed};
 use failover::Failover;
 use membership::Membership;
 use observed::Observed;
-use roll_call::RollCall;
+use roll_call::{Absent, RollCall, Vouched};
 use std::collections::BTreeMap;
 use switchover::Switchover;
 
@@ -137,7 +137,7 @@ impl ServiceState {
                 self.observed.on_heartbeat(view, primary);
             }
         }
-        let Some((ask, request)) = vouched else {
+        let Some(Vouched { ask, request }) = vouched else {
             return;
         };
         let epoch = view.assignment.epoch;
@@ -275,9 +275,9 @@ impl ServiceState {
             if !matches!(request, OperatorRequest::Failover { fenced: true, .. }) {
                 return Err(roll_call::blocker(view));
             }
-            roll_call::result(view, true)?;
-            if let Some((ask, _)) = self.call_roll().vouched.replace((ask, request)) {
-                effects.answer(ask, Err(Blocker::FailoverOvertaken));
+            roll_call::result(view, Absent::AssumeOff)?;
+            if let Some(earlier) = self.call_roll().vouched.replace(Vouched { ask, request }) {
+                effects.answer(earlier.ask, Err(Blocker::FailoverOvertaken));
             }
             return Ok(());
         }
@@ -381,7 +381,7 @@ impl ServiceState {
     /// The number of the operator's request that waits for an answer.
     pub fn open_request(&self) -> Option<u64> {
         if let Stage::RollCall(call) = &self.stage {
-            return call.vouched.as_ref().map(|it| it.0);
+            return call.vouched.as_ref().map(|it| it.ask);
         }
         Some(self.change()?.request.as_ref()?.ask)
     }

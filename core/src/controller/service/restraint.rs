@@ -40,7 +40,7 @@ pub(super) fn check_after(
 ) -> Result<(), Blocker> {
     let is_lossless = || {
         view.policy.loss == LossPolicy::Never
-            || choose_automatically(view, candidates::input(view, observed, None, true))
+            || choose_automatically(view, candidates::from_heartbeats(view, observed))
                 .is_ok_and(|it| it.completeness.is_lossless())
     };
     match check(view) {

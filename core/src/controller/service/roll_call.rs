@@ -1,7 +1,8 @@
 //! The roll call: how a leader learns a service's assignment from the nodes, after the log has lost decisions.
 //!
 //! 1. The leader directs no instance. A healthy primary goes on by pledges.
-//! 2. Each agent that has heard of this era ignores all earlier leaders, and reports the latest membership record that it was told.
+//! 2. Each agent that has heard of this era ignores all earlier leaders, and reports the latest membership record
+//!    that it has received.
 //! 3. The latest of all membership records names the members. Every change of primary or of members needs some of them. So once all
 //!    have answered, no earlier leader can change anything, and none has made a change that all of them missed.
 //! 4. One entry adopts that membership record. If its primary does not serve, an ordinary failover follows.
@@ -19,30 +20,50 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Default)]
 pub(super) struct RollCall {
     proposed_at: Option<Moment>,
-    /// The request of an operator who vouches for the nodes that do not answer, and its number.
-    pub vouched: Option<(u64, OperatorRequest)>,
+    /// Set once an operator has said that the nodes which do not answer are off.
+    pub vouched: Option<Vouched>,
+}
+
+/// A `failover --fenced` that waits for the end of the roll call.
+#[derive(Debug, Clone)]
+pub(super) struct Vouched {
+    /// The number under which the operator expects the answer.
+    pub ask: u64,
+    pub request: OperatorRequest,
+}
+
+/// What the roll call does about a node that has not answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Absent {
+    /// The node may be the primary, so there is no result without it.
+    Await,
+    /// An operator has said that the node is off.
+    AssumeOff,
 }
 
 impl RollCall {
     /// Proposes the result, if there is one.
     pub fn advance(&mut self, view: &View<'_>, effects: &mut Effects) {
-        if view.may_grant()
-            && self
-                .proposed_at
-                .is_none_or(|at| view.now.since(at) >= RETRY_AFTER)
-            && let Ok(membership_record) = result(view, self.vouched.is_some())
-        {
-            self.proposed_at = Some(view.now);
-            let (service, expected) = (view.name.clone(), view.assignment.modified);
-            effects.propose(
-                Proposal::Recovery,
-                Command::Adopt {
-                    service,
-                    expected,
-                    membership_record,
-                },
-            );
+        let is_due = self
+            .proposed_at
+            .is_none_or(|at| view.now.since(at) >= RETRY_AFTER);
+        if !view.may_grant() || !is_due {
+            return;
         }
+        let absent = match self.vouched {
+            Some(_) => Absent::AssumeOff,
+            None => Absent::Await,
+        };
+        let Ok(membership_record) = result(view, absent) else {
+            return;
+        };
+        self.proposed_at = Some(view.now);
+        let adopt = Command::Adopt {
+            service: view.name.clone(),
+            expected: view.assignment.modified,
+            membership_record,
+        };
+        effects.propose(Proposal::Recovery, adopt);
     }
 }
 
@@ -66,50 +87,68 @@ fn answer<'a>(view: &View<'a>, node: NodeId) -> Option<&'a InstanceStatus> {
 }
 
 /// The membership record to adopt, or the nodes whose answers are missing.
-pub(super) fn result(view: &View<'_>, is_vouched: bool) -> Result<MembershipRecord, Blocker> {
+pub(super) fn result(view: &View<'_>, absent: Absent) -> Result<MembershipRecord, Blocker> {
     super::restraint::no_witness(view)?;
-    let floor = Epoch(view.ctx.state.era().floor());
-    let statuses = || view.members().filter_map(|it| it.status(view.name));
-    let reported = statuses().filter_map(|it| it.membership_record.as_ref());
-    let membership_records = reported.chain(view.assignment.recovering.as_deref());
-    let mut latest = membership_records
-        .max_by_key(|it| (it.epoch, it.modified))
-        .cloned()
-        .unwrap_or_default();
-    let epochs = statuses().map(|it| it.primary_state.epoch());
-    let epoch = epochs.fold(view.assignment.epoch, Ord::max);
-    let missing = missing(view, &latest);
-    if is_vouched {
-        let is_placed = latest
-            .primary
-            .is_some_and(|it| view.instance(it.node).is_some());
-        if !is_placed || latest.epoch < epoch {
-            // A node that does not answer may know any epoch of the earlier eras.
-            latest = MembershipRecord {
-                epoch: floor,
-                ..MembershipRecord::default()
-            };
+    let latest = latest_record(view);
+    // An agent may have heard of an epoch without keeping the record that names its primary.
+    let knows_latest_primary = latest.epoch >= latest_epoch(view);
+    match absent {
+        Absent::Await => {
+            let missing = missing(view, &latest);
+            let has_instances = view.nodes().next().is_some();
+            if missing.is_empty() && has_instances && knows_latest_primary {
+                return Ok(latest);
+            }
+            Err(Blocker::RollCall {
+                service: view.name.clone(),
+                missing: view.names(missing.into_iter().take(CONSIDERED_MAX)),
+            })
         }
-    } else if !missing.is_empty() || view.nodes().next().is_none() {
-        let missing = view.names(missing.into_iter().take(CONSIDERED_MAX));
-        return Err(Blocker::RollCall {
-            service: view.name.clone(),
-            missing,
-        });
-    } else if latest.epoch < epoch {
-        // Nobody knows the primary of that epoch.
-        let (service, missing) = (view.name.clone(), Vec::new());
-        return Err(Blocker::RollCall { service, missing });
+        Absent::AssumeOff => {
+            let is_placed = latest
+                .primary
+                .is_some_and(|it| view.instance(it.node).is_some());
+            if is_placed && knows_latest_primary {
+                return Ok(latest);
+            }
+            // A node that does not answer may know any epoch of the earlier eras.
+            Ok(MembershipRecord {
+                epoch: Epoch(view.ctx.state.era().floor()),
+                ..MembershipRecord::default()
+            })
+        }
     }
-    Ok(latest)
+}
+
+/// The latest record that an agent reports, or that the restored log has.
+fn latest_record(view: &View<'_>) -> MembershipRecord {
+    let reported = statuses(view).filter_map(|it| it.membership_record.as_ref());
+    let restored = view.assignment.recovering.as_deref();
+    let latest = reported
+        .chain(restored)
+        .max_by_key(|it| (it.epoch, it.modified));
+    latest.cloned().unwrap_or_default()
+}
+
+/// The latest epoch that an agent or the log has heard of.
+fn latest_epoch(view: &View<'_>) -> Epoch {
+    let reported = statuses(view).map(|it| it.primary_state.epoch());
+    reported.fold(view.assignment.epoch, Ord::max)
+}
+
+fn statuses<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a InstanceStatus> {
+    view.members().filter_map(|it| it.status(view.name))
 }
 
 /// Why the service has no known primary yet.
 pub(super) fn blocker(view: &View<'_>) -> Blocker {
-    let (service, missing) = (view.name.clone(), Vec::new());
-    result(view, false)
+    let being_recorded = || Blocker::RollCall {
+        service: view.name.clone(),
+        missing: Vec::new(),
+    };
+    result(view, Absent::Await)
         .err()
-        .unwrap_or(Blocker::RollCall { service, missing })
+        .unwrap_or_else(being_recorded)
 }
 
 /// A primary that still serves proves that it has no successor. Otherwise any instance may have taken over.

@@ -36,7 +36,7 @@ fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
     let silent = members.filter(|it| view.status(*it).is_none());
     let may_go_on = (1..=silent.count()).contains(&acks_needed(view));
     let is_gone =
-        view.witnesses(true).is_empty() && !view.witnesses(false).is_empty() && !may_go_on;
+        view.reaching_primary().is_empty() && !view.missing_primary().is_empty() && !may_go_on;
     let is_reported = view.ctx.state.unheard_health(view.name, primary) == Health::Failing;
     match is_gone || is_reported || (lacks_replicas && view.primary().is_some()) {
         true => Writes::Failing,

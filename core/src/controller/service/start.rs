@@ -3,7 +3,7 @@
 use super::{
     Stage, View,
     assessment::{self, Failed},
-    candidates,
+    candidates::{self, Initiator},
     change::{Change, OpenRequest, Promotion},
     failover::{Failover, choose_automatically},
     observed::Observed,
@@ -34,9 +34,8 @@ pub(super) fn on_failure(
     };
     let cause = failed.cause;
     if let Some(status) = assessment::may_go_on(view, observed) {
-        let other = restraint::check_after(view, observed, cause).and_then(|()| {
-            choose_automatically(view, candidates::input(view, observed, None, true))
-        });
+        let other = restraint::check_after(view, observed, cause)
+            .and_then(|()| choose_automatically(view, candidates::from_heartbeats(view, observed)));
         if is_blocked || !other.is_ok_and(|it| it.completeness.is_lossless()) {
             match go_on(view, observed, primary, status, &failed, effects) {
                 Err(Blocker::NotProven { .. }) if view.others().next().is_some() => {}
@@ -49,7 +48,7 @@ pub(super) fn on_failure(
     // stuck primary that still holds its role, and cut its clients off. So the leader first does a dry
     // run on the latest reports.
     let dry_run = || {
-        let mut input = candidates::input(view, observed, None, true);
+        let mut input = candidates::from_heartbeats(view, observed);
         input.only = only;
         choose_automatically(view, input)
     };
@@ -155,7 +154,7 @@ fn go_on(
 /// The node that becomes the first primary of a stateless service. With no data at stake, no operator has to name it.
 pub(super) fn first_of_stateless(view: &View<'_>, observed: &Observed) -> Result<NodeId, Blocker> {
     restraint::check(view)?;
-    Ok(choose(&candidates::input(view, observed, None, true))?.to)
+    Ok(choose(&candidates::from_heartbeats(view, observed))?.to)
 }
 
 /// Begins what a service without a failure needs: its first primary, or a drain.
@@ -245,7 +244,7 @@ fn check_candidate(
         let (service, node) = (view.name.clone(), view.ctx.state.named(node));
         return Err(Blocker::NoInstance { service, node });
     }
-    let mut input = candidates::input(view, observed, None, false);
+    let mut input = candidates::input(view, observed, None, Initiator::Operator);
     input.only = to;
     match choose(&input) {
         Ok(_) | Err(Blocker::NotProven { .. }) => Ok(()),

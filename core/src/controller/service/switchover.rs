@@ -6,7 +6,8 @@
 //! and the old primary keeps its role.
 
 use super::{
-    View, candidates,
+    View,
+    candidates::{self, Initiator},
     change::{Change, OpenRequest, Promotion},
 };
 use crate::controller::effects::Effects;
@@ -98,7 +99,12 @@ impl Switchover {
             return Err(Blocker::NotServing { service, node });
         };
         let is_stuck = cause == Cause::Stuck;
-        let to = candidates::for_switchover(view, to, is_stuck)?;
+        let initiator = if is_stuck {
+            Initiator::Leader
+        } else {
+            Initiator::Operator
+        };
+        let to = candidates::for_switchover(view, to, initiator)?;
         // A stuck primary takes no writes. There is nothing to wait for.
         let (step, budget) = match goal_of(status).filter(|_| !is_stuck) {
             // No candidate has to catch up. The primary may take the rest of its lease to stop.

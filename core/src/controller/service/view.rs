@@ -176,16 +176,25 @@ impl<'a> View<'a> {
             .filter(|it| it.survey_id == survey_id)
     }
 
-    /// The replicas that the primary answers, or those that it does not answer. A receipt may keep the
-    /// list, so its length is bounded.
-    pub fn witnesses(&self, answered: bool) -> Vec<NodeName> {
+    /// The replicas that say that the primary answers them.
+    pub fn reaching_primary(&self) -> Vec<NodeName> {
+        self.replicas_that_see_primary(Some(true))
+    }
+
+    /// The replicas that say that the primary does not answer them.
+    pub fn missing_primary(&self) -> Vec<NodeName> {
+        self.replicas_that_see_primary(Some(false))
+    }
+
+    /// A receipt may keep the list, so its length is bounded.
+    fn replicas_that_see_primary(&self, sees_primary: Option<bool>) -> Vec<NodeName> {
         // An instance that has missed the latest failover speaks of the primary before.
         let is_current = |it: &&InstanceStatus| it.primary_state.epoch() >= self.assignment.epoch;
         let says = |node: &NodeId| {
             self.status(*node)
                 .filter(is_current)
                 .and_then(|it| it.sees_primary)
-                == Some(answered)
+                == sees_primary
         };
         self.names(self.others().filter(says).take(CONSIDERED_MAX))
     }

@@ -37,7 +37,7 @@ impl World {
         let restore = Restore {
             actor: Note::default(),
             stamp: self.wall(),
-            forgets_access: false,
+            identities: tenure_core::RestoredIdentities::Keep,
         };
         let at = |port| Endpoint::new(&format!("s1:{port}")).expect("a valid value");
         restore
