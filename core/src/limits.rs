@@ -52,7 +52,7 @@ pub const EVIDENCE_MAX: usize = 16;
 pub const CONSIDERED_MAX: usize = 32;
 /// Most answers that one proof of completeness counts. The receipt must list them all, and the chosen candidate.
 pub const PROOF_ANSWERS_MAX: usize = CONSIDERED_MAX - 1;
-/// Most orders for one storage node of copies in one grant.
+/// Most orders for one storage node in one grant.
 pub const ORDERS_PER_GRANT_MAX: usize = 256;
 /// Most orders on which one heartbeat reports.
 pub const ORDER_REPORTS_MAX: usize = 512;

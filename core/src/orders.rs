@@ -1,4 +1,4 @@
-//! The orders for storage nodes of copies, and the reports on them. Grants contain the orders, and heartbeats
+//! The orders for storage nodes, and the reports on them. Grants contain the orders, and heartbeats
 //! the reports.
 //!
 //! An order is identified by its kind, item and version. So a new leader continues with the orders of the old one.
@@ -86,7 +86,7 @@ pub struct StoredCopy {
     pub size: u64,
 }
 
-/// The report of a storage node of copies on itself.
+/// The report of a storage node on itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StorageNodeStatus {
     /// The id of the storage node's data. A new id means that all old data are gone. 0 if unknown.

@@ -39,7 +39,7 @@ pub enum Key {
     Pause(Scope),
     /// The receipt of a change of primary.
     Receipt(ServiceName, Epoch),
-    /// What the state knows about a storage node of copies, in addition to its node's record.
+    /// What the state knows about a storage node, in addition to its node's record.
     StorageNode(ServiceName, NodeId),
     /// A running or paused rebalance.
     Rebalance(ServiceName),
@@ -150,7 +150,7 @@ pub enum Record {
     Pause(Arc<Pause>),
     /// The receipt of a change of primary.
     Receipt(Arc<Receipt>),
-    /// What the state knows about a storage node of copies, in addition to its node's record.
+    /// What the state knows about a storage node, in addition to its node's record.
     StorageNode(Arc<StorageNodeRecord>),
     /// A running or paused rebalance.
     Rebalance(Arc<Rebalance>),

@@ -76,13 +76,13 @@ impl Control {
         raft_lease: Duration,
         runtime: &tokio::runtime::Handle,
     ) -> (Control, JoinHandle<()>) {
-        let deployment = ServerContext {
+        let server = ServerContext {
             server: consensus.id(),
             raft_lease: Millis(u64::try_from(raft_lease.as_millis()).unwrap_or(u64::MAX)),
         };
         let (requests, asked) = mpsc::channel(REQUESTS_MAX);
         let driver =
-            driver::ControlDriver::new(consensus.clone(), hub.clone(), Controller::new(deployment));
+            driver::ControlDriver::new(consensus.clone(), hub.clone(), Controller::new(server));
         let task = runtime.spawn(driver.run(asked));
         (Control { requests }, task)
     }

@@ -57,7 +57,7 @@ pub(crate) struct HeartbeatHub {
     /// Heartbeats for the leader. Open while a relay to the leader is up.
     pub(crate) outbox: CoalescingQueue<Member, Heartbeat>,
     grants: Mutex<BTreeMap<ServerId, Arc<GrantQueue>>>,
-    /// What storage nodes of copies reported about their disks.
+    /// What storage nodes reported about their disks.
     pub(crate) disks: DiskReports,
     pub(crate) dismissal: crate::raft::dismissal::Dismissal,
 }

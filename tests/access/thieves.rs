@@ -268,7 +268,7 @@ fn only_one_private_file_has_the_ca(cluster: &Cluster) {
     use std::os::unix::fs::PermissionsExt;
     let pem = cluster.ca().key.pem();
     let secret = pem.lines().nth(2).expect("a line of the key").as_bytes();
-    let (mut left, mut storage_nodes) = (vec![cluster.dir().join("server-1")], Vec::new());
+    let (mut left, mut files_with_key) = (vec![cluster.dir().join("server-1")], Vec::new());
     while let Some(path) = left.pop() {
         let Ok(found) = path.metadata() else { continue };
         assert_eq!(found.permissions().mode() & 0o077, 0, "{path:?}");
@@ -284,11 +284,11 @@ fn only_one_private_file_has_the_ca(cluster: &Cluster) {
                 .windows(secret.len())
                 .any(|it| it == secret)
         {
-            storage_nodes.push(path);
+            files_with_key.push(path);
         }
     }
     assert_eq!(
-        storage_nodes,
+        files_with_key,
         [cluster.dir().join("server-1/access/ca.pem")]
     );
 }

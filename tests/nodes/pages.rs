@@ -53,7 +53,7 @@ fn the_front_page_shows_the_examples_as_they_are() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_frozen_storage_node_does_no_work_after_it_wakes() {
+async fn a_frozen_leaseholder_does_no_work_after_it_wakes() {
     let cluster = start(Options::servers(1).production_timing()).await;
     let credentials = cluster
         .admin()

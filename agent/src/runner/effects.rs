@@ -210,7 +210,7 @@ impl EffectRunner {
             | Action::Probe { .. } => 0,
         };
         let until = match &what {
-            Action::Promote { .. } | Action::Resume => Some(ca(kept)),
+            Action::Promote { .. } | Action::Resume => Some(may_write_until(kept)),
             Action::Follow { .. }
             | Action::Fence { .. }
             | Action::Detach
@@ -268,7 +268,7 @@ fn tell_lifecycle(effects: &Effects, kept: &PersistentState) {
 }
 
 /// Until when the instance may take writes, by the latest state.
-fn ca(kept: Option<&PersistentService>) -> Moment {
+fn may_write_until(kept: Option<&PersistentService>) -> Moment {
     kept.map_or(Moment(0), |kept| kept.leased_until)
 }
 

@@ -24,8 +24,8 @@ The file is read back before it gets its name. A server without a quorum can wri
 A backup has the services, policies, nodes and rights, and the catalog of items. It has none of the stores' data.
 
 Example:
-  tenure backup deployment.backup --passphrase-file passphrase
-  tenure backup --check deployment.backup")]
+  tenure backup tenure.backup --passphrase-file passphrase
+  tenure backup --check tenure.backup")]
 pub struct BackupArgs {
     /// File of the backup
     file: PathBuf,
@@ -45,7 +45,7 @@ Agents know only the addresses of the old servers, so use one of these. docs/gui
 
 Example:
   tenure restore
-  tenure restore deployment.backup --passphrase-file passphrase --address 10.0.0.1
+  tenure restore tenure.backup --passphrase-file passphrase --address 10.0.0.1
   tenure restore topology.toml --cluster prod-1 --address 10.0.0.1")]
 pub struct RestoreArgs {
     /// A backup, a server's data directory, or a topology file that ends in .toml [default: this server's data directory]

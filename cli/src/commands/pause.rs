@@ -32,7 +32,7 @@ pause replaces the old one. The leader's clock decides when a pause ends. `tenur
 Example:
   tenure pause redis-server --for 1h --reason 'network is being rewired'
   tenure pause --node db-1 --reason 'kernel update'
-  tenure pause --cluster --until 2030-01-31T18:00:00Z --reason 'deployment test'")]
+  tenure pause --cluster --until 2030-01-31T18:00:00Z --reason 'power test'")]
 pub struct PauseArgs {
     #[command(flatten)]
     of: ScopeArgs,

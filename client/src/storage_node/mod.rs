@@ -19,7 +19,7 @@ use std::{
 use tenure_core::{Endpoint, Health, Member, NodeName, Note, ServiceName, Zone};
 use tokio::{sync::watch, task::JoinSet};
 
-/// The identity and the settings of a storage node of copies.
+/// The identity and the settings of a storage node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StorageNodeOptions {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tenure_core::{CopyOrder, OrderProgress, StoredCopy, limits::ORDER_WHY_BYTES_MAX};
 use tokio::sync::watch;
 
-/// An order for a storage node of copies. Report the outcome with [`Order::stored`], [`Order::missing`] or
+/// An order for a storage node. Report the outcome with [`Order::stored`], [`Order::missing`] or
 /// [`Order::failed`]. Dropping the order reports a failure.
 ///
 /// Discard fetched data unless they have the version and the checksum of the order. Report them only after

@@ -41,9 +41,9 @@ pub(super) struct Instance {
     pub(super) effects: Effects,
     pub(super) answers: Answers,
     pub(super) work: Work,
-    /// The latest report of the instance as a storage node of copies.
+    /// The latest report of the instance as a storage node.
     pub(super) storage_node: Option<StorageNodeStatus>,
-    /// The latest orders for the storage node of copies.
+    /// The latest orders for the storage node.
     pub(super) orders: Vec<CopyOrder>,
 }
 

@@ -25,7 +25,7 @@ pub enum AgentInput {
         /// What the driver observed.
         seen: Observation,
     },
-    /// A storage node of copies reports on itself and on its orders. The report must contain only the orders
+    /// A storage node reports on itself and on its orders. The report must contain only the orders
     /// that the storage node has now.
     Stored {
         /// The service whose copies the storage node stores.
@@ -79,7 +79,7 @@ pub enum AgentOutput {
         /// What the driver must do.
         what: Action,
     },
-    /// Give a storage node of copies its orders. They replace all earlier ones. Late orders are harmless,
+    /// Give a storage node its orders. They replace all earlier ones. Late orders are harmless,
     /// because the log has decided each of them.
     Orders {
         /// The service whose copies the orders concern.

@@ -138,7 +138,7 @@ fn each<'a>(
     (answers, copies.iter().map(|copy| &copy.item).collect())
 }
 
-/// The node of a member, if the node is still in that incarnation and is a storage node of copies.
+/// The node of a member, if the node is still in that incarnation and is a storage node.
 fn member(
     change: &Change<'_>,
     name: &ServiceName,

@@ -23,7 +23,7 @@ pub struct ServerContext {
 /// The time of one step, and the replicated state at that time.
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
-    pub deployment: ServerContext,
+    pub server: ServerContext,
     pub now: Moment,
     pub wall: Timestamp,
     pub state: &'a State,
@@ -74,7 +74,7 @@ impl<'a> Context<'a> {
 
     /// The configured lease and the heartbeat interval. `is_fast` selects the short pair, otherwise the long pair.
     ///
-    /// Heartbeats would saturate the leader of a large deployment. So their interval grows with the deployment, up to a part of
+    /// Heartbeats would saturate the leader of a large deployment. So their interval grows with the server, up to a part of
     /// the lease. No failover gets slower: an agent sends news at once, and the lease stays the same.
     pub fn tempo(&self, is_fast: bool) -> (Millis, Millis) {
         let automation = self.automation();

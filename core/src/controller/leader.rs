@@ -101,9 +101,7 @@ impl LeaderState {
 
     /// Runs the state machines. Other commands may have changed a service, and some conditions change only with time.
     fn on_tick(&mut self, ctx: Context<'_>) {
-        self.cluster
-            .lease
-            .relay_alive(ctx.deployment.server, ctx.now);
+        self.cluster.lease.relay_alive(ctx.server.server, ctx.now);
         if ctx.now.since(self.ticked_at) < TICK && self.ticked_at <= ctx.now {
             return;
         }
@@ -349,7 +347,7 @@ impl LeaderState {
     ) -> Grant {
         let (automation, node) = (ctx.automation(), ctx.state.nodes().get(&member.node));
         Grant {
-            server: ctx.deployment.server,
+            server: ctx.server.server,
             high_water_mark: ctx.high_water_mark(self.cluster.term),
             number: self.effects.next_number(),
             member,

@@ -48,7 +48,7 @@ const TICK: Millis = Millis(20);
 /// The leader's half of the failover protocol.
 #[derive(Debug, Clone)]
 pub struct Controller {
-    deployment: ServerContext,
+    server: ServerContext,
     voters: BTreeSet<ServerId>,
     leader: Option<LeaderState>,
 }
@@ -56,9 +56,9 @@ pub struct Controller {
 impl Controller {
     /// A controller that does not lead.
     #[must_use]
-    pub fn new(deployment: ServerContext) -> Self {
+    pub fn new(server: ServerContext) -> Self {
         Self {
-            deployment,
+            server,
             voters: BTreeSet::new(),
             leader: None,
         }
@@ -92,10 +92,10 @@ impl Controller {
             self.take(now, wall, state, input, out);
         }
         if let Some(leader) = &mut self.leader {
-            let (deployment, voters) = (self.deployment, &self.voters);
+            let (server, voters) = (self.server, &self.voters);
             leader.grant_changes(
                 Context {
-                    deployment,
+                    server,
                     now,
                     wall,
                     state,
@@ -144,7 +144,7 @@ impl Controller {
             | ControllerInput::Tick) => other,
         };
         let ctx = Context {
-            deployment: self.deployment,
+            server: self.server,
             now,
             wall,
             state,
@@ -270,7 +270,7 @@ impl Controller {
         command: &Command,
     ) -> Option<Result<(), Reject>> {
         let ctx = Context {
-            deployment: self.deployment,
+            server: self.server,
             now,
             wall,
             state,
@@ -325,7 +325,7 @@ impl Controller {
 
     fn context<'a>(&'a self, now: Moment, wall: Timestamp, state: &'a State) -> Context<'a> {
         Context {
-            deployment: self.deployment,
+            server: self.server,
             now,
             wall,
             state,

@@ -114,7 +114,7 @@ impl Catalog {
         }
     }
 
-    /// Adds a node as a storage node of copies.
+    /// Adds a node as a storage node.
     ///
     /// # Errors
     /// [`CopiesRefusal::NodeKnown`]; [`CopiesRefusal::TooMany`] if the service has 16,384 storage nodes.
@@ -151,7 +151,7 @@ impl Catalog {
             .map(|(_, storage_node)| storage_node)
     }
 
-    /// The given node as a storage node of copies.
+    /// The given node as a storage node.
     #[must_use]
     pub fn storage_node(&self, node: NodeId) -> Option<&StorageNodeState> {
         self.storage_nodes

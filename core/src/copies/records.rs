@@ -15,7 +15,7 @@ pub struct ItemRecord {
     #[n(1)] pub item: Item,
 }
 
-/// What the state knows about a node as a storage node of copies, in addition to the node's own record.
+/// What the state knows about a node as a storage node, in addition to the node's own record.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[rustfmt::skip]
 pub struct StorageNodeRecord {

@@ -24,7 +24,7 @@ pub enum CopiesRefusal {
     BadName(NameFault),
     /// The item does not exist: place it first.
     NoSuchItem(ItemName),
-    /// The node is not a storage node of copies for this service.
+    /// The node is not a storage node for this service.
     NoSuchNode(NodeId),
     /// The node is known already.
     NodeKnown(NodeId),

@@ -1,4 +1,4 @@
-//! The storage nodes of copies of one service. Each has a short number, so that a copy needs only two bytes.
+//! The storage nodes of one service. Each has a short number, so that a copy needs only two bytes.
 
 use super::row::{Cell, STORAGE_NODES_MAX};
 use super::slots::SlotSet;
@@ -6,7 +6,7 @@ use super::{CopiesRefusal, CopyState, Counted};
 use crate::{NodeId, Zone};
 use std::collections::BTreeMap;
 
-/// A node as a storage node of copies.
+/// A node as a storage node.
 #[derive(Debug, Clone)]
 pub struct StorageNodeState {
     pub(super) node: NodeId,

@@ -1,4 +1,4 @@
-//! Converts orders to storage nodes of copies, and their results.
+//! Converts orders to storage nodes, and their results.
 
 use super::{field, node::node_id};
 use crate::{ParseError, copies::checksum_to_wire, v1};

@@ -4651,7 +4651,7 @@ pub struct InstanceStatus {
     /// Whether the instance still has every write that it has acknowledged as replica.
     #[prost(bool, tag = "11")]
     pub data_intact: bool,
-    /// Only for a storage node of copies of items.
+    /// Only for a storage node of items.
     #[prost(message, optional, tag = "12")]
     pub storage_node: ::core::option::Option<StorageNodeStatus>,
     /// Only for a primary.
@@ -4661,7 +4661,7 @@ pub struct InstanceStatus {
     #[prost(message, optional, tag = "14")]
     pub membership_record: ::core::option::Option<MembershipRecord>,
 }
-/// The report of a storage node of copies about itself and its orders.
+/// The report of a storage node about itself and its orders.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StorageNodeStatus {
     /// Identifies its data. If the number changes, the leader treats all its copies as lost. 0 means unknown.
@@ -4783,7 +4783,7 @@ pub struct Directive {
     pub survey: ::core::option::Option<u64>,
     #[prost(bool, tag = "9")]
     pub probe: bool,
-    /// Only for a storage node of copies: its orders. This is always the complete list. The storage node cancels orders that are
+    /// Only for a storage node: its orders. This is always the complete list. The storage node cancels orders that are
     /// no longer in it.
     #[prost(message, repeated, tag = "10")]
     pub orders: ::prost::alloc::vec::Vec<CopyOrder>,
@@ -4844,7 +4844,7 @@ pub mod directive {
         Peer(Peer),
     }
 }
-/// An order for a storage node of copies. Its kind, item and version identify it, also after a change of leader.
+/// An order for a storage node. Its kind, item and version identify it, also after a change of leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyOrder {
     #[prost(enumeration = "OrderKind", tag = "1")]

@@ -175,7 +175,7 @@ pub(crate) const HOOK_DROPPED: Metric = Metric(
 pub(crate) const SPACE: Metric = Metric(
     "node_space_bytes",
     &["service", "node", "state"],
-    "The free and the used space that a storage node of copies last reported.",
+    "The free and the used space that a storage node last reported.",
 );
 
 // The leader's view. Only the leader exports these.

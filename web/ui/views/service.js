@@ -34,9 +34,9 @@ function Since({ name, now, overview }) {
   return `Epoch ${now.epoch}${now.epoch === 1 ? ': the primary has never moved' : ''}.`;
 }
 
-const Decision = ({ decision, hold, facts }) => html`
+const Decision = ({ decision, blocker, facts }) => html`
   <details class="card">
-    <summary><${Mark} level=${decision ? 'moving' : hold.kind === 'nothing' ? 'ok' : 'warning'}>${sentence((decision ?? hold).sentence)}<//></summary>
+    <summary><${Mark} level=${decision ? 'moving' : blocker.kind === 'nothing' ? 'ok' : 'warning'}>${sentence((decision ?? blocker).sentence)}<//></summary>
     <ul class="effects">${facts.map((it) => html`<li>${it.sentence}</li>`)}</ul>
   </details>`;
 

@@ -33,7 +33,7 @@ Exit code 0 means that enough storage nodes have the file on their disks, and th
 
 Example:
   tenure copies put photos/cat.jpg cat.jpg
-  tenure copies put deployment.tar - --new")]
+  tenure copies put assets.tar - --new")]
     Put {
         /// Name of the item
         item: String,

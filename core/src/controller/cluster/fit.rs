@@ -40,7 +40,7 @@ pub(in crate::controller) struct Renewals {
     confirmed: Option<(Moment, u64)>,
     /// The term and the number of the first grant with a lease since the last confirmation.
     awaited: Option<(u64, u64)>,
-    /// How much longer than configured the latest grant's heartbeat interval is, because the deployment is large. A fitted
+    /// How much longer than configured the latest grant's heartbeat interval is, because the server is large. A fitted
     /// lease has no such extra time, so this time must not count as a stall.
     stretch: Millis,
     period_began: Moment,
@@ -104,7 +104,7 @@ impl Renewals {
         }
         // Promise 7: a primary without pledges would stop whenever the leader is lost. So the lease covers
         // one heartbeat and the longest election timeout.
-        let raft_lease = ctx.deployment.raft_lease;
+        let raft_lease = ctx.server.raft_lease;
         let election = raft_lease.plus(raft_lease).plus(FIRST_GRANT);
         let floor = election.plus(Millis(election.0 / (BEATS - 1)));
         let Renewal { took, by_leader } = self.slowest.max(self.slowest_before);

@@ -110,11 +110,8 @@ impl LeaderLease {
     /// the follower's own start. The quorum's acknowledgement counts from when the leader sent its message.
     pub fn may_grant(&self, ctx: Context<'_>) -> bool {
         let drift = ctx.automation().drift_permille;
-        let drift = ctx.deployment.raft_lease.0.saturating_mul(drift.into()) / 1_000;
-        let sure = ctx
-            .deployment
-            .raft_lease
-            .minus(Millis(drift.saturating_add(5)));
+        let drift = ctx.server.raft_lease.0.saturating_mul(drift.into()) / 1_000;
+        let sure = ctx.server.raft_lease.minus(Millis(drift.saturating_add(5)));
         self.quorum.is_some_and(|at| ctx.now < at.after(sure))
     }
 
@@ -124,7 +121,7 @@ impl LeaderLease {
         let fresh = |server: &&ServerId| {
             let heard = self.relays.get(server);
             heard.is_some_and(|at| ctx.now.since(*at) < RELAY_FRESH)
-                || **server == ctx.deployment.server
+                || **server == ctx.server.server
         };
         let relays = ctx.voters.iter().filter(fresh).count();
         relays.saturating_mul(2) > ctx.voters.len()
@@ -135,7 +132,7 @@ impl LeaderLease {
     /// theirs ends earlier.
     pub fn inherited_until(&self, ctx: Context<'_>) -> Moment {
         let automation = ctx.automation();
-        let lease = ctx.deployment.raft_lease.plus(automation.longest_lease());
+        let lease = ctx.server.raft_lease.plus(automation.longest_lease());
         lease::granter_until(self.since, lease, automation.drift_permille)
     }
 }
