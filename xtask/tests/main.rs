@@ -1,4 +1,7 @@
-//! Checks of the repository itself: its manifests and its pages. They build no product crate.
+//! Checks of the repository itself: its manifests, its pages and its words. They build no product crate.
 
 mod docs;
 mod layering;
+mod messages;
+mod names;
+mod product;

@@ -115,6 +115,6 @@ mod tests {
         );
         stats.succeeded();
         stats.failed(at(12), &ejection);
-        assert_eq!(stats.ejected_until(at(12)), None, "forgiven");
+        assert_eq!(stats.ejected_until(at(12)), None, "reset");
     }
 }

@@ -1,0 +1,147 @@
+//! The code and the pages use the field's terms, and a type's name says which type it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proc_macro2::TokenTree;
+use xtask::source;
+use xtask::stage::root;
+
+use crate::product::{self, is};
+
+/// Words that Tenure once used for common things, each with the word that people search for.
+const RETIRED: &[(&str, &str)] = &[
+    ("condemn", "quarantine"),
+    ("folder", "directory"),
+    ("forgive", "reset"),
+    ("horizon", "high-water mark"),
+    ("ledger", "catalog"),
+    ("mend", "fix"),
+    ("patience", "timeout"),
+    ("reign", "epoch"),
+    ("roster", "membership record"),
+    ("shelf", "local store"),
+    ("spoilt", "corrupted"),
+    ("stranger", "anonymous client"),
+    ("testimony", "evidence"),
+    ("verdict", "health"),
+];
+
+/// Each crate has its own `Error`, as is usual in Rust.
+const MAY_BE_SHARED: &[&str] = &["Error"];
+
+/// The first retired word in a text or a name, and its replacement.
+pub fn retired_word(text: &str) -> Option<(&'static str, &'static str)> {
+    let mut spaced = String::new();
+    let mut previous = ' ';
+    for c in text.chars() {
+        if c.is_uppercase() && previous.is_lowercase() {
+            spaced.push(' ');
+        }
+        spaced.push(c.to_ascii_lowercase());
+        previous = c;
+    }
+    let is_form_of = |word: &str, stem: &str| {
+        let ending = word.strip_prefix(stem);
+        ending.is_some_and(|it| ["", "s", "ed", "ing", "n"].contains(&it))
+    };
+    let mut words = spaced.split(|c: char| !c.is_ascii_alphabetic());
+    words.find_map(|word| {
+        RETIRED
+            .iter()
+            .copied()
+            .find(|(stem, _)| is_form_of(word, stem))
+    })
+}
+
+#[test]
+fn no_file_uses_a_retired_word() {
+    assert_eq!(
+        retired_word("struct DataFolder"),
+        Some(("folder", "directory"))
+    );
+    assert_eq!(retired_word("recommended, amended, foreign"), None);
+    // These must name the old words.
+    let exempt = [
+        "CHANGELOG.md",
+        "xtask/tests/names.rs",
+        "xtask/tests/messages.rs",
+        "web/ui/vendor/",
+    ];
+    let mut complaints = Vec::new();
+    for file in source::files(&root()).expect("the sources") {
+        if exempt.iter().any(|it| file.path.starts_with(it)) {
+            continue;
+        }
+        for (number, line) in (1..).zip(file.text.lines()) {
+            if let Some((word, better)) = retired_word(line) {
+                complaints.push(format!(
+                    "{}:{number}: say \"{better}\" instead of \"{word}\"",
+                    file.path
+                ));
+            }
+        }
+    }
+    assert!(complaints.is_empty(), "\n{}\n", complaints.join("\n"));
+}
+
+/// The names of the types that a file declares as `pub`.
+fn public_types(tokens: &[TokenTree]) -> impl Iterator<Item = String> {
+    let declares = |it: &&[TokenTree]| {
+        is(&it[0], "pub")
+            && ["struct", "enum", "trait"]
+                .iter()
+                .any(|word| is(&it[1], word))
+    };
+    tokens
+        .windows(3)
+        .filter(declares)
+        .map(|it| it[2].to_string())
+}
+
+#[test]
+fn no_two_public_types_share_a_name() {
+    let mut declared: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for file in product::files() {
+        for name in public_types(&file.tokens) {
+            declared.entry(name).or_default().insert(file.path.clone());
+        }
+    }
+    assert!(declared.contains_key("Blocker"));
+    // The transport declares one type twice: with the feature `tls`, and without it.
+    declared.remove("Security");
+    declared.retain(|name, files| files.len() > 1 && !MAY_BE_SHARED.contains(&name.as_str()));
+    assert!(declared.is_empty(), "give each its own name: {declared:#?}");
+}
+
+/// The uses of a tuple's third or later field, such as `it.3`.
+fn far_fields(tokens: &[TokenTree], found: &mut Vec<String>) {
+    for (at, tree) in tokens.iter().enumerate() {
+        far_fields(&product::within(tree), found);
+        if let [.., owner, dot] = &tokens[..at]
+            && is(dot, ".")
+            && !is(owner, ".")
+            && ('2'..='9').any(|digit| is(tree, &digit.to_string()))
+        {
+            found.push(format!("{owner}.{tree}"));
+        }
+    }
+}
+
+#[test]
+fn a_value_with_three_parts_has_named_fields() {
+    let found_in = |tokens: &[TokenTree]| {
+        let mut found = Vec::new();
+        far_fields(tokens, &mut found);
+        found
+    };
+    assert_eq!(
+        found_in(&product::tokens("f(it.3, it.0, 1..3, 0.2)")),
+        ["it.3"]
+    );
+    let mut complaints = Vec::new();
+    for file in product::files() {
+        let found = found_in(&file.tokens).into_iter();
+        complaints.extend(found.map(|it| format!("{}: use a struct instead of `{it}`", file.path)));
+    }
+    assert!(complaints.is_empty(), "\n{}\n", complaints.join("\n"));
+}
