@@ -186,13 +186,14 @@ mod tests {
             fast_lease: Millis(250),
             ..Automation::default()
         };
-        let sentence = "fast_lease (250 ms) must be at least three heartbeats (300 ms)";
+        let sentence =
+            "fast_lease must last for three heartbeats, so it must be at least 300ms, not 250ms";
         assert_eq!(short.validate().unwrap_err().to_string(), sentence);
         let hasty = Automation {
             agent_grace: Millis(999),
             ..Automation::default()
         };
-        let sentence = "agent_grace (999 ms) must be at least the fast lease (1000 ms)";
+        let sentence = "agent_grace must be at least as long as fast_lease, which is 1s, not 999ms";
         assert_eq!(hasty.validate().unwrap_err().to_string(), sentence);
     }
 }

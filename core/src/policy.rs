@@ -335,17 +335,17 @@ mod tests {
         let table = [
             (
                 Policy::Primary(primary),
-                "write_acks (2) must be at most replicas (1)",
+                "write_acks is 2, but cannot be more than replicas, which is 1",
             ),
             (
                 Policy::Copies(copies),
-                "write_min (4) must be at most copies (3)",
+                "write_min is 4, but cannot be more than copies, which is 3",
             ),
             (
                 Policy::Peers(PeersPolicy {
                     healthy_min: 10_001,
                 }),
-                "healthy_min (10001) must be from 0 to 10000",
+                "healthy_min must be between 0 and 10000, not 10001",
             ),
         ];
         for (policy, sentence) in table {

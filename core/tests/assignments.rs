@@ -131,7 +131,7 @@ fn choosing_a_primary_that_does_not_exist() {
         (
             "no instance there",
             set_primary("safe", 3, 1),
-            Rejects(RejectCode::NotFound, of_instance("safe", id(3)), None),
+            Rejects(RejectCode::NotFound, of_instance("safe", named("c")), None),
         ),
         (
             "unknown node",

@@ -184,11 +184,7 @@ fn pausing() {
             (
                 "there is none",
                 pause(on_node(3), Some(Revision(1)), "y"),
-                Rejects(
-                    RejectCode::NotFound,
-                    Subject::Pause(Scope::Node(NodeId(3))),
-                    None,
-                ),
+                Rejects(RejectCode::NotFound, Subject::NodePause(named("c")), None),
             ),
             (
                 "stale",
@@ -234,18 +230,14 @@ fn resuming() {
             (
                 "there is none",
                 resume(on_node(3), at),
-                Rejects(
-                    RejectCode::NotFound,
-                    Subject::Pause(Scope::Node(NodeId(3))),
-                    None,
-                ),
+                Rejects(RejectCode::NotFound, Subject::NodePause(named("c")), None),
             ),
             (
                 "stale",
                 resume(on_node(2), Revision(1)),
                 Rejects(
                     RejectCode::Changed,
-                    Subject::Pause(Scope::Node(NodeId(2))),
+                    Subject::NodePause(named("b")),
                     Some((1, at.0)),
                 ),
             ),
@@ -376,9 +368,9 @@ fn the_history_says_what_was_decided() {
         said,
         [
             "automation was paused for node c",
-            "b became primary of sql after epoch 1 (instance exited): it exited",
-            "automation was paused for node b: a move",
-            "automation was paused for service sql: a move",
+            "b became primary of sql after epoch 1, because the primary's process exited (\"it exited\")",
+            "automation was paused for node b (\"a move\")",
+            "automation was paused for service sql (\"a move\")",
         ]
     );
 }

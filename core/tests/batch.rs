@@ -68,7 +68,7 @@ fn a_reject_says_which_command_of_the_batch_it_was() {
     let reject = world.must_reject(Command::Batch(vec![add_node("f"), add_node("a")]));
     assert_eq!(
         reject.to_string(),
-        "node a exists already: (command 1 of the batch) it is node 1"
+        "node a already exists (command 1 of the batch): its id is 1"
     );
     let reject = world.must_reject(Command::Batch(vec![join(1, 0)]));
     assert_eq!(reject.values.step, Some(0));

@@ -96,14 +96,14 @@ fn changing() {
             update("sql", id(1), Revision(4), 7),
             Rejects(
                 RejectCode::Changed,
-                of_instance("sql", id(1)),
+                of_instance("sql", named("a")),
                 Some((4, at.0)),
             ),
         ),
         (
             "not there",
             update("web", id(2), at, 7),
-            Rejects(RejectCode::NotFound, of_instance("web", id(2)), None),
+            Rejects(RejectCode::NotFound, of_instance("web", named("b")), None),
         ),
         (
             "unknown node",
@@ -146,14 +146,14 @@ fn removing() {
             remove("sql", 3, Revision(1)),
             Rejects(
                 RejectCode::Changed,
-                of_instance("sql", id(3)),
+                of_instance("sql", named("c")),
                 Some((1, world.at_instance("sql", 3).0)),
             ),
         ),
         (
             "not there",
             remove("web", 2, Revision(1)),
-            Rejects(RejectCode::NotFound, of_instance("web", id(2)), None),
+            Rejects(RejectCode::NotFound, of_instance("web", named("b")), None),
         ),
         (
             "unknown node",
@@ -183,7 +183,7 @@ fn reporting() {
             report("sql", member(1, 1), Some(Revision(1)), healthy()),
             Rejects(
                 RejectCode::Changed,
-                of_instance("sql", id(1)),
+                of_instance("sql", named("a")),
                 Some((1, at.0)),
             ),
         ),
@@ -213,7 +213,7 @@ fn reporting() {
         (
             "no such instance",
             report("web", member(2, 1), None, healthy()),
-            Rejects(RejectCode::NotFound, of_instance("web", id(2)), None),
+            Rejects(RejectCode::NotFound, of_instance("web", named("b")), None),
         ),
         (
             "from a removed node",

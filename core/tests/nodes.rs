@@ -57,7 +57,11 @@ fn adding_and_changing() {
         (
             "stale",
             update(id(1), Revision(1), 5),
-            Rejects(RejectCode::Changed, Subject::Node(id(1)), Some((1, now.0))),
+            Rejects(
+                RejectCode::Changed,
+                Subject::Node(named("a")),
+                Some((1, now.0)),
+            ),
         ),
         (
             "unknown id",
@@ -167,7 +171,11 @@ fn moving_along_the_lifecycle() {
         (
             "stale",
             set_lifecycle(3, Revision(2), Lifecycle::Draining),
-            Rejects(RejectCode::Changed, Subject::Node(id(3)), Some((2, c.0))),
+            Rejects(
+                RejectCode::Changed,
+                Subject::Node(named("c")),
+                Some((2, c.0)),
+            ),
         ),
         (
             "unknown",
@@ -184,7 +192,7 @@ fn a_rejected_maintenance_names_the_blocking_services() {
     let reject = world.must_reject(set_lifecycle(1, at, Lifecycle::Maintenance));
     assert_eq!(
         reject.to_string(),
-        "node a is the primary of a service: first make another instance the primary of: safe, sql"
+        "node a is the primary of a service: first move the primary of safe and sql with `tenure switchover`"
     );
 }
 
@@ -227,7 +235,7 @@ fn removing() {
             remove_node(1, Revision(3)),
             Rejects(
                 RejectCode::Changed,
-                Subject::Node(id(1)),
+                Subject::Node(named("a")),
                 Some((3, world.at_node(1).0)),
             ),
         ),

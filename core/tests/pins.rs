@@ -45,17 +45,17 @@ fn pinning() {
         (
             "there is one",
             pin(3, None, PinKind::Down, None),
-            Rejects(RejectCode::AlreadyExists, pin_of("n3"), None),
+            Rejects(RejectCode::AlreadyExists, pin_of("c"), None),
         ),
         (
             "there is none",
             pin(1, Some(at), PinKind::Down, None),
-            Rejects(RejectCode::NotFound, pin_of("n1"), None),
+            Rejects(RejectCode::NotFound, pin_of("a"), None),
         ),
         (
             "stale",
             pin(3, Some(Revision(1)), PinKind::Down, None),
-            Rejects(RejectCode::Changed, pin_of("n3"), Some((1, at.0))),
+            Rejects(RejectCode::Changed, pin_of("c"), Some((1, at.0))),
         ),
         (
             "removed node",
@@ -78,12 +78,12 @@ fn unpinning() {
         (
             "stale",
             unpin(3, Revision(1)),
-            Rejects(RejectCode::Changed, pin_of("n3"), Some((1, at.0))),
+            Rejects(RejectCode::Changed, pin_of("c"), Some((1, at.0))),
         ),
         (
             "there is none",
             unpin(1, at),
-            Rejects(RejectCode::NotFound, pin_of("n1"), None),
+            Rejects(RejectCode::NotFound, pin_of("a"), None),
         ),
         (
             "unknown node",

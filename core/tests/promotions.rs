@@ -201,7 +201,7 @@ fn a_missing_instance_is_not_promoted() {
                     it.service = "safe";
                     it.to = member(3, 1);
                 }),
-                Rejects(RejectCode::NotFound, of_instance("safe", id(3)), None),
+                Rejects(RejectCode::NotFound, of_instance("safe", named("c")), None),
             ),
         ],
     );

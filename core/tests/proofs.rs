@@ -117,7 +117,7 @@ fn a_first_promotion_needs_no_fence_proof() {
 /// Promise 3, under the policies of `sql` (may lose 10) and `safe` (may lose nothing).
 #[test]
 fn a_promotion_must_be_as_complete_as_the_policy_requires() {
-    let unproven = || Rejects(RejectCode::NotProven, of_instance("sql", id(2)), None);
+    let unproven = || Rejects(RejectCode::NotProven, of_instance("sql", named("b")), None);
     let exited = |completeness| resting_on(FenceProof::Exited, completeness);
     let lease_over = || FenceProof::LeaseOver {
         silent: Millis(1_100),
@@ -186,7 +186,7 @@ fn a_promotion_needs_the_answer_of_the_new_primary() {
         syncing: [].into(),
     });
     let by = |nodes: &[u64]| resting_on(FenceProof::Exited, heard(nodes));
-    let unproven = Rejects(RejectCode::NotProven, of_instance("sql", id(2)), None);
+    let unproven = Rejects(RejectCode::NotProven, of_instance("sql", named("b")), None);
     table_on(&world, [("heard from another one", by(&[3]), unproven)]);
 }
 
@@ -217,27 +217,27 @@ fn a_promotion_loses_no_more_than_the_policy_allows() {
             (
                 "over the bound",
                 exited(Completeness::Bounded { lacks: 11 }),
-                forbidden(of_instance("sql", id(2))),
+                forbidden(of_instance("sql", named("b"))),
             ),
             (
                 "not known",
                 exited(Completeness::Unknown),
-                forbidden(of_instance("sql", id(2))),
+                forbidden(of_instance("sql", named("b"))),
             ),
             (
                 "a loss of nothing, under never",
                 safe(Completeness::Bounded { lacks: 0 }),
-                forbidden(of_instance("safe", id(2))),
+                forbidden(of_instance("safe", named("b"))),
             ),
             (
                 "not known, under never",
                 safe(Completeness::Unknown),
-                forbidden(of_instance("safe", id(2))),
+                forbidden(of_instance("safe", named("b"))),
             ),
             (
                 "no replica was in sync, under never",
                 safe(heard(&[2])),
-                Rejects(RejectCode::NotProven, of_instance("safe", id(2)), None),
+                Rejects(RejectCode::NotProven, of_instance("safe", named("b")), None),
             ),
         ],
     );

@@ -180,15 +180,15 @@ fn nothing_is_removed_unless_asked() {
     let mut world = set_up();
     let plan = converge(&mut world, &smaller(), false);
     assert_eq!(steps(&plan), [] as [&str; 0]);
-    let kept = "not in the topology; kept, because removal was not requested";
+    let kept = "is left out of the plan, because it is not in the file, and --remove was not given";
     assert_eq!(
         blockers(&plan),
         [
-            format!("git on node 3: {kept}"),
-            format!("service git: {kept}"),
-            format!("web on node 2: {kept}"),
-            format!("web on node 3: {kept}"),
-            format!("node c: {kept}"),
+            format!("git on c {kept}"),
+            format!("service git {kept}"),
+            format!("web on b {kept}"),
+            format!("web on c {kept}"),
+            format!("node c {kept}"),
         ]
     );
     let plan = converge(&mut world, &smaller(), true);
@@ -196,10 +196,10 @@ fn nothing_is_removed_unless_asked() {
     assert_eq!(
         steps(&plan),
         [
-            "remove instance of git on node 3",
+            "remove git from c",
             "remove service git",
-            "remove instance of web on node 2",
-            "remove instance of web on node 3",
+            "remove web from b",
+            "remove web from c",
             "remove node c",
         ]
     );
@@ -251,7 +251,10 @@ fn an_active_node_must_be_drained_before_its_removal() {
     let mut world = set_up();
     world.must(join(3, 0));
     let plan = converge(&mut world, &smaller(), true);
-    assert_eq!(blockers(&plan), ["node c: it is active; drain it first"]);
+    assert_eq!(
+        blockers(&plan),
+        ["node c is left out of the plan, because it is active. Drain it first"]
+    );
     world.must(set_lifecycle(3, world.at_node(3), Lifecycle::Draining));
     let plan = converge(&mut world, &smaller(), true);
     assert_eq!(steps(&plan), ["remove node c"]);
@@ -267,12 +270,12 @@ fn a_primary_is_not_removed_while_its_service_stays() {
         service.first_primary = None;
     }
     let plan = converge(&mut world, &without, true);
-    assert_eq!(steps(&plan), ["remove instance of web on node 1"]);
+    assert_eq!(steps(&plan), ["remove web from a"]);
     assert_eq!(
         blockers(&plan),
         [
-            "sql on node 1: it is the primary; make another one primary first",
-            "node a: it is the primary of sql",
+            "sql on a is left out of the plan, because it is the primary. Run `tenure switchover` first",
+            "node a is left out of the plan, because it is the primary of sql",
         ]
     );
 }
@@ -286,7 +289,7 @@ fn a_node_that_only_a_service_names_stays() {
     assert_eq!(steps(&plan), [] as [&str; 0]);
     assert_eq!(
         blockers(&plan),
-        ["node c: a service of the topology names it"]
+        ["node c is left out of the plan, because a service in the file names it"]
     );
 }
 
@@ -300,14 +303,14 @@ fn a_service_does_not_change_its_kind() {
     assert_eq!(
         blockers(&plan),
         [
-            "service web: it is of kind peers and the kind is fixed; remove it first to make it primary",
-            "web: a should be its first primary, but a service of kind peers has none",
+            "service web is left out of the plan, because it is of kind peers and the kind cannot be changed. Remove it first to make it primary",
+            "a cannot be the first primary of web, because a service of kind peers has no primary",
         ]
     );
 }
 
 #[test]
-fn instances_that_cannot_be_placed_are_held() {
+fn instances_that_cannot_be_placed_are_blocked() {
     let mut world = set_up();
     world.must(set_lifecycle(2, world.at_node(2), Lifecycle::Maintenance));
     let mut more = wanted();
@@ -318,15 +321,15 @@ fn instances_that_cannot_be_placed_are_held() {
     assert_eq!(
         blockers(&plan),
         [
-            "new on b: the node is in maintenance",
-            "new on x: there is no such node",
+            "new on b is left out of the plan, because the node is in maintenance",
+            "new on x is left out of the plan, because there is no such node",
         ]
     );
 }
 
-/// One row per reason for which `apply` would reject the first primary: the plan holds it instead.
+/// One row per reason for which `apply` would reject the first primary: the plan has a blocker instead.
 #[test]
-fn an_invalid_first_primary_is_held() {
+fn an_invalid_first_primary_is_blocked() {
     let only = |first: &str, preference: u32, kind: ServiceKind| {
         let mut topology = wanted();
         let mut db = wanted_service("db", kind, &["a", "b"], Some(first));
@@ -357,7 +360,7 @@ fn an_invalid_first_primary_is_held() {
             set_up(),
             only("c", 100, ServiceKind::Primary),
             "c",
-            "has no instance of it",
+            "it has no instance of that service",
         ),
         (
             set_up(),
@@ -369,7 +372,7 @@ fn an_invalid_first_primary_is_held() {
             set_up(),
             only("a", 100, ServiceKind::Copies),
             "a",
-            "a service of kind copies has none",
+            "a service of kind copies has no primary",
         ),
         (
             draining,
@@ -386,7 +389,7 @@ fn an_invalid_first_primary_is_held() {
     ];
     for (mut world, topology, first, why) in table {
         let plan = converge(&mut world, &topology, false);
-        let sentence = format!("db: {first} should be its first primary, but {why}");
+        let sentence = format!("{first} cannot be the first primary of db, because {why}");
         assert!(blockers(&plan).contains(&sentence), "{:?}", plan.blockers);
     }
 }

@@ -48,9 +48,14 @@ impl fmt::Display for Denied {
             ),
             Self::NotRenewed { count, first } => write!(
                 f,
-                "{} still {} only the old certificate authority, including {}. Start their agents, or add --force",
+                "{} still {} only the old certificate authority ({}{}). Start the missing agents, or add --force",
                 super::counted(count, "node"),
                 super::agreeing(count, "trusts", "trust"),
+                if *count > first.len() as u64 {
+                    "including "
+                } else {
+                    ""
+                },
                 super::listed(first)
             ),
         }

@@ -57,7 +57,8 @@ impl fmt::Display for CopiesRefusal {
             ),
             Self::ChecksumLength { given, expected } => write!(
                 f,
-                "the checksum has {given} bytes, but {expected} are expected (1 to 32 in a first report)"
+                "the checksum has {}, but must have {expected} (1 to 32 in a first report)",
+                counted(given, "byte")
             ),
             Self::NothingToCompare(item) => write!(f, "no checksum of {item} was ever reported"),
             Self::TooFewCopies { item, have, need } => write!(
@@ -76,7 +77,7 @@ impl fmt::Display for CopiesRefusal {
             }
             Self::CopyNeeded { item, node } => write!(
                 f,
-                "{item} would have too few fresh copies without the one on the node with id {node}"
+                "{item} would have too few up-to-date copies without the one on the node with id {node}"
             ),
             Self::WouldLeaveTooFew { node, obstacles } => obstructed(f, *node, obstacles),
         }

@@ -47,7 +47,7 @@ impl fmt::Display for HistoryEvent {
                 cause,
             } => {
                 write!(f, "{to} became primary of {service} after epoch {succeeds}")?;
-                cause.map_or(Ok(()), |cause| write!(f, " ({cause})"))
+                cause.map_or(Ok(()), |cause| write!(f, ", because {}", cause.clause()))
             }
             Self::Invited {
                 role,

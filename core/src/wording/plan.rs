@@ -30,7 +30,7 @@ impl fmt::Display for PlanBlocker {
         match self {
             Self::Unknown(unknown) => write!(f, "{unknown}"),
             Self::Unchanged { subject, why } => {
-                write!(f, "{subject} stays as it is, because {why}")
+                write!(f, "{subject} is left out of the plan, because {why}")
             }
             Self::FirstPrimary { service, node, why } => {
                 write!(

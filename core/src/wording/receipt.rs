@@ -45,11 +45,10 @@ impl Display for Evidence {
                 "{node} was running, but a test write made no progress for {stalled}{}",
                 aside(note)
             ),
-            Self::Idle { node, idle, cause } => write!(
-                f,
-                "{node} sent heartbeats, but took no writes for {idle}, because {}",
-                cause.clause()
-            ),
+            // The cause is that of the failover, which every message about the failover states already.
+            Self::Idle { node, idle, .. } => {
+                write!(f, "{node} sent heartbeats, but took no writes for {idle}")
+            }
             Self::Silent { node, silent } => write!(
                 f,
                 "no heartbeat of {node} reached the leader or a majority of the servers for {silent}"
@@ -216,6 +215,10 @@ impl Display for Completeness {
             Self::Stateless => write!(f, "The service has no data to lose."),
             Self::Equal => write!(f, "No write was lost."),
             Self::Proven { .. } => write!(f, "No write that a replica had acknowledged was lost."),
+            Self::Bounded { lacks: 0 } => write!(
+                f,
+                "Acknowledged writes may be lost, although the new primary has reached the old one's last reported position."
+            ),
             Self::Bounded { lacks } => write!(
                 f,
                 "Acknowledged writes may be lost, because the new primary is behind the old one's last reported position by {lacks}."

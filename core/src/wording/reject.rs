@@ -10,9 +10,15 @@ impl fmt::Display for Reject {
         if let Subject::Unknown(whole) = &values.subject {
             return whole.fmt(f);
         }
-        write!(f, "{} {}", values.subject, predicate(self.code))?;
+        if matches!(values.detail, Some(Detail::LeaderIsNew(_))) {
+            write!(f, "{} may already have a running agent", values.subject)?;
+        } else {
+            write!(f, "{} {}", values.subject, predicate(self.code))?;
+        }
         if let Some((expected, actual)) = values.expected.zip(values.actual) {
-            write!(f, " (expected {expected}, found {actual})")?;
+            let is_limit = self.code == RejectCode::LimitReached;
+            let label = if is_limit { "at most" } else { "expected" };
+            write!(f, " ({label} {expected}, found {actual})")?;
         }
         if let Some(step) = values.step {
             write!(f, " (command {step} of the batch)")?;
@@ -172,7 +178,7 @@ impl fmt::Display for Detail {
             Self::PrimaryLeftOut(node) => write!(f, "the primary, {node}, is not in it"),
             Self::NoInstance(node) => write!(f, "{node} has no instance of it"),
             Self::InBothSets(node) => write!(f, "{node} is listed as both in sync and catching up"),
-            Self::Fence(proof) => write!(f, "this is not enough proof here. {proof}"),
+            Self::Fence(proof) => write!(f, "the stated proof does not apply here (\"{proof}\")"),
             Self::NotFirst => write!(f, "the service has a primary already"),
             Self::NotPaused => write!(f, "the old primary did not confirm its fence"),
             Self::LacksMore => write!(
@@ -183,13 +189,7 @@ impl fmt::Display for Detail {
                 f,
                 "its counters have reached their limit. Take a backup, and run `tenure restore` to begin a new era"
             ),
-            Self::Surveyed(count) => {
-                write!(
-                    f,
-                    "the answers of {} are not enough",
-                    counted(count, "instance")
-                )
-            }
+            Self::Surveyed(count) => write!(f, "too few instances have answered ({count})"),
             Self::LossPolicy(loss) => write!(
                 f,
                 "the policy is loss={loss}. If the service may lose data, change that with `tenure service set` first"

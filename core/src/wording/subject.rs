@@ -8,7 +8,7 @@ impl fmt::Display for Subject {
         match self {
             Self::Unknown(unknown) => unknown.fmt(f),
             Self::Cluster => write!(f, "the cluster"),
-            Self::Settings => write!(f, "settings"),
+            Self::Settings => write!(f, "the cluster configuration"),
             Self::FeatureLevel => write!(f, "the feature level"),
             Self::Automation => write!(f, "automation"),
             Self::Servers => write!(f, "servers"),

@@ -48,13 +48,16 @@ fn with_values() -> Vec<Message> {
     };
     let would_leave = CopiesRefusal::WouldLeaveTooFew { node, obstacles };
     vec![
-        (changed, &["expected version 3, is 4", "read it again"]),
+        (changed, &["expected version 3, found 4", "read it again"]),
         (old, &["version 3 of network/42", "is 4"]),
-        (few, &["reached 1 copies", "must reach 2"]),
-        (many, &["99 copies of one item, at most 16"]),
+        (few, &["reached 1 storage node", "must reach 2"]),
+        (many, &["99 copies of one item", "at most 16"]),
         (differs, &["network/42 at version 4"]),
-        (length, &["40 bytes", "32 are expected"]),
-        (would_leave, &["without node 7", "2 item(s)", " network/42"]),
+        (length, &["40 bytes", "must have 32"]),
+        (
+            would_leave,
+            &["without the node with id 7", "2 items", " network/42"],
+        ),
     ]
 }
 
@@ -71,21 +74,27 @@ fn without_values() -> Vec<Message> {
         ),
         (
             CopiesRefusal::NoSuchNode(node),
-            &["node 7", "holds no copies"],
+            &["node with id 7", "stores no copies"],
         ),
-        (CopiesRefusal::NodeKnown(node), &["node 7", "known already"]),
+        (
+            CopiesRefusal::NodeKnown(node),
+            &["node with id 7", "known already"],
+        ),
         (
             CopiesRefusal::NodeTakesNone(node),
-            &["node 7", "no new copies"],
+            &["node with id 7", "no new copies"],
         ),
         (never, &["never given", "network/42"]),
-        (already, &["node 7", "already"]),
+        (already, &["node with id 7", "already"]),
         (
             CopiesRefusal::NothingToCompare(item()),
             &["no checksum of network/42"],
         ),
-        (CopiesRefusal::BadWanted(17), &["17 copies", "1 to 16"]),
-        (needed, &["node 7", "too few fresh copies"]),
+        (
+            CopiesRefusal::BadWanted(17),
+            &["not 17", "between 1 and 16"],
+        ),
+        (needed, &["node with id 7", "too few up-to-date copies"]),
     ]
 }
 

@@ -8,6 +8,7 @@ mod counts;
 mod decisions;
 pub mod dice;
 mod generate;
+mod names;
 mod wish;
 
 use crate::fixture::*;
@@ -69,6 +70,11 @@ impl Walk {
         broken.extend(invariants::check_copies_step(&before, &self.state, lossy));
         assert!(broken.is_empty(), "{label}: {broken:?}");
         claims::check(&before, &self.state, &envelope, &applied, &label);
+        // A retry gets the first answer again, and the node may have been unknown then.
+        let is_retry = request.is_some_and(|id| self.made.iter().any(|it| it.0 == id));
+        if !is_retry {
+            names::check(&self.state, &applied, &label);
+        }
         // A state that was restored may list its hidden keys in another order.
         let sorted = |mut it: tenure_core::Applied| {
             it.hidden.sort();

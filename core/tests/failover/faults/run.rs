@@ -133,7 +133,7 @@ fn comes_to_rest(world: &mut World) {
         );
         let says = world.comes(Millis(5_000), |world| world.gap().is_some());
         assert!(says, "not recovered within {within}: {:?}", world.blocked());
-        world.count("held at the end");
+        world.count("blocked at the end");
         world.set_loss(LossPolicy::Available);
         let whole = world.comes(within, World::is_whole);
         assert!(

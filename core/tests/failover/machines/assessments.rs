@@ -124,7 +124,7 @@ fn a_stuck_primary_gets_one_switchover_and_then_a_failover() {
 }
 
 #[test]
-fn another_hold_gives_a_stuck_primary_no_second_switchover() {
+fn another_blocker_gives_a_stuck_primary_no_second_switchover() {
     let mut scene = stalled();
     scene.run(3_200);
     scene.pause();
@@ -214,7 +214,7 @@ fn start_on_n1(accept_loss: bool) -> tenure_core::controller::OperatorRequest {
 }
 
 #[test]
-fn a_first_primary_is_held_until_its_instance_is_registered() {
+fn a_first_primary_is_blocked_until_its_instance_is_registered() {
     let mut scene = Scene::elected(&strict().unassigned());
     scene.says(1, following());
     let (service, node) = (crate::failover::world::service(), tenure_core::NodeId(1));

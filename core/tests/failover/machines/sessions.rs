@@ -190,7 +190,7 @@ fn a_join_is_rejected_while_the_agent_of_that_node_is_heard() {
     let mut bench = heard();
     let reject = joins(&mut bench, 1).unwrap_err();
     assert_eq!(reject.code, RejectCode::NodeIsHeard, "{reject}");
-    assert!(reject.to_string().contains("give each its own"), "{reject}");
+    assert!(reject.to_string().contains("Give each its own"), "{reject}");
     assert!(hearing(&bench, 1).doubled.is_some());
     let session = 7;
     bench.tell(ControllerInput::SessionEnded {

@@ -25,13 +25,15 @@ fn a_restart_of_all_stores_is_critical_and_loss_is_the_last_advice() {
     world.restart_store(1);
     comes_to_say(&mut world, "CRITICAL writes_fail");
     world.run(Millis(4_000));
-    let advice = |world: &World| world.blocked().expect("blocked").why();
-    assert!(!advice(&world).contains("allow loss"), "{}", advice(&world));
+    let advice = |world: &World| world.blocked().expect("blocked").to_string();
+    for way in ["loss=available", "--accept-loss"] {
+        assert!(!advice(&world).contains(way), "{}", advice(&world));
+    }
     world.power_on(3);
     world.run_until(Millis(5_000), |world| {
         world
             .blocked()
-            .is_some_and(|it| it.why().contains("allow loss"))
+            .is_some_and(|it| it.to_string().contains("loss=available"))
     });
 }
 
@@ -229,7 +231,7 @@ fn writes_that_come_back_amend_a_receipt_that_was_acknowledged() {
         .other_writes()
         .expect("they are not covered");
     assert!(
-        others.contains("may be lost: those of its last"),
+        others.contains("may be lost, but only from the last"),
         "{others}"
     );
     world.must(acknowledge.clone());
@@ -266,7 +268,7 @@ fn a_primary_that_was_not_fenced_gets_no_bound() {
             .receipt()
             .other_writes()
             .unwrap()
-            .starts_with("the old primary ran on")
+            .contains("are lost. The old primary kept running")
     );
 }
 

@@ -53,9 +53,9 @@ fn the_health_follows_a_service_from_well_to_down() {
         until: None,
         reason: note("racks"),
     });
-    assert!(says(&world, "WARNING paused") && !says(&world, "CRITICAL held"));
+    assert!(says(&world, "WARNING paused") && !says(&world, "CRITICAL blocked"));
     world.power_off(world.primary());
-    world.run_until(Millis(15_000), |world| says(world, "CRITICAL held"));
+    world.run_until(Millis(15_000), |world| says(world, "CRITICAL blocked"));
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn the_loss_of_a_replica_has_no_forecast() {
 
 /// For each obstacle to a failover, `what-if` and `explain` give the same reason.
 #[test]
-fn the_forecast_and_the_real_hold_have_the_same_reason() {
+fn the_forecast_and_the_real_blocker_have_the_same_reason() {
     type Obstacle = (BlockerKind, fn(&mut World));
     let obstacles: [Obstacle; 4] = [
         (BlockerKind::Paused, |world| {

@@ -28,7 +28,7 @@ fn lost(world: &World) -> u64 {
 }
 
 #[test]
-fn the_policy_never_holds_an_unproven_failover() {
+fn the_policy_never_blocks_an_unproven_failover() {
     let mut world = behind(LossPolicy::Never, 60);
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);
@@ -63,7 +63,7 @@ fn a_bound_is_kept_and_the_receipt_says_how_much() {
 }
 
 #[test]
-fn a_failover_over_the_loss_bound_is_held() {
+fn a_failover_over_the_loss_bound_is_blocked() {
     let mut world = behind(LossPolicy::Bounded(50), 62);
     world.run(Millis(5_000));
     assert_eq!(world.epoch(), 1);

@@ -51,9 +51,9 @@ fn a_switchover_to_an_unfit_instance_is_refused_with_the_reason() {
         world.answer(ask, Millis(10)).unwrap_err().to_string()
     };
     let itself = refused(Some(1));
-    assert!(itself.contains("n1 has no other instance"), "{itself}");
+    assert!(itself.contains("n1 is not a replica"), "{itself}");
     let unknown = refused(Some(9));
-    assert!(unknown.contains("there is no node 9"), "{unknown}");
+    assert!(unknown.contains("There is no node 9"), "{unknown}");
     seamless(&world);
     done(world);
 }
@@ -163,7 +163,7 @@ fn a_primary_that_dies_before_a_replica_follows_it_is_replaced() {
 }
 
 #[test]
-fn an_operator_replaces_a_primary_that_is_held() {
+fn an_operator_replaces_a_primary_whose_failover_is_blocked() {
     let mut world = world(31);
     let ask = world.failover(Some(3), false, false);
     let moved = world.answer(ask, Millis(500)).unwrap();

@@ -85,7 +85,7 @@ fn servers_that_went_back_to_snapshots_notice_it_and_recover() {
 }
 
 #[test]
-fn a_missing_answer_is_a_hold_under_every_policy() {
+fn a_missing_answer_is_a_blocker_under_every_policy() {
     for loss in [LossPolicy::Never, LossPolicy::Available] {
         let mut world = begun(&Setup::new(405, loss));
         let backup = backup_before_a_switchover(&mut world);

@@ -4,7 +4,7 @@ use super::{done, pin};
 use crate::failover::world::{Setup, World};
 use tenure_core::decision::Blocker;
 use tenure_core::{
-    Cause, Command, Completeness, FenceProof, Millis, NodeId, Outcome, PinKind, Policy,
+    Cause, Command, Completeness, Detail, FenceProof, Millis, NodeId, Outcome, PinKind, Policy,
     PrimaryPolicy,
 };
 
@@ -118,7 +118,7 @@ fn the_service_is_not_forgotten_while_its_primary_may_run() {
         world.run(SOON);
         let outcome = world.commit(remove.clone());
         assert!(
-            matches!(&outcome, Outcome::Rejected(it) if it.to_string().contains("may still run")),
+            matches!(&outcome, Outcome::Rejected(it) if it.values.detail == Some(Detail::MayRun)),
             "{outcome:?}"
         );
     }
@@ -170,7 +170,7 @@ fn what_a_primary_relies_on_cannot_change() {
             policy,
         });
         assert!(
-            matches!(&outcome, Outcome::Rejected(it) if it.to_string().contains("is fixed")),
+            matches!(&outcome, Outcome::Rejected(it) if matches!(it.values.detail, Some(Detail::Fixed(_)))),
             "{outcome:?}"
         );
     }

@@ -49,9 +49,11 @@ fn transcript(case: &Case) -> String {
         "{} lost acknowledged writes",
         case.name
     );
-    let gap = world.checks.longest_gap;
+    let gap = world.checks.longest_gap.0;
     let (title, message) = (case.title, world.narration.text());
-    format!("{title}\n\n{LEGEND}\n{message}\nLongest time without an acknowledged write: {gap}.\n")
+    format!(
+        "{title}\n\n{LEGEND}\n{message}\nLongest time without an acknowledged write: {gap} ms.\n"
+    )
 }
 
 #[test]

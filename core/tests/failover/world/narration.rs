@@ -164,7 +164,7 @@ impl World {
         let steps = account
             .timeline
             .iter()
-            .map(|(phase, at)| format!("{phase} {at}"));
+            .map(|(phase, at)| format!("{phase} {} ms", at.0));
         lines.push(steps.collect::<Vec<_>>().join(", "));
         if let Some(returned) = &returned {
             lines.push(format!("the old primary: {returned}"));
