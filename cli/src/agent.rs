@@ -23,14 +23,23 @@ const RELOAD_EVERY: Duration = Duration::from_secs(2);
 /// The options of an agent.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-SIGTERM or SIGINT stops the agent as `on_stop` in the configuration says. The default, \"hand-over\", moves
-the node's primaries away first. SIGUSR2 stops the agent for an upgrade and leaves every instance as it is.
-Start the new version within the lease, 1 s by default. A second signal ends the agent at once and leaves
-every instance as it is. SIGHUP reloads the configuration; a bad file changes nothing.
-To move a service out of Tenure, pause it. Then, on the primary's node first and on each other node: stop
-the agent with SIGUSR2, and run `tenure agent --release SERVICE`. docs/guides/operating.md has the details.
+Run one agent on each node. It monitors the databases that agent.toml lists, and promotes,
+reconfigures or fences them when Tenure's leader says so.
 
-Exit codes: 0 stopped, 2 the agent could not start or failed, 3 the configuration is invalid.
+Signals:
+  SIGTERM, SIGINT  Stop as `on_stop` in agent.toml says. The default, \"hand-over\", first moves the
+                   node's primaries to other nodes.
+  SIGUSR2          Stop for an upgrade, and leave the databases as they are. Start the new version
+                   before the lease expires, which takes 1 s by default.
+  SIGHUP           Reload agent.toml. An invalid file changes nothing.
+A second stop signal ends the agent at once, and leaves the databases as they are.
+
+To take a service out of Tenure's control, pause it first. Then, on each node and beginning with the
+primary's, stop the agent with SIGUSR2 and run `tenure agent --release SERVICE`. See
+docs/guides/operating.md.
+
+The exit code is 0 after a normal stop, 2 if the agent could not start or failed, and 3 if the
+configuration is invalid.
 
 Example:
   tenure agent
@@ -38,7 +47,7 @@ Example:
 pub struct AgentArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Undo the agent's settings at this node's instance of a service, and exit; the agent must be stopped
+    /// Undo the settings that the agent made in this service's database, and exit; stop the agent first
     #[arg(long, value_name = "SERVICE", conflicts_with = "check")]
     release: Option<tenure_core::ServiceName>,
     #[command(flatten)]

@@ -16,18 +16,18 @@ pub struct Global {
     #[arg(long, global = true, value_name = "HOST:PORT,..", env = "TENURE_SERVERS", value_delimiter = ',', value_parser = Endpoint::new)]
     pub server: Vec<Endpoint>,
 
-    /// File with the identity for a secure cluster [default: the one that `tenure join` made here]
+    /// Credentials file for a secure cluster [default: the one that `tenure join` wrote here]
     #[arg(long, global = true, value_name = "FILE", env = "TENURE_CREDENTIALS")]
     pub credentials: Option<PathBuf>,
 
-    /// Print JSON for programs; errors are JSON too, on stderr
+    /// Print JSON; errors are printed as JSON too, on stderr
     #[arg(long, global = true)]
     pub json: bool,
 
-    /// Read from any server, also without a quorum, and say how old its state is
+    /// Read from any server, even without a quorum, and say how old its data may be
     #[arg(long, global = true)]
     pub stale: bool,
-    /// How long to try, such as 500ms or 1h [default: 10s, but 2m to wait for work in the cluster]
+    /// Timeout, such as 500ms or 1h [default: 10s, or 2m for commands that wait for the cluster]
     #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
     deadline: Option<Duration>,
 
@@ -51,14 +51,14 @@ impl Global {
 /// Names a node.
 #[derive(Debug, Args)]
 pub struct OfNode {
-    /// Name of the node, or its number as id:7
+    /// Name of the node, or its id in the form id:7
     pub node: NodeRef,
 }
 
 /// The revision that a record must still have.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Expected {
-    /// Change only if the record is still at this revision (its `modified`) [default: the current one]
+    /// Make the change only if the record is still at this revision (`modified` in --json output)
     #[arg(long, value_name = "REVISION")]
     expected: Option<u64>,
 }
@@ -78,7 +78,7 @@ impl Expected {
 /// An optional reason.
 #[derive(Debug, Clone, Args)]
 pub struct ReasonArgs {
-    /// Reason, shown to other operators
+    /// Why you do this; other operators see it
     #[arg(long, value_parser = Note::new, default_value = "", hide_default_value = true)]
     pub reason: Note,
 }
@@ -86,7 +86,7 @@ pub struct ReasonArgs {
 /// The reason for a pause or a pin, and its end.
 #[derive(Debug, Args)]
 pub struct ExpiryArgs {
-    /// Reason, shown to other operators
+    /// Why you do this; other operators see it
     #[arg(long, value_parser = Note::new)]
     pub reason: Note,
     /// End after this time, such as 2h [default: no end]
@@ -107,7 +107,7 @@ impl ExpiryArgs {
 /// Values to change.
 #[derive(Debug, Args)]
 pub struct Values {
-    /// A key and its new value; all change together
+    /// Keys and their new values; all are applied together
     #[arg(value_name = "KEY=VALUE", required = true, value_parser = pair)]
     pub values: Vec<Pair>,
 }

@@ -97,7 +97,7 @@ fn the_help_lists_every_command_in_a_group() {
         "{help}"
     );
     assert!(
-        help.contains("\nSee what is:\n  status ") && help.contains("\nSet up and run:\n"),
+        help.contains("\nInspect:\n  status ") && help.contains("\nSet up and run:\n"),
         "{help}"
     );
 }

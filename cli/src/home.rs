@@ -207,7 +207,7 @@ pub struct ConfigArgs {
     /// Configuration file, in TOML [default: the one that `tenure init` or `tenure join` wrote]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Check the keys and values of the configuration file, and exit
+    /// Validate the configuration file, and exit
     #[arg(long)]
     pub check: bool,
 }

@@ -21,15 +21,16 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The options of `tenure dev`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-This starts three servers, three nodes with a store, and a writer. It kills the primary, and shows the receipt
-and the writer's gap. Then the deployment stays up to be played with. Ctrl-C stops everything and removes the data.
+This command starts three Tenure servers, a database on three nodes, and a client that keeps
+writing. It kills the primary, and shows how Tenure fails over and how long the client had to wait.
+The cluster then stays up for you to experiment with. Ctrl-C stops everything and removes the data.
 
-The store is redis-server if that is on PATH. Otherwise a small built-in store stands in for it.
+The database is redis-server if that is on PATH, and otherwise a small built-in stand-in for it.
 
 Example:
   tenure dev")]
 pub struct DemoOptions {
-    /// Leave the ports from 7400 alone, even if they are free
+    /// Use ports from 8000 upward, even if the usual ones from 7400 are free
     #[arg(long)]
     free_ports: bool,
     /// Use the built-in stand-in, even if redis-server is installed

@@ -29,16 +29,17 @@ pub struct InviteArgs {
 
 #[derive(Debug, Subcommand)]
 enum Invitee {
-    /// Invite servers; each becomes a voter once it runs
+    /// Create a join token for servers; each becomes a voter once it runs
     #[command(after_help = "Example:\n  tenure invite server --uses 2")]
     Server {
         /// How many servers may join with this join token
         #[arg(long, value_name = "N", default_value_t = 1)]
         uses: u32,
     },
-    /// Invite nodes: one join token for each name, or one join token for nodes that name themselves
+    /// Create a join token for each named node, or one token that several new nodes can share
     #[command(after_help = "\
-A line with a name replaces the key of that node. A line without one only lets new nodes in.
+Run `tenure join TOKEN` on each node. If a node of that name has joined before, joining with its
+token replaces its key. A token without a name admits only new nodes, which choose their own names.
 
 Example:
   tenure invite node db-1 db-2 --services redis-server
@@ -46,28 +47,28 @@ Example:
     Node {
         /// Names of the nodes
         names: Vec<NodeName>,
-        /// Services that the nodes may run, besides those that an operator places on them
+        /// Services that the nodes may run, in addition to those that an operator adds to them
         #[arg(long, value_name = "SERVICE,..", value_delimiter = ',')]
         services: Vec<ServiceName>,
         /// How many nodes may join with this join token
         #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "names")]
         uses: u32,
     },
-    /// Invite a person or a program; this replaces a credentials file of the same name
+    /// Create a join token for a person or a program; joining replaces a user of the same name
     #[command(after_help = "\
 Example:
   tenure invite user ann --role operator
   tenure invite user shop --role service --services blobs")]
     User {
-        /// Name of the credentials file
+        /// Name of the user
         name: UserName,
-        /// reader, service, operator or admin
+        /// Role of the user, which is reader, service, operator or admin
         #[arg(long, value_parser = role)]
         role: AccessRole,
-        /// Services whose items the role `service` may write
+        /// Services whose items a user with the role `service` may write
         #[arg(long, value_name = "SERVICE,..", value_delimiter = ',')]
         services: Vec<ServiceName>,
-        /// Expire the credentials file this long after it has joined [default: never]
+        /// Let the credentials expire this long after the user has joined [default: never]
         #[arg(long, value_name = "TIME", value_parser = args::duration)]
         lasts: Option<Duration>,
     },
@@ -76,10 +77,10 @@ Example:
 /// The commands of `access`.
 #[derive(Debug, Subcommand)]
 pub enum AccessSubcommand {
-    /// List servers, nodes, users and open join tokens
+    /// List servers, nodes, users and join tokens that can still be used
     #[command(after_help = "Example:\n  tenure access who")]
     Who,
-    /// Revoke a node's identity, a user or a join token, and close its connections
+    /// Revoke the credentials of a node or user and disconnect it, or revoke a join token
     #[command(
         after_help = "Example:\n  tenure access revoke user ann\n  tenure access revoke node db-1 --now"
     )]
@@ -93,10 +94,10 @@ pub enum AccessSubcommand {
         #[arg(long)]
         now: bool,
     },
-    /// Change the role of a credentials file, or the services of a node or user
+    /// Change the role of a user, or the services that a node or user may use
     #[command(after_help = "\
-The key `role` is reader, service, operator or admin. The keys `allow` and `deny` add and take away services.
-The instances of a node stay.
+The key `role` is reader, service, operator or admin. The key `allow` adds services, and `deny`
+takes them away. Denying a service does not remove the node's instance of it.
 
 Example:
   tenure access set user ann role=admin
@@ -110,10 +111,10 @@ Example:
         #[command(flatten)]
         rights: Values,
     },
-    /// Replace the key of your credentials file now; copies of its file stop working
+    /// Replace the key in your credentials file now; copies of that file stop working
     #[command(after_help = "Example:\n  tenure access renew --credentials shop.pem")]
     Renew,
-    /// Make, show or replace the cluster's certificate authority
+    /// Create, show or rotate the cluster's certificate authority (CA)
     #[command(subcommand)]
     Ca(CaCommand),
 }
@@ -121,21 +122,21 @@ Example:
 /// The commands of `access ca`.
 #[derive(Debug, Subcommand)]
 pub enum CaCommand {
-    /// Write the secret key of a new CA, for `access.ca_file` of all servers
+    /// Create the private key of a new CA, for `access.ca_file` of all servers
     #[command(after_help = "Example:\n  tenure access ca new ca.pem")]
     New {
         /// File to write the key to; it must not exist yet
         file: PathBuf,
     },
-    /// Print the certificates with which other programs verify the servers
+    /// Print the CA certificates, with which other programs can verify the servers
     #[command(after_help = "Example:\n  tenure access ca show > ca.pem")]
     Show,
-    /// Replace the CA, such as after a server was stolen; nothing restarts
+    /// Replace the CA without a restart, such as after a server was compromised
     #[command(
         after_help = "Example:\n  tenure access ca rotate\n  tenure access ca rotate --finish"
     )]
     Rotate {
-        /// Stop trusting the old CA, once all nodes have renewed
+        /// Stop trusting the old CA, once all nodes have renewed their certificates
         #[arg(long)]
         finish: bool,
         /// Finish even if some nodes are offline; they renew when they return

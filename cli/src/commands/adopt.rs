@@ -38,25 +38,30 @@ const REDIS_FILES: [&str; 3] = [
 /// What to adopt.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Run it as root on each node, after `tenure join`. It changes nothing at a store. It saves the password, and adds
-each store that lacks nothing to agent.toml. Exit code 1 while something is lacking: repair that, and run it again.
-Redis's password is found in its usual file. For MariaDB and MySQL choose one, the same on each node.
+Run this command as root on each database node, after `tenure join`. It finds the running Redis,
+Valkey, MariaDB or MySQL, and checks that Tenure can manage it. If so, it adds the database to
+agent.toml and saves the password beside that file. It changes nothing in the database.
+
+The password of Redis is read from its usual configuration file. For MariaDB and MySQL, choose a
+password for the agent's account, the same on each node, and pass it with --password-file.
+
+The exit code is 1 if something must be fixed first. Fix it, and run the command again.
 
 Example:
   tenure adopt
   tenure adopt --password-file /root/tenure.password
   tenure adopt --port 6380 --service sessions")]
 pub struct AdoptArgs {
-    /// File with the password of the agent at the store; /dev/stdin works
+    /// File with the password that the agent uses to log in to the database; may be /dev/stdin
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Adopt only the store on this port
+    /// Adopt only the database on this port
     #[arg(long)]
     port: Option<u16>,
-    /// Kind of the store on that port, if its process cannot be seen, as in a container
+    /// Kind of database on that port, if its process is not visible, such as in a container
     #[arg(long, requires = "port", value_parser = ["redis", "mysql"])]
     driver: Option<String>,
-    /// Name of its service [default: redis-server or mysql-server]
+    /// Name of the service that the database belongs to [default: redis-server or mysql-server]
     #[arg(long, value_name = "NAME", requires = "port")]
     service: Option<ServiceName>,
 }

@@ -19,20 +19,22 @@ use tenure_server::{Backup, KeySource, NewBackup, RestorePlan, ServerConfig};
 /// A backup to write, or to check.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The file is read back before it gets its name. A server without a quorum can write one too.
+A backup contains Tenure's own state, which is the services, policies, nodes, permissions and the
+catalog of stored items. It contains none of the data in your databases or on your storage nodes.
 
-A backup has the services, policies, nodes and rights, and the catalog of items. It has none of the stores' data.
+The backup is verified before it is saved under the given name. This command works even if the
+servers have no quorum.
 
 Example:
   tenure backup tenure.backup --passphrase-file passphrase
   tenure backup --check tenure.backup")]
 pub struct BackupArgs {
-    /// File of the backup
+    /// The backup file to write, or to verify
     file: PathBuf,
-    /// Add the CA's key, encrypted with the passphrase in this file
+    /// Include the private key of the cluster's CA, encrypted with the passphrase in this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Check the file, and the passphrase if one is given; this needs no cluster
+    /// Verify an existing backup, and the passphrase if one is given; this needs no cluster
     #[arg(long)]
     check: bool,
 }
@@ -40,8 +42,12 @@ pub struct BackupArgs {
 /// A cluster to restore.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-This machine's server must be stopped. It becomes the only server, and learns the present primaries from the agents.
-Agents know only the addresses of the old servers, so use one of these. docs/guides/disaster-recovery.md has each case.
+Use this command when a majority of Tenure's servers is lost for good. Stop the server on this
+machine first. It becomes the cluster's only server, and asks the agents which nodes are primary
+now. The command shows its plan and asks before it changes anything.
+
+Agents know only the addresses of the old servers, so restore at one of those addresses.
+docs/guides/disaster-recovery.md walks through each case.
 
 Example:
   tenure restore
@@ -53,19 +59,19 @@ pub struct RestoreArgs {
     /// The server's configuration file; it is written if it is missing [default: that of `tenure init`]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Without a configuration: IP address at which other machines reach this one
+    /// IP address at which other machines reach this one; needed if there is no server.toml
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
-    /// Without a configuration: port for clients; other servers use the next one
+    /// Port for clients and agents, if there is no server.toml; Raft uses the next port
     #[arg(long, default_value_t = join::API_PORT, value_parser = clap::value_parser!(u16).range(1..65_535))]
     port: u16,
-    /// Without a configuration: name of the cluster of a topology file
+    /// Name of the cluster; needed to restore from a topology file if there is no server.toml
     #[arg(long, value_name = "NAME")]
     cluster: Option<NodeName>,
     /// File with the passphrase of the CA's key in the backup
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// The CA's key is lost: make a new one; every node and user must join again
+    /// Create a new CA because the old one's key is lost; every node and user must join again
     #[arg(long, conflicts_with = "passphrase_file")]
     new_ca: bool,
     /// Restore without asking

@@ -11,9 +11,11 @@ use tenure_client::ops::BalanceView;
 /// Whether to move.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each node gets primaries in proportion to its weight. Tenure moves one primary at a time, and waits until its
-service is whole again. No move goes against a pin, a pause or a preference, and a service with a finding stays.
-Exit code 0 if no move is left, 1 if moves are left or a finding holds a service.
+Each node gets primaries in proportion to its weight. Tenure moves one primary at a time, and waits
+until its service has recovered. It respects pins, pauses and preferences, and does not move a
+service for which `tenure status` shows a problem.
+
+The exit code is 0 if nothing is left to move, and 1 if moves are left or a problem blocks one.
 
 Example:
   tenure cluster balance

@@ -21,8 +21,11 @@ use tenure_core::{Severity, State};
 /// `check` has no options.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Run it on each machine, as root or as the agent's user. Each run covers the ways from that machine to all others.
-Exit code 0 when all is well, 1 for a warning, 2 when an operator must act, 3 when something could not be checked.
+Run this command on each machine, as root or as the agent's user, because it tests the network only
+from this machine to the others. It changes nothing, and works before and after Tenure is started.
+
+The exit code is 0 for OK, 1 for WARNING and 2 for CRITICAL. It is 3 if something could not be
+checked.
 
 Example:
   tenure check")]

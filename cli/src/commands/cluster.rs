@@ -18,10 +18,10 @@ use tenure_client::ops::{OpsErrorKind, PlanView, topology, values};
 /// The commands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Show the settings: intervals, timeouts, limits
+    /// Show the cluster's settings, such as intervals, timeouts and limits
     #[command(after_help = "Example:\n  tenure cluster show")]
     Show,
-    /// Change some of the settings
+    /// Change cluster settings
     #[command(after_help = "\
 `tenure cluster show` lists the keys. Tenure rejects combinations that cannot work, and says why.
 
@@ -34,16 +34,18 @@ Example:
         #[command(flatten)]
         expected: Expected,
     },
-    /// Show the steps that bring the cluster to a topology file; this changes nothing
+    /// Show what `cluster apply` would change, without changing anything
     #[command(
-        after_help = "Exit code 0 when the two are equal, 1 when not.\n\nExample:\n  tenure cluster plan topology.toml"
+        after_help = "The exit code is 0 if the cluster matches the file, and 1 if it does not.\n\nExample:\n  tenure cluster plan topology.toml"
     )]
     Plan(TopologyArgs),
-    /// Carry out the steps that bring the cluster to a topology file
+    /// Change the cluster's nodes, services and instances to match a topology file
     #[command(after_help = "\
-Up to 4096 steps are one change: all of them take effect, or none. More steps are applied in several changes.
-A key that the file leaves out goes back to its default. A running agent registers its instances again, with the
-endpoints of its own file: change those there.
+Up to 4096 steps are applied atomically, and a larger plan is applied in several batches. A key that
+the file leaves out is reset to its default.
+
+A running agent registers its instances again with the endpoints in its agent.toml, so change those
+endpoints there.
 
 Example:
   tenure cluster apply topology.toml --yes")]
@@ -57,17 +59,19 @@ Example:
     /// Print the nodes, services and instances as a topology file
     #[command(after_help = "Example:\n  tenure cluster export > topology.toml")]
     Export,
-    /// Say whether a server or node may stop now
+    /// Check whether a server or node can be stopped safely now
     MayStop(may_stop::MayStopArgs),
-    /// Show where primaries crowd, and spread them by switchovers
+    /// Show how the primaries are distributed, and spread them evenly with switchovers
     Balance(balance::BalanceArgs),
     /// Show the version of each server and agent
     #[command(after_help = "Example:\n  tenure cluster versions")]
     Versions,
-    /// End an upgrade: allow what the new version brings, and give up the way back
+    /// Finalize an upgrade, which enables the new version's features and rules out a rollback
     #[command(after_help = "\
-This raises the cluster's feature level. Afterwards no server of a lower level can run. Exit code 1 while a
-server does not answer, or a server or an agent is older than the others.
+This command raises the cluster's feature level. Afterwards, a server whose version does not support
+that level can no longer run.
+
+The exit code is 1 if a server does not answer, or if a server or agent is older than the others.
 
 Example:
   tenure cluster finalize")]
@@ -84,7 +88,7 @@ Example:
 pub struct TopologyArgs {
     /// Topology file
     file: PathBuf,
-    /// Also remove what the file does not name
+    /// Also remove the nodes, services and instances that are not in the file
     #[arg(long)]
     remove: bool,
 }

@@ -18,17 +18,18 @@ use tenure_core::NodeName;
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Example:\n  tenure cluster import sentinel /etc/redis/sentinel.conf")]
 pub enum ImportCommand {
-    /// Print the topology and the configuration of servers and agents that replace Redis Sentinel
+    /// Print the topology, server and agent files that replace a Redis Sentinel setup
     #[command(after_help = "\
-Use the file of a running Sentinel: it names the current primary, the replicas and the other Sentinels.
-This command asks those Sentinels which instances are up. It changes nothing, and prints no password.
+Use the sentinel.conf of a running Sentinel, because that file lists the current primary, the
+replicas and the other Sentinels. This command asks those Sentinels which instances are up. It
+changes nothing, and prints no passwords.
 
 Example:
   tenure cluster import sentinel /etc/redis/sentinel.conf --host 10.0.0.1")]
     Sentinel {
         /// The configuration of one Sentinel
         file: PathBuf,
-        /// The address of that Sentinel's machine; default: from the file
+        /// The address of that Sentinel's machine [default: from the file]
         #[arg(long)]
         host: Option<String>,
         /// The name of the cluster

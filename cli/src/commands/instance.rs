@@ -28,9 +28,10 @@ pub enum InstanceCommand {
         #[arg(value_name = "KEY=VALUE", value_parser = args::pair)]
         values: Vec<values::Pair>,
     },
-    /// Change the keys `endpoint` and `preference` of an instance
+    /// Change the `endpoint` or `preference` of an instance
     #[command(after_help = "\
-The higher preference wins between equal candidates. With 0, the instance is never primary.
+Among candidates with the same data, the one with the highest preference becomes primary. An
+instance with preference 0 never becomes primary.
 
 Example:
   tenure service instance set redis-server db-4 preference=50")]
@@ -57,7 +58,7 @@ Example:
 pub struct InstanceArgs {
     /// Name of the service
     pub(super) service: ServiceName,
-    /// Name of the node, or its number as id:7
+    /// Name of the node, or its id in the form id:7
     pub(super) node: NodeRef,
 }
 

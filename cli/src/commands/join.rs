@@ -26,8 +26,11 @@ const PLEDGE_PORT: u16 = 7421;
 /// A new cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-This makes the cluster's CA, and writes server.toml. Root's files go to /etc/tenure and
-/var/lib/tenure, those of other users below their home. TENURE_DIR names another directory for both.
+This command creates the cluster's certificate authority (CA) and writes server.toml. It does not
+start the server.
+
+When run as root, it writes to /etc/tenure and /var/lib/tenure. Other users get ~/.config/tenure and
+~/.local/state/tenure. Set TENURE_DIR to use one other directory for both.
 
 Example:
   tenure init prod-1 --address 10.0.0.1")]
@@ -37,7 +40,7 @@ pub struct InitArgs {
     /// IP address at which other machines reach this one
     #[arg(long, value_name = "IP")]
     address: IpAddr,
-    /// Port for clients; other servers use the next one
+    /// Port for clients and agents; Raft uses the next port
     #[arg(long, default_value_t = API_PORT, value_parser = clap::value_parser!(u16).range(1..65_535))]
     port: u16,
 }
@@ -45,30 +48,33 @@ pub struct InitArgs {
 /// A join token to use.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The join token says whether this makes a server, a node or a user. A server gets its server.toml. A node gets an
-agent.toml, unless it has one. If the identity exists already, nothing changes and the exit code is 0. Other
-users can see arguments, so scripts should pass the join token in TENURE_JOIN_TOKEN.
+The join token determines whether you join as a server, a node or a user. Each gets a credentials
+file. A server also gets a server.toml, and a node gets an agent.toml unless it has one. If this
+machine has joined already, nothing changes and the exit code is 0.
+
+Other users of this machine can see command arguments, so scripts should pass the token in
+TENURE_JOIN_TOKEN.
 
 Example:
   tenure join tenure1-AwGx
   tenure join tenure1-AQFk --out shop.pem")]
 pub struct JoinArgs {
-    /// The join token that `tenure invite` has printed
+    /// The join token that `tenure invite` printed
     #[arg(env = "TENURE_JOIN_TOKEN", hide_env_values = true)]
     line: String,
-    /// IP address at which other machines reach this one [default: the one that leads to the servers]
+    /// IP address at which other machines reach this one [default: the one on the route to the servers]
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
-    /// Port of a server for clients [default: 7400], or of a node for pledges [default: 7421]
+    /// Port on which a server listens for clients [default: 7400], or an agent for other agents [default: 7421]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..65_535))]
     port: Option<u16>,
     /// Name of the node, if neither the join token nor agent.toml has one [default: the host's name]
     #[arg(long)]
     name: Option<NodeName>,
-    /// Write the identity of a user or node to this file, and no configuration
+    /// Write the credentials of a user or node to this file, and write no configuration
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Replace the identity that a user or node has here
+    /// Replace the existing credentials of a user or node
     #[arg(long)]
     again: bool,
 }

@@ -34,10 +34,10 @@ pub struct LifecycleArgs {
 pub struct DrainArgs {
     #[command(flatten)]
     change: LifecycleArgs,
-    /// Return at once; the leader goes on
+    /// Return at once, and let the drain continue in the background
     #[arg(long)]
     no_wait: bool,
-    /// Drain even if some items end up with fewer copies than their policy wants
+    /// Drain even if some items end up with fewer copies than their policy requires
     #[arg(long)]
     accept_loss: bool,
 }
@@ -47,7 +47,7 @@ pub struct DrainArgs {
 pub struct RemoveArgs {
     #[command(flatten)]
     change: LifecycleArgs,
-    /// Remove the node at once, even if items are left with too few copies or with none
+    /// Remove the node at once, even if items are left with too few copies, or are lost
     #[arg(long)]
     accept_loss: bool,
 }

@@ -15,20 +15,22 @@ use tenure_core::{
 /// The commands of `service manual`.
 #[derive(Debug, Subcommand)]
 pub enum ManualCommand {
-    /// Name the primary
+    /// Declare which instance is the primary
     #[command(after_help = "\
-This command does not fence the old primary, and does not prove that the new one has every write. If a service
-with agents already has a primary, Tenure rejects this command: use `tenure switchover` or `tenure failover`.
+This command only records the primary. It does not fence the old primary, and does not check that
+the new one has every write. For a service that has agents and a primary, Tenure rejects it; use
+`tenure switchover` or `tenure failover` there.
 
-Report the instance as healthy first. Copy the expected epoch from `tenure primary SERVICE`. If another change
-came first, the epoch differs and Tenure rejects this command.
+First report the instance as healthy with `tenure service manual report`. Take the expected epoch
+from `tenure primary SERVICE`. If somebody else changes the primary first, the epoch no longer
+matches and Tenure rejects this command.
 
 Example:
   tenure service manual primary hosted-db --to db-2 --expected-epoch 1 --reason 'new disks in db-1'")]
     Primary {
         /// Name of the service
         service: ServiceName,
-        /// New primary: name of the node, or its number as id:7
+        /// Node of the new primary, by its name or its id in the form id:7
         #[arg(long, value_name = "NODE")]
         to: NodeRef,
         /// Current epoch of the service
@@ -40,7 +42,7 @@ Example:
         #[command(flatten)]
         why: ReasonArgs,
     },
-    /// State which instances hold every acknowledged write
+    /// Declare which instances are in sync, and so have every acknowledged write
     #[command(after_help = "\
 With loss=never, only an in-sync instance can become primary.
 
@@ -65,7 +67,7 @@ Example:
         /// Health of the instance
         #[arg(value_parser = PossibleValuesParser::new(["unknown", "starting", "healthy", "degraded", "failing"]))]
         health: String,
-        /// Replication position: a history and an offset in it
+        /// Replication position, as the id of a replication history and an offset in it
         #[arg(long, value_name = "HISTORY:OFFSET", value_parser = position)]
         position: Option<Position>,
         /// Free text to store with the report

@@ -12,10 +12,12 @@ use tenure_core::{NodeRef, ServerId};
 /// What is to stop.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Exit code 0 if the quorum and every service would go on, 1 if not or if that is in doubt, 3 if no server answers.
-Without --node and --id, this asks for the server and the agent of this machine.
+Without --node and --id, this command asks about the server and the agent of this machine. By
+default, a primary on the node is moved when its agent stops. The answer reserves nothing, so stop
+one machine at a time.
 
-A primary on the node moves when its agent stops. The answer reserves nothing, so stop one machine at a time.
+The exit code is 0 if the servers would keep their quorum and every service would keep working. It
+is 1 if they would not or if that is uncertain, and 3 if no server answers.
 
 Example:
   tenure cluster may-stop --wait
@@ -27,7 +29,7 @@ pub struct MayStopArgs {
     /// Id of a server
     #[arg(long)]
     id: Option<u64>,
-    /// Wait for a yes, for at most --deadline
+    /// Wait until it is safe to stop, for at most --deadline
     #[arg(long)]
     wait: bool,
 }

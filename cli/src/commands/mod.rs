@@ -40,7 +40,7 @@ use crate::{
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
-/// Tenure keeps a primary serving. Start with `tenure dev`: a small cluster on this machine.
+/// Tenure: automatic failover for Redis and MySQL, and roles for your own services
 #[derive(Debug, Parser)]
 #[command(
     name = "tenure",
@@ -49,9 +49,14 @@ use clap_complete::Shell;
     arg_required_else_help = true
 )]
 #[command(after_help = "\
-`tenure help COMMAND` shows a command's arguments, and an example.
-Exit codes: 0 ok or done; 1 warning, or the cluster rejected the command; 2 critical; 3 unknown: no
-server answered, the outcome is unknown, or the arguments are invalid.")]
+To try Tenure, run `tenure dev`, which starts a small cluster on this machine and shows a failover.
+`tenure help COMMAND` shows the options of a command, and an example.
+
+Exit codes:
+  0  OK, or the command succeeded
+  1  warning, or the cluster rejected the command
+  2  critical
+  3  no server answered, the outcome is unknown, or the arguments are invalid")]
 pub struct Cli {
     /// Print a completion script for a shell
     #[arg(long, value_name = "SHELL", exclusive = true)]
@@ -66,8 +71,8 @@ pub struct Cli {
 
 /// The heading of each group in the help, by the first command of the group.
 const GROUPS: [(&str, &str); 4] = [
-    ("status", "See what is"),
-    ("switchover", "Move a primary, or keep it still"),
+    ("status", "Inspect"),
+    ("switchover", "Control failover"),
     ("node", "Manage"),
     ("dev", "Set up and run"),
 ];
@@ -75,62 +80,62 @@ const GROUPS: [(&str, &str); 4] = [
 /// The commands of `tenure`, in the order of the help.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show each service's primary, the servers and every problem
+    /// Show the health of the cluster, with its primaries, servers and problems
     Status(status::StatusArgs),
-    /// Print the primary of a service: its endpoint and epoch
+    /// Print the address of a service's primary
     Primary(look::PrimaryArgs),
-    /// Explain what the leader does about a service, or why it does nothing
+    /// Explain what Tenure is doing about a service, or why a failover is blocked
     Explain(look::ExplainArgs),
-    /// Predict what the leader would decide
+    /// Predict what would happen if a node failed now
     #[command(subcommand)]
     WhatIf(look::WhatIfCommand),
-    /// Show the latest changes of primary, and the evidence for each
+    /// Show the record of each failover and switchover
     Receipts(receipts::ReceiptsArgs),
     /// Show who changed what, newest first
     History(look::HistoryArgs),
     /// Short for `cluster watch`
     #[command(hide = true)]
     Watch(watch::WatchArgs),
-    /// Check this machine: its files, ports, clock, disk and stores, and its way to all others
+    /// Check this machine's configuration, disk, clock, databases and network
     Check(check::CheckArgs),
-    /// Write an archive for a bug report, without secrets
+    /// Collect diagnostics for a bug report, without secrets
     Support(support::SupportArgs),
-    /// Serve the web UI on this machine, with your credentials file
+    /// Serve the web UI on this machine, using your credentials
     Ui(ui::UiArgs),
 
     /// Move a working primary to another node, without losing a write
     Switchover(move_primary::SwitchoverArgs),
     /// Replace a failed primary
     Failover(move_primary::FailoverArgs),
-    /// Move a primary on purpose while all is well, and measure the outage
+    /// Test a switchover or failover on a healthy service, and measure the outage
     Rehearse(rehearse::RehearseArgs),
     /// Pause automatic failover and repair for a service, a node, or the whole cluster
     Pause(pause::PauseArgs),
-    /// End a pause
+    /// Resume automatic failover and repair after a pause
     Resume(pause::ResumeArgs),
 
-    /// Nodes: list, drain, pin, add, remove
+    /// List, drain, pin, add and remove nodes (the machines that run your services)
     #[command(subcommand, after_help = node::WHICH)]
     Node(node::NodeCommand),
-    /// Services: list, add, start, set a policy, acknowledge a failover
+    /// List, add, start and configure services, and acknowledge failovers
     #[command(subcommand)]
     Service(service::ServiceCommand),
-    /// Files and repositories with copies on several nodes: put, get, list, verify
+    /// Store files and Git repositories with copies on several nodes
     #[command(subcommand)]
     Copies(copies::CopiesSubcommand),
-    /// The whole cluster: settings, topology files, balance, upgrades, a watch
+    /// Manage cluster settings, topology files and upgrades
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Tenure's own servers and their log
+    /// Manage Tenure's own servers and their Raft log
     #[command(subcommand)]
     Raft(raft::RaftCommand),
-    /// Identities, rights and the certificate authority
+    /// Manage users, permissions and the certificate authority (CA)
     #[command(subcommand)]
     Access(access::AccessSubcommand),
 
-    /// Write the cluster's state to one file, or check such a file
+    /// Back up Tenure's own state to a file, or verify a backup
     Backup(backup::BackupArgs),
-    /// Get control back after the servers are lost
+    /// Recover the cluster after most or all of Tenure's servers are lost
     Restore(backup::RestoreArgs),
     /// Run a small cluster on this machine, and watch a failover
     Dev(dev::DevArgs),
@@ -139,17 +144,17 @@ enum Command {
     DevPart(dev::DevPart),
     /// Make this machine the first server of a new, secure cluster
     Init(join::InitArgs),
-    /// Print a line that lets a server, node, person or program join
+    /// Create a join token for a server, node or user
     Invite(access::InviteArgs),
-    /// Join a cluster with the line of a join token
+    /// Join a cluster with a token from `tenure invite`
     Join(join::JoinArgs),
-    /// Find the Redis or MySQL that runs on this node, and prepare its agent
+    /// Find the Redis or MySQL on this node, and configure the agent to manage it
     Adopt(adopt::AdoptArgs),
-    /// Run one server of a cluster
+    /// Run a Tenure server; the servers elect a leader, which decides on failovers
     Server(server::ServerArgs),
-    /// Run the agent of a node, which carries out the leader's decisions there
+    /// Run the agent, which monitors, promotes and fences the databases on this node
     Agent(agent::AgentArgs),
-    /// Run a program on exactly one of the machines that call this
+    /// Run a program on one machine at a time, with the others as standbys
     Run(crate::run::RunArgs),
     /// Write the man pages into a directory; the packages have them
     #[command(hide = true)]
@@ -187,9 +192,9 @@ pub fn parser() -> clap::Command {
 /// [`CommandError`] carries the reason and the exit code.
 pub async fn run(cli: Cli, context: &Context) -> Result<Exit, CommandError> {
     let Some(command) = cli.command else {
-        let shell = cli
-            .completion
-            .ok_or_else(|| CommandError::invalid("name a command; `tenure --help` lists them"))?;
+        let shell = cli.completion.ok_or_else(|| {
+            CommandError::invalid("no command was given. `tenure --help` lists the commands")
+        })?;
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut parser(), "tenure", &mut script);
         return output::raw(&String::from_utf8_lossy(&script)).map(|()| Exit::Ok);

@@ -13,9 +13,11 @@ use tenure_core::{NodeRef, ServiceName};
 /// A working primary, and its new node.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Tenure pauses writes, waits until the new primary has caught up, and only then lets it take over. No
-acknowledged write is lost. If writes pause for longer than the cluster's `switchover` setting, the old
-primary continues. Exit code 1 when the leader holds the switchover or rolls it back; the reason is printed.
+Tenure pauses writes, waits until the new primary has caught up, and only then promotes it, so no
+acknowledged write is lost. If that takes longer than the cluster's `switchover` setting, Tenure
+cancels the switchover and the old primary continues.
+
+If the switchover is blocked or cancelled, the command prints the reason and exits with 1.
 
 Example:
   tenure switchover redis-server --to db-2 --reason 'new disks in db-1'")]
@@ -28,7 +30,7 @@ pub struct SwitchoverArgs {
 struct Move {
     /// Name of the service
     service: ServiceName,
-    /// New primary: name of the node, or its number as id:7 [default: the leader chooses]
+    /// Node of the new primary, by its name or its id in the form id:7 [default: the best candidate]
     #[arg(long, value_name = "NODE")]
     to: Option<NodeRef>,
     #[command(flatten)]
@@ -38,9 +40,15 @@ struct Move {
 /// A failed primary, and its successor.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Tenure fences the old primary first: its agent confirms the fence, or its lease expires. No acknowledged
-write is lost unless you give --accept-loss and the service's policy allows the loss. Exit code 1 when the
-leader holds the failover; the reason is printed.
+Tenure normally fails over by itself. Use this command when it does not, such as during a pause or
+when the failover is blocked. `tenure explain SERVICE` says why. To move a working primary, use
+`tenure switchover`.
+
+To prevent a split brain, Tenure first fences the old primary. It waits until the primary's agent
+confirms that writes have stopped, or until the primary's lease expires. No acknowledged write is
+lost, unless you give --accept-loss and the service's policy allows the loss.
+
+If the failover is blocked, the command prints the reason and exits with 1.
 
 Example:
   tenure failover redis-server
@@ -51,7 +59,7 @@ pub struct FailoverArgs {
     /// Allow the loss of acknowledged writes, as far as the service's policy allows it
     #[arg(long)]
     accept_loss: bool,
-    /// Confirm that the old primary takes no more writes: it is switched off or permanently cut off
+    /// State that the old primary is off or permanently cut off; if it is not, you risk a split brain
     #[arg(long)]
     fenced: bool,
 }

@@ -17,11 +17,11 @@ use tenure_core::{
 
 /// Says which command takes a node out of use in which way.
 pub const WHICH: &str = "\
-To take a node out of use:
-  pin NODE down   keeps all as it is, and gives the node no new primary
-  drain           also moves its primaries and copies away; it still serves as replica and peer
-  maintenance     moves its primaries away, and raises no alarm while the node is off
-`activate` ends a drain or maintenance.";
+There are three ways to take a node out of use:
+  pin NODE down     moves nothing, but gives the node no new primaries
+  drain NODE        also moves its primaries and copies away; it still serves as a replica or peer
+  maintenance NODE  moves its primaries away, and raises no alarm while the node is off
+`unpin` removes a pin, and `activate` ends a drain or maintenance.";
 
 /// The commands of `node`.
 #[derive(Debug, Subcommand)]
@@ -36,30 +36,34 @@ pub enum NodeCommand {
     /// Show one node and its instances
     #[command(after_help = "Example:\n  tenure node show db-1")]
     Show(OfNode),
-    /// Move a node's primaries and copies to other nodes; it keeps serving as replica and peer
+    /// Move a node's primaries and copies to other nodes; it still serves as a replica or peer
     #[command(after_help = "\
-Tenure moves each primary by switchover, without losing a write. It copies each item to another node before
-this node deletes its copy. If too few nodes are left for that, Tenure rejects the drain and names the items.
-The command prints each move, and waits for at most --deadline. Exit code 1 if something is left then.
+Tenure moves each primary with a switchover, so no write is lost. It copies each stored item to
+another node before this node deletes its copy. If too few nodes are left for that, Tenure rejects
+the drain and lists the items.
+
+The command prints each move, and waits for at most --deadline. If something is still on the node
+then, the exit code is 1 and the drain continues in the background. `tenure node activate` ends it.
 
 Example:
   tenure node drain db-1 --reason 'new disks'
   tenure node drain storage-1 --deadline 1h")]
     Drain(DrainArgs),
-    /// Move a node's primaries away and put it under maintenance: it gets no roles, and raises no alarm
+    /// Move a node's primaries away, and raise no alarm while the node is off
     #[command(after_help = "\
-Tenure first moves the node's primaries away, for at most --deadline. If one is left then, the node stays
-draining and the exit code is 1.
+Tenure first drains the node of its primaries, and waits for at most --deadline. If a primary is
+left then, the node stays draining and the exit code is 1. A node in maintenance gets no roles until
+you run `tenure node activate`.
 
 Example:
   tenure node maintenance db-1 --reason 'new disks'")]
     Maintenance(LifecycleArgs),
-    /// Let a node take roles, such as after a drain or maintenance
+    /// Put a node into use, such as after a drain or maintenance
     #[command(after_help = "Example:\n  tenure node activate db-1")]
     Activate(LifecycleArgs),
-    /// Keep a node's primaries there (up), or give it no new ones (down)
+    /// Keep a node's primaries on it (up), or give it no new primaries (down)
     #[command(after_help = "\
-A new pin replaces the old one. The leader's clock decides when a pin ends.
+A new pin replaces the old one. A pin expires by the clock of Tenure's leader.
 
 Example:
   tenure node pin db-2 down --for 2h --reason 'disk is being replaced'")]
@@ -82,19 +86,20 @@ Example:
         #[command(flatten)]
         expected: Expected,
     },
-    /// Add a node; an agent adds its own
+    /// Add a node by hand; an agent adds its own node automatically
     #[command(after_help = "Example:\n  tenure node add db-4 zone=b labels.disk=nvme")]
     Add {
-        /// Name of the node: a-z, 0-9 and -
+        /// Name of the node, made of a-z, 0-9 and -
         name: NodeName,
         /// The same keys as for `set`
         #[arg(value_name = "KEY=VALUE", value_parser = args::pair)]
         values: Vec<values::Pair>,
     },
-    /// Change the keys `zone`, `weight` and `labels.NAME` of a node
+    /// Change the zone, weight or labels of a node
     #[command(after_help = "\
-The zone is the node's failure domain. The weight is its share of copies and load: 0 to 100000, usually 100.
-An empty value removes the zone or a label.
+The keys are `zone`, `weight` and `labels.NAME`. The zone is the node's failure domain. The weight
+is its share of copies and load, from 0 to 100000, and is 100 by default. An empty value removes the
+zone or a label.
 
 Example:
   tenure node set db-4 weight=50 labels.disk=")]
@@ -106,12 +111,14 @@ Example:
         #[command(flatten)]
         expected: Expected,
     },
-    /// Remove a node for good; its number is never used again
+    /// Remove a node permanently; its id is never used again
     #[command(after_help = "\
-Tenure first copies the node's items to other nodes, for at most --deadline. If some are left then, the node
-stays draining and the exit code is 1. Remove the node's other instances first. If items would have too
-few copies, Tenure rejects the removal and names the items. A joining node is removed at once, unless items
-need its copies.
+First remove the node's database and peer instances with `tenure service instance remove`.
+
+If the node stores copies, Tenure moves them to other nodes, and waits for at most --deadline. If
+some are left then, the node stays draining and the exit code is 1. If items would be left with too
+few copies, Tenure rejects the removal and lists them. A node that is still joining is removed at
+once, unless items need its copies.
 
 Example:
   tenure node remove db-4 --reason sold

@@ -15,10 +15,10 @@ use tenure_core::{NodeRef, ServiceName};
 struct ScopeArgs {
     /// Name of the service
     service: Option<ServiceName>,
-    /// A node in place of a service: its name, or its number as id:7
+    /// A node instead of a service, by its name or its id in the form id:7
     #[arg(long)]
     node: Option<NodeRef>,
-    /// The whole cluster in place of a service
+    /// The whole cluster instead of a service
     #[arg(long)]
     cluster: bool,
 }
@@ -26,8 +26,11 @@ struct ScopeArgs {
 /// A pause to set.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A paused node keeps its primaries, and gets no new ones. Commands of operators still work during a pause. A new
-pause replaces the old one. The leader's clock decides when a pause ends. `tenure status` lists the pauses.
+During a pause, Tenure does not fail over or repair by itself, but commands such as `tenure
+failover` still work. A paused node keeps its primaries, and gets no new ones.
+
+A pause lasts until `tenure resume`, or until it expires by the clock of Tenure's leader. A new
+pause replaces the old one. `tenure status` lists the pauses.
 
 Example:
   tenure pause redis-server --for 1h --reason 'network is being rewired'

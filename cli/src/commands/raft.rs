@@ -15,44 +15,46 @@ use tenure_core::{Endpoint, ServerId};
 /// The commands of `raft`.
 #[derive(Debug, Subcommand)]
 pub enum RaftCommand {
-    /// Show the role and the log of each server
+    /// Show the Raft role and log position of each server
     #[command(after_help = "Example:\n  tenure raft status")]
     Status,
-    /// Add a server that runs with `join = true`: first as learner, and as voter once it has caught up
+    /// Add a server that was started with `join = true`; it becomes a voter once it has caught up
     #[command(
         after_help = "Example:\n  tenure raft add 4 --raft 10.0.0.4:7401 --api 10.0.0.4:7400"
     )]
     Add {
         #[command(flatten)]
         server: Addresses,
-        /// Keep the server as learner, without a vote
+        /// Keep the server as a learner, which has no vote
         #[arg(long)]
         learner: bool,
     },
-    /// Change the addresses of a server that already runs at the new ones
+    /// Tell the cluster that a server has new addresses
     #[command(
-        after_help = "Stop the server, change the addresses in its file, and start it. Then run this.\n\n\
+        after_help = "First stop the server, change the addresses in its server.toml, and start it again.\n\n\
                       Example:\n  tenure raft move 2 --raft 10.0.1.2:7401 --api 10.0.1.2:7400"
     )]
     Move(Addresses),
-    /// Remove a server for good; its id is never used again
+    /// Remove a server permanently; its id cannot be used again
     #[command(after_help = "Example:\n  tenure raft remove 4")]
     Remove {
         /// Id of the server
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
         id: u64,
     },
-    /// Hand leadership to another voter
+    /// Transfer leadership to another voting server
     #[command(after_help = "Example:\n  tenure raft transfer --to 2")]
     Transfer {
-        /// Id of the new leader; default: the voter with the most complete log
+        /// Id of the new leader [default: the voter with the most complete log]
         #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
         to: Option<u64>,
     },
-    /// Compare the states of the servers by digest: exit code 2 when two differ at the same log entry
-    #[command(after_help = "Example:\n  tenure raft digest")]
+    /// Verify that all servers have the same state, by comparing digests
+    #[command(
+        after_help = "The exit code is 2 if two servers differ at the same log entry.\n\nExample:\n  tenure raft digest"
+    )]
     Digest,
-    /// Write a checkpoint of a server now, so that its log can shrink
+    /// Make a server write a checkpoint now, so that it can truncate its log
     #[command(after_help = "Example:\n  tenure raft checkpoint 2")]
     Checkpoint {
         /// Id of the server
@@ -67,10 +69,10 @@ pub struct Addresses {
     /// Id of the server; a new server needs one that was never used
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     id: u64,
-    /// Address for other servers
+    /// Address at which the other servers reach it
     #[arg(long, value_name = "HOST:PORT", value_parser = Endpoint::new)]
     raft: Endpoint,
-    /// Address for clients
+    /// Address at which clients and agents reach it
     #[arg(long, value_name = "HOST:PORT", value_parser = Endpoint::new)]
     api: Endpoint,
 }

@@ -30,10 +30,15 @@ const WRITE_WITHIN: Duration = Duration::from_secs(3);
 /// What to rehearse.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Tenure refuses while the cluster has any finding, except those about access. No acknowledged write is lost, and
-the primary stays on its new node. On a node of the service, a prober writes with the credentials file in agent.toml.
-Elsewhere the receipt gives the outage. Exit code 1 when it is refused, the service does not recover, or the
-outage or the forecast is above the service's objective.
+This command really moves the primary, which then stays on its new node. No acknowledged write is
+lost. Tenure refuses to rehearse while `tenure status` shows any problem, except warnings about
+access.
+
+On a node of the service, the command measures the outage with test writes, using the database login
+in agent.toml. On other machines it takes the outage from the receipt, Tenure's record of the move.
+
+The exit code is 1 if the rehearsal is refused, if the service does not recover, or if the measured
+or predicted outage exceeds the service's `outage` objective.
 
 Example:
   tenure rehearse redis-server
@@ -41,7 +46,7 @@ Example:
 pub struct RehearseArgs {
     /// Name of the service
     service: ServiceName,
-    /// Fence the primary as after a fault, so that clients see errors [default: a switchover]
+    /// Rehearse a failover instead of a switchover; this fences the primary, so clients see errors
     #[arg(long)]
     failover: bool,
 }

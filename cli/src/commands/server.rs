@@ -15,13 +15,15 @@ use tenure_web::HttpHandler;
 /// The options of a server.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-SIGTERM or SIGINT stops the server after it has handed leadership over. A second signal ends it at once.
-SIGHUP reloads hooks, traces and backups from the configuration; a bad file changes nothing.
-Exit codes: 0 stopped, 2 the server could not start or failed, 3 the configuration is invalid.
+SIGTERM or SIGINT stops the server after it has transferred leadership. A second signal ends it at
+once. SIGHUP reloads the settings for hooks, traces and backups; an invalid file changes nothing.
 
-A server does not start on a copied data directory, or on one that is older than the other servers remember.
-With such a directory it could vote twice, and the cluster could lose acknowledged changes. `--accept-directory`
-accepts the directory once, and exits.
+A server refuses to start on a data directory that was copied, or that is older than the other
+servers remember. With such a directory it could vote twice, and the cluster could lose committed
+changes. If you only moved the directory, run this command once with `--accept-directory moved`.
+
+The exit code is 0 after a normal stop, 2 if the server could not start or failed, and 3 if the
+configuration is invalid.
 
 Example:
   tenure server

@@ -24,11 +24,14 @@ pub enum ServiceCommand {
         /// Name of the service
         service: ServiceName,
     },
-    /// Acknowledge a failover, which allows the next automatic one
+    /// Acknowledge a failover, which clears its warning and allows the next automatic one
     #[command(after_help = "\
-After a failover, Tenure holds the next automatic failover of the service. The blocker ends with the service's
-anti-flap window, or with this command. Each store may still exit once, if that loses nothing.
-`tenure receipts SERVICE` shows the failovers.
+After a failover, `tenure status` warns until an operator acknowledges it. Read the receipt first
+with `tenure receipts SERVICE`.
+
+To keep the primary from bouncing between machines, Tenure also limits automatic failovers for a
+while after each one (`anti_flap`). During that time it still replaces a primary whose process has
+crashed, but only once per node, and only if nothing is lost. This command ends the limit early.
 
 Example:
   tenure service ack redis-server")]
@@ -39,29 +42,31 @@ Example:
         #[arg(long)]
         epoch: Option<u64>,
     },
-    /// Add a service; the key `kind` is required, and can never change
+    /// Add a service; the key `kind` is required, and cannot be changed later
     #[command(after_help = help("add redis-server kind=primary replicas=2"))]
     Add {
-        /// Name of the service: a-z, 0-9 and -
+        /// Name of the service, made of a-z, 0-9 and -
         service: ServiceName,
         #[command(flatten)]
         policy: Values,
     },
-    /// Name the first primary of a service, and wait until a failover would work
+    /// Choose the first primary of a service, and wait until the service can fail over
     #[command(after_help = "\
-Tenure never picks the first primary, because only you know which instance has the data. The other instances
-become its replicas, and lose their own data. The command waits for their agents,
-for at most --deadline. Exit code 1 if the service still lacks something then. Repeating the command is safe.
+Tenure never chooses the first primary, because only you know which instance has your data. The
+other instances become its replicas, and lose their own data.
+
+The command waits for the agents and replicas, for at most --deadline. If the service still has a
+problem then, the exit code is 1. It is safe to run the command again.
 
 Example:
   tenure service start redis-server --on db-1")]
     Start {
         /// Name of the service
         service: ServiceName,
-        /// The node with the data: its name, or its number as id:7
+        /// The node that has your data, by its name or its id in the form id:7
         #[arg(long, value_name = "NODE")]
         on: NodeRef,
-        /// Start on a node without writes, although other instances have some and will lose them
+        /// Start on this node even if other instances have data that it lacks; they lose that data
         #[arg(long)]
         accept_loss: bool,
     },
@@ -75,7 +80,7 @@ Example:
         #[command(flatten)]
         expected: Expected,
     },
-    /// Remove a service that has no instances but its primary
+    /// Remove a service; remove all its instances except the primary first
     #[command(after_help = "Example:\n  tenure service remove redis-server")]
     Remove {
         /// Name of the service
@@ -83,7 +88,7 @@ Example:
         #[command(flatten)]
         expected: Expected,
     },
-    /// Add, change or remove one instance; an agent adds its own
+    /// Add, change or remove an instance by hand; an agent adds its own automatically
     #[command(subcommand)]
     Instance(instance::InstanceCommand),
     /// Publish the primary of a service that has no agents, such as a hosted database
@@ -94,7 +99,7 @@ Example:
 fn help(example: &str) -> String {
     format!(
         "Keys of kind=primary, with their defaults:\n{}\n  loss is never, bounded or available. loss=bounded needs \
-         loss_bound=N: how far a position may be behind.\n\nKeys of kind=peers:\n{}\n\nKeys of kind=copies:\n{}\n\n\
+         loss_bound=N,\n  which is how far the new primary's replication position may be behind the old one's.\n\nKeys of kind=peers:\n{}\n\nKeys of kind=copies:\n{}\n\n\
          Example:\n  tenure service {example}",
         keys(&PrimaryPolicy::default()),
         keys(&PeersPolicy::default()),

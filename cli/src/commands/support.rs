@@ -54,14 +54,17 @@ const SHOWN: [&str; 21] = [
 /// Where to write.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The archive has the cluster's health, records, receipts and history, and this machine's checks, configuration
-and journal. It has no password, key or join token, and none of your data. It does have names and addresses.
-It works without a quorum, and without any server. Run it as root on each machine that had the trouble.
+Run this command as root on each machine that had the problem. It works without a quorum, and even
+if no server answers.
+
+The archive contains the cluster's health, records, receipts and history, and this machine's checks,
+configuration and journal. It contains names and addresses, but no passwords, keys or join tokens,
+and none of your data.
 
 Example:
   tenure support db-1.tar.gz")]
 pub struct SupportArgs {
-    /// The archive to make, a tar file with gzip; it must not exist
+    /// The .tar.gz file to create; it must not exist yet
     file: PathBuf,
 }
 

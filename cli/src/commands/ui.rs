@@ -14,14 +14,15 @@ use tenure_web::HttpHandler;
 /// Where to serve the web UI.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The web UI acts with your credentials file, so your browser needs no certificate. The printed address contains a key that
-keeps other users of this machine out. The key expires when this command exits. The web UI stays live when a server fails.
+The web UI uses your credentials file, so your browser needs no certificate. The printed address
+contains a secret key that keeps other users of this machine out, and that expires when this command
+exits. If a server fails, the web UI continues with another.
 
 Example:
   tenure ui
   tenure ui --port 7399")]
 pub struct UiArgs {
-    /// Port on 127.0.0.1; default: any free one
+    /// Port on 127.0.0.1 [default: any free port]
     #[arg(long)]
     port: Option<u16>,
 }

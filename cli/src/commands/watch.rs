@@ -18,13 +18,15 @@ use tenure_core::{Event, Filter, Key, Record, RecordKind, Revision, ServiceName,
 /// The services to watch.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The watch runs until Ctrl-C. It continues without gaps when a server or the leader fails. With --json each
-line is one object: first the records that exist (`present`), then those that `changed` or were `removed`.
+The command runs until you press Ctrl-C, and misses no change when a server or the leader fails.
+
+With --json, each line is one object. The existing records come first (`present`), followed by those
+that are `changed` or `removed`.
 
 Example:
   tenure cluster watch redis-server mysql-server")]
 pub struct WatchArgs {
-    /// Names of services; default: watch everything
+    /// Services to watch [default: everything]
     services: Vec<ServiceName>,
 }
 

@@ -30,14 +30,18 @@ const NOT_FOUND: i32 = 127;
 /// The options of `run`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Call this on each machine that may run the program. One of them runs it, and the others wait. The program
-gets TENURE_EPOCH, which is higher at each start. If the role moves away, the program gets SIGTERM. Before the
-lease ends, all its processes get SIGKILL. This command then waits as a standby. docs/guides/run.md has the details.
+Run this command on each machine that may run the program. One of them gets a lease and starts the
+program, and the others wait as standbys. The program gets the variable TENURE_EPOCH, a fencing
+token that is higher at each start.
 
-Signals pass through. When the program exits by itself, this command exits with its code, and a standby takes over.
-Other exit codes: 125 Tenure failed, 126 the program cannot start, 127 it was not found.
+If the role moves to another machine, the program gets SIGTERM, and all its processes get SIGKILL
+before the lease expires. This command then waits as a standby. See docs/guides/run.md.
 
-Add the service once: `tenure service add cron kind=primary stateless=true`.
+Signals are forwarded to the program. When the program exits by itself, this command exits with the
+same code, and a standby takes over. Otherwise the exit code is 125 if Tenure failed, 126 if the
+program cannot be started, and 127 if it was not found.
+
+Before the first run, add the service with `tenure service add cron kind=primary stateless=true`.
 
 Example:
   tenure run cron -- ./scheduler --verbose")]
@@ -47,10 +51,10 @@ pub struct RunArgs {
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "PROGRAM")]
     program: Vec<OsString>,
-    /// Name of this node; each call needs its own [default: that of the credentials file, or else HOST-SERVICE]
+    /// Node name, unique to this `tenure run` [default: from the credentials file, or else HOST-SERVICE]
     #[arg(long, value_name = "NAME")]
     node: Option<NodeName>,
-    /// Where clients reach the program, for `tenure primary`, DNS and proxies
+    /// Address at which clients reach the program, for `tenure primary`, DNS and proxies
     #[arg(long, value_name = "HOST:PORT", value_parser = Endpoint::new)]
     endpoint: Option<Endpoint>,
     /// Failure domain of this node
@@ -59,7 +63,7 @@ pub struct RunArgs {
     /// The standby with the highest preference takes over; 0 means never [default: 100]
     #[arg(long, value_name = "N")]
     preference: Option<u32>,
-    /// Where the other nodes ask for pledges while no server answers [default: a free port]
+    /// Address for pledges, with which the nodes keep the program running while no server answers [default: a free port]
     #[arg(long, value_name = "IP:PORT")]
     pledges: Option<std::net::SocketAddr>,
     #[command(flatten)]
