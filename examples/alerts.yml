@@ -62,7 +62,7 @@ groups:
           description: See `tenure status`.
 
       - alert: TenureDiskProblem
-        expr: max by (cluster, subject, code) (tenure_findings{code=~"disk_low|disk_full|directory_lost"})
+        expr: max by (cluster, subject, code) (tenure_findings{code=~"disk-low|disk-full|data-directory-lost"})
         for: 10s
         labels: { severity: critical }
         annotations:
@@ -70,11 +70,11 @@ groups:
           description: See `tenure status`.
 
       - alert: TenureServiceBlocked
-        expr: max by (cluster, service, reason) (tenure_service_blocked{reason!~"watching|no_primary"}) == 1
+        expr: max by (cluster, service, code) (tenure_service_blocked{code!~"primary-starting|primary-silent|no-primary"}) == 1
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: The primary of {{ $labels.service }} should move, but Tenure holds it ({{ $labels.reason }}).
+          summary: The primary of {{ $labels.service }} should move, but Tenure holds it ({{ $labels.code }}).
           description: See `tenure explain {{ $labels.service }}`.
 
       # A pause is a decision, and has its own alert. The default anti-flap window of 60 s must not fire this one.
@@ -84,7 +84,7 @@ groups:
             tenure_service_failover_ready
             and tenure_service_status < 2
             and tenure_service_replicas_wanted > 0
-            unless ignoring (reason) tenure_service_failover_blocked{reason="paused"}
+            unless ignoring (code) tenure_service_failover_blocked{code="automation-paused"}
           ) == 0
         for: 90s
         labels: { severity: critical }

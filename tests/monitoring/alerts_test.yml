@@ -104,8 +104,8 @@ tests:
       - { series: 'tenure_service_epoch{service="db"}', values: 1x12 }
       - { series: 'tenure_service_status{service="new"}', values: 2x12 }
       - { series: 'tenure_service_epoch{service="new"}', values: 0x12 }
-      - { series: 'tenure_service_blocked{service="new", reason="no_primary"}', values: 1x12 }
-      - { series: 'tenure_service_blocked{service="db", reason="not_proven"}', values: _ _ _ 1x8 }
+      - { series: 'tenure_service_blocked{service="new", code="no-primary"}', values: 1x12 }
+      - { series: 'tenure_service_blocked{service="db", code="replicas-missing"}', values: _ _ _ 1x8 }
       - *up
     promql_expr_test:
       - { expr: *firing, eval_time: 15s }
@@ -117,21 +117,21 @@ tests:
         eval_time: 75s
         exp_samples:
           - { labels: '{alertname="TenureServiceDown", service="db"}', value: 1 }
-          - { labels: '{alertname="TenureServiceBlocked", service="db", reason="not_proven"}', value: 1 }
+          - { labels: '{alertname="TenureServiceBlocked", service="db", code="replicas-missing"}', value: 1 }
 
   - name: the health lacks evidence, and a disk fills up
     interval: 15s
     input_series:
       - { series: 'tenure_service_status{service="db"}', values: 3x8 }
-      - { series: 'tenure_findings{level="warning", subject="server 2", code="disk_low"}', values: 1x8 }
-      - { series: 'tenure_findings{level="warning", subject="server 3", code="behind"}', values: 1x8 }
+      - { series: 'tenure_findings{level="warning", subject="server 2", code="disk-low"}', values: 1x8 }
+      - { series: 'tenure_findings{level="warning", subject="server 3", code="server-behind"}', values: 1x8 }
       - *up
     promql_expr_test:
       - expr: *firing
         eval_time: 75s
         exp_samples:
           - { labels: '{alertname="TenureServiceUnknown", service="db"}', value: 1 }
-          - { labels: '{alertname="TenureDiskProblem", subject="server 2", code="disk_low"}', value: 1 }
+          - { labels: '{alertname="TenureDiskProblem", subject="server 2", code="disk-low"}', value: 1 }
 
   - name: a failover would fail, and that is no choice
     interval: 15s
@@ -145,7 +145,7 @@ tests:
       - { series: 'tenure_service_failover_ready{service="paused"}', values: 0x20 }
       - { series: 'tenure_service_status{service="paused"}', values: 1x20 }
       - { series: 'tenure_service_replicas_wanted{service="paused"}', values: 2x20 }
-      - { series: 'tenure_service_failover_blocked{service="paused", reason="paused"}', values: 1x20 }
+      - { series: 'tenure_service_failover_blocked{service="paused", code="automation-paused"}', values: 1x20 }
       - *up
     promql_expr_test:
       - { expr: *firing, eval_time: 135s }

@@ -215,7 +215,7 @@ pub(crate) const FAILOVER_BLOCKED: Metric = Metric(
     "1 for the reason why that failover would be held.",
 );
 pub(crate) const BLOCKED: Metric = Metric(
-    "service_held",
+    "service_blocked",
     &["service", "code"],
     "1 while something is wrong now and the leader does not act.",
 );
