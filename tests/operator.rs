@@ -57,7 +57,7 @@ async fn everyday_operator_commands_work() {
         "{done}"
     );
     let rejected = text(&dev, 1, &moved);
-    let why = "error: rejected: service mysql-server is at another epoch (expected 1, is 2)\n";
+    let why = "error: rejected: service mysql-server has changed its primary since it was read (expected 1, found 2)\n";
     assert_eq!(rejected, why);
 
     day(
@@ -213,7 +213,9 @@ async fn a_topology_file_is_compared_and_applied() {
     std::fs::write(&file, &example).unwrap();
     let blocked = text(&dev, 1, &["cluster", "plan", path]);
     assert!(
-        blocked.starts_with("blocked: node db-4: not in the topology"),
+        blocked.starts_with(
+            "blocked: node db-4 is left out of the plan, because it is not in the file"
+        ),
         "{blocked}"
     );
     let (code, plan) = json(&dev.ask(&["cluster", "apply", path, "--remove", "--yes", "--json"]));

@@ -66,7 +66,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "cluster = \"prod-1\"",
         "cluster = \"Deployment 1\"",
-        "cluster = \"Deployment 1\": 'S' at byte 0",
+        "cluster = \"Deployment 1\": 'D' at byte 0",
     ),
     ("cluster = \"prod-1\"", "", "missing field `cluster`"),
     (

@@ -137,9 +137,10 @@ mod tests {
 
     #[test]
     fn a_hold_carries_its_number_and_sentence() {
-        let why = "the primary was changed meanwhile";
+        let why = "The switchover was cancelled, because another command changed the primary. \
+                   Run `tenure status` to see who is primary now.";
         let sent = blocked(&Blocker::SwitchoverOvertaken);
-        assert_eq!(sent.detail, "cancelled: the primary was changed meanwhile");
+        assert_eq!(sent.detail, why);
         let status = status(Code::FailedPrecondition, sent.clone());
         let message = refusal(&status);
         assert_eq!(message.as_ref(), Some(&sent));

@@ -190,7 +190,7 @@ async fn an_operator_ends_a_roll_call_whose_primary_is_gone() {
     deployment
         .paste(
             [1],
-            "until tenure explain redis-server | grep 'waits for db-2;'; do sleep 0.1; done",
+            "until tenure explain redis-server | grep 'primary, and db-2 has not answered'; do sleep 0.1; done",
         )
         .await;
     deployment.paste(
@@ -255,11 +255,12 @@ async fn a_service_that_the_backup_lacks_serves_on_and_is_shown() {
     move_and_write(&mut deployment).await;
     deployment.paste(1..=3, KILL_SERVER).await;
     deployment.follow(section("All servers are lost")).await;
-    deployment.paste(
-        [1],
-        "until tenure status | grep 'UNKNOWN .*db-2 .*is primary of a service'; do sleep 0.1; done",
-    )
-    .await;
+    deployment
+        .paste(
+            [1],
+            "until tenure status | grep -F 'UNKNOWN [unknown-service] db-2 '; do sleep 0.1; done",
+        )
+        .await;
     deployment.paste([3], "n=$(wc -l < written); until [ $(wc -l < written) -gt $((n + 300)) ]; do kill -0 %?INCR; sleep 0.1; done").await;
     deployment.paste([1], add).await;
     is_undisturbed(&mut deployment).await;
@@ -351,7 +352,7 @@ async fn scheduled_backups_are_kept_and_a_missing_one_is_a_warning() {
     deployment
         .paste(
             [1],
-            "until tenure status | grep 'has written no backup'; do sleep 0.1; done",
+            "until tenure status | grep -F '[backup-overdue]'; do sleep 0.1; done",
         )
         .await;
 }

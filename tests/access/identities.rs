@@ -165,7 +165,7 @@ pub async fn findings(client: &Client) -> Result<String, Error> {
     let lines = status
         .findings
         .iter()
-        .map(|it| format!("{} {it}\n", it.severity));
+        .map(|it| format!("{} [{}] {it}\n", it.severity, it.what.runbook()));
     Ok(lines.collect())
 }
 

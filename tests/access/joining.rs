@@ -79,7 +79,7 @@ async fn an_invite_admits_one_key() {
     .expect("it joins")
     .credentials;
     refused(client(&ann).access().who().await, "it has the role reader");
-    refused(join(&line, "thief").await, "another key has used it");
+    refused(join(&line, "thief").await, "it has been used already");
 
     // The answer was lost, or the process died before it wrote the file.
     let key = CredentialsFile::read(ann.path()).expect("a file").key;

@@ -127,7 +127,7 @@ async fn a_running_redis_is_checked_and_adopted_and_its_writer_notices_nothing()
     deployment
         .paste(
             [1],
-            "until_said 'only 1 have' tenure service start cache --on db-1 --deadline 1s",
+            "until_said 'healthy agent for only 1,' tenure service start cache --on db-1 --deadline 1s",
         )
         .await;
     deployment.paste([3], &agents).await;
@@ -139,7 +139,7 @@ async fn a_running_redis_is_checked_and_adopted_and_its_writer_notices_nothing()
             "tenure service start cache --on db-2",
         )
         .await,
-        "is a replica",
+        "is still a replica",
     );
     deployment.paste([1], start).await;
     says(
@@ -250,7 +250,7 @@ async fn a_rehearsal_measures_a_move_and_waits_while_anything_is_in_doubt() {
         .await;
     says(
         exits(&mut deployment, 1, 1, "tenure rehearse cache").await,
-        "db-2 has less memory",
+        "db-2 has a lower memory limit",
     );
     deployment
         .paste(
@@ -265,7 +265,7 @@ async fn a_rehearsal_measures_a_move_and_waits_while_anything_is_in_doubt() {
     deployment.paste([3], "kill $SERVER; wait $SERVER").await;
     says(
         exits(&mut deployment, 1, 1, "tenure rehearse cache").await,
-        "nothing has moved: server 3",
+        "nothing has moved: Tenure's server 3",
     );
     deployment
         .paste([1], "tenure primary cache | diff - ~/before")
@@ -367,7 +367,7 @@ async fn a_node_that_was_away_too_long_waits_for_an_operator() {
     deployment
         .paste(
             [1],
-            "until_said 'no more roles' tenure status; until_said 'node unpin db-3' tenure status",
+            "until_said 'stops giving it roles' tenure status; until_said 'node unpin db-3' tenure status",
         )
         .await;
     deployment

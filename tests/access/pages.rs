@@ -141,7 +141,7 @@ async fn follow(page: &str, hosts: &[Host], network: &str) -> String {
         )
         .await;
     let screen = deployment.read(1, "screen");
-    says(&screen, "no write that replicas had confirmed was lost");
+    says(&screen, "No write that a replica had acknowledged was lost");
     screen
 }
 

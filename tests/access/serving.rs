@@ -54,11 +54,11 @@ async fn forge_exit(cluster: &Cluster) {
         (Security::Plain, "has no client certificate"),
         (
             raw::security(&credentials_of(cluster, 2)),
-            "only speak for itself",
+            "act only for itself",
         ),
         (
             raw::security(cluster.client().credentials().expect("a credentials file")),
-            "only speak for itself",
+            "act only for itself",
         ),
     ] {
         for api in cluster.apis() {
@@ -83,7 +83,7 @@ async fn rotate(cluster: &Cluster) {
     access.rotate_ca().await.expect("rotated");
     says(
         findings(cluster.client()).await.expect("a status"),
-        "the old CA is still trusted",
+        "[ca-rotation-unfinished]",
     );
     let finish = async || {
         access

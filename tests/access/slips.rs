@@ -60,7 +60,7 @@ async fn servers_with_slow_disks_elect_a_leader_and_name_the_disks() {
     }
     all.iter_mut().for_each(|it| it.start("server"));
     all[0].until("service add web kind=peers", "revision").await;
-    all[0].until("status", "a faster disk").await;
+    all[0].until("status", "[disk-slow]").await;
 }
 
 #[test]

@@ -57,7 +57,7 @@ async fn the_key_of_a_node_speaks_for_that_node_until_it_is_revoked() {
         node: other.into(),
         last: Incarnation(0),
     };
-    refused(admin.execute(join).await, "only speak for itself");
+    refused(admin.execute(join).await, "act only for itself");
     refused(
         admin
             .failover(&service("sql"), FailoverOptions::default())
@@ -76,7 +76,7 @@ async fn the_key_of_a_node_speaks_for_that_node_until_it_is_revoked() {
     }
     says(
         findings(cluster.client()).await.expect("a status"),
-        "most from node web-1 at 127.0.0.1",
+        "most of them from node web-1 at 127.0.0.1",
     );
     let log = cluster.servers()[0].log();
     says(&log, "audit: node web-1 is refused: sql is not");
@@ -117,7 +117,7 @@ async fn the_history_names_each_author(cluster: &Cluster) {
     );
     says(
         &history,
-        "of user admin, from 127.0.0.1: node web-1 got its identity",
+        "of user admin, from 127.0.0.1: node web-1 joined with its own key",
     );
 }
 
@@ -139,12 +139,14 @@ async fn a_copied_key_is_invalid_after_the_next_renewal_and_its_use_is_critical(
             .await,
         "its key was replaced",
     );
-    says(
-        findings(&second_process)
-            .await
-            .expect("it has read the new key"),
-        "CRITICAL user ann: its replaced key was used",
-    );
+    let found = findings(&second_process)
+        .await
+        .expect("it has read the new key");
+    let is_it = |line: &str| {
+        line.starts_with("CRITICAL [credentials-copied]")
+            && line.contains("used an old key of user ann")
+    };
+    assert!(found.lines().any(is_it), "{found}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

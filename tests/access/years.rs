@@ -9,7 +9,7 @@ async fn machines_in_1970_and_2100_form_one_cluster() {
     const Y2100: i64 = 4_102_531_200;
     let first = Machine::at(60).found().await;
     let line = first.run("invite server --uses 2");
-    first.until("status", "lets 2 more join").await;
+    first.until("status", "lets 2 more machines join").await;
     let mut others = [Machine::at(Y2100), Machine::new()];
     for server in &mut others {
         server.set_up(&format!("join {line}"));
@@ -45,7 +45,7 @@ async fn machines_in_1970_and_2100_form_one_cluster() {
     node.start("agent");
     ann.until("history", "node db-1 joined").await;
     ann.until("history", "2100-01-02").await;
-    ann.until("status", "its clock differs").await;
+    ann.until("status", "[clock-skew]").await;
     for machine in others.iter().chain([&first, &node]) {
         machine.until("node list", "db-1").await;
     }
@@ -66,7 +66,7 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
     says(away.run(&format!("join {line}")), "already");
     refused(
         revoked.try_run(&format!("join {line} --name db-1")),
-        "does not cover it",
+        "was made for another name",
     );
     revoked.set_up(&format!("join {line} --name db-2"));
     ann.run(&format!(
@@ -81,20 +81,23 @@ async fn a_node_returns_after_a_year_and_three_rotations() {
     server.run("access revoke node db-2");
     for _ in 0..3 {
         server.run("access ca rotate");
-        refused(server.try_run("access ca rotate --finish"), "--force: db-1");
+        refused(
+            server.try_run("access ca rotate --finish"),
+            "only the old certificate authority (db-1",
+        );
         server.run("access ca rotate --finish --force");
     }
 
     server.run("raft checkpoint 1");
     (server.ahead, away.ahead) = (YEAR + 60, YEAR + 60);
     server.start("server");
-    server.until("status", "its key is 365 days old").await;
+    server.until("status", "is 365 days old").await;
     refused(revoked.try_run("status"), "an admin has revoked it");
     refused(guest.try_run("status"), "it expired at");
     away.start("agent");
     ann.until("history", "node db-1 joined").await;
-    ann.until("history", "node db-1 replaced its key").await;
-    ann.until("history", "user ann replaced its key").await;
+    ann.until("history", "node db-1 renewed its key").await;
+    ann.until("history", "user ann renewed its key").await;
     server.run("status");
     server.run("raft digest");
     says(

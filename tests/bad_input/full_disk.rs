@@ -173,7 +173,7 @@ async fn large_entries_fill_no_disk_and_the_reserve_is_kept() {
         .execute(&add, None)
         .await
         .expect_err("refused");
-    assert!(refused.to_string().contains("make room"), "{refused}");
+    assert!(refused.to_string().contains("is full, with"), "{refused}");
     std::fs::remove_file(filler).expect("removed");
     client
         .admin()

@@ -250,7 +250,7 @@ async fn no_reader_gets_a_rotten_copy_and_an_operator_can_take_the_last_one() {
         deployment
             .says(&["history"], 0)
             .await
-            .contains("were entered as the disks have them")
+            .contains("from the disks, beginning with")
     );
     deployment.stop().await;
 }

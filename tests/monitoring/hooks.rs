@@ -135,7 +135,7 @@ async fn a_new_hook_posts_new_events_only_to_a_trusted_receiver_and_logs_no_secr
     shows(&cluster.endpoints()[0], &failing).await;
     assert!(pager.all().is_empty());
     let page = shows(&cluster.endpoints()[0], &failing).await;
-    assert!(page.contains(r#"code="hook_fails""#), "{page}");
+    assert!(page.contains(r#"code="hook-failing""#), "{page}");
 
     fs::rename(right, trusted).expect("replaced");
     let head = pager.got("paused", 200).await.head;

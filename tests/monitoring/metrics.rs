@@ -78,11 +78,7 @@ async fn secure_server() -> String {
     let api = &cluster.endpoints()[0];
     let anonymous_client = Calls::new(ServerId(1), api, &Security::Plain);
     anonymous_client.raft_status().await.expect_err("a refusal");
-    shows(
-        api,
-        &[r#"access_refusals_total{reason="anonymous_client"} > 0"#],
-    )
-    .await
+    shows(api, &[r#"access_refusals_total{reason="anonymous"} > 0"#]).await
 }
 
 /// Restarts an agent with a proxy. Returns its scrape once a client has connected.
@@ -158,15 +154,15 @@ async fn the_forecast_comes_true_both_ways_and_every_named_metric_exists() {
     let unguarded = [
         "service_status{S} = 1",
         "service_failover_ready{S} = 0",
-        r#"service_failover_blocked{S,reason="no_candidate"} = 1"#,
+        r#"service_failover_blocked{S,code="no-candidate"} = 1"#,
     ];
     scrapes.push(shows(server, &unguarded).await);
     deployment.store(primary).kill().expect("killed");
-    let held = [
+    let blocked = [
         "service_status{S} = 2",
-        r#"service_held{S,reason="no_candidate"} = 1"#,
+        r#"service_blocked{S,code="no-candidate"} = 1"#,
     ];
-    scrapes.push(shows(server, &held).await);
+    scrapes.push(shows(server, &blocked).await);
     scrapes.push(waiting_proxy(&mut deployment, primary).await);
     deployment.stop_with_clean_logs().await;
     scrapes.push(secure_server().await);

@@ -167,7 +167,7 @@ impl Trial {
         }
         self.fires(&["FailoverWouldFail"]).await;
         self.deployment.store(primary).kill().expect("killed");
-        self.fires(&["ServiceDown", "ServiceHeld"]).await;
+        self.fires(&["ServiceDown", "ServiceBlocked"]).await;
         for query in queries() {
             self.finds(&format!("last_over_time(({query})[10m:1s])"))
                 .await;
@@ -177,7 +177,7 @@ impl Trial {
             .start()
             .expect("started");
         self.fires(&["WritesMaybeLost"]).await;
-        self.ends("ServiceDown|ServiceHeld").await;
+        self.ends("ServiceDown|ServiceBlocked").await;
     }
 
     /// Runs one routine action. Every 18th action restarts a server, so at most three restarts happen in 15 minutes.
@@ -251,7 +251,7 @@ async fn each_alert_fires_on_its_fault() {
 
     let log = trial.deployment.cluster.servers()[0].data().join("log");
     fs::rename(&log, log.with_extension("away")).expect("moved");
-    trial.fires(&["DiskError"]).await;
+    trial.fires(&["DiskProblem"]).await;
     fs::rename(log.with_extension("away"), &log).expect("moved back");
 
     for _ in 0..4 {

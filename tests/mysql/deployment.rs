@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use tenure_core::ServiceName;
+use tenure_core::{Rejoin, ServiceName};
 pub use testkit::deployment::config::node_name as name;
 use testkit::failover::network::Host;
 use testkit::mariadb::config::{Files, OPERATOR, SERVICE};
@@ -38,7 +38,7 @@ impl Kind for Mariadb {
     const WRITERS: usize = 2;
     const WAIT: Wait = WAIT;
     // The new primary writes its epoch before the old one is compared with it.
-    const AFTER_SWITCHOVER: &[&str] = &["behind"];
+    const AFTER_SWITCHOVER: &[Rejoin] = &[Rejoin::Behind];
 
     fn prepare(plan: &Plan, _: &Path, directory: PathBuf, node: u64) -> Self {
         let template = Template::of(plan.dialect, Path::new(env!("CARGO_TARGET_TMPDIR")));

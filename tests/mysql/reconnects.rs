@@ -133,9 +133,7 @@ async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_di
 
     alter_replica(&deployment, 2, "RENAME TABLE app.hidden TO app.writes").await;
     deployment.tell(2, &["START SLAVE"]).await;
-    deployment
-        .blocked(|blocker| blocker.to_string().contains("db-2 (restarted"))
-        .await;
+    deployment.blocked_by_restart_of(2).await;
 
     deployment.start_store(1);
     deployment.whole().await;

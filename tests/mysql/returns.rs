@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use tenure_core::Rejoin;
 use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::link;
 use tokio::task::JoinHandle;
@@ -69,12 +70,14 @@ async fn returns_with_its_own(plan: Plan) {
         deployment.start_store(primary);
         let said = deployment.returned(next).await;
         println!("{said}");
-        let (outcome, _) = said.split_once(": ").expect("an outcome");
-        assert!(matches!(outcome, "diverged" | "ahead"), "{said}");
+        assert!(
+            matches!(said.rejoin, Rejoin::Diverged | Rejoin::Ahead),
+            "{said}"
+        );
         let saved = deployment.saved(primary);
         let found = saved
             .iter()
-            .find(|path| said.contains(&path.display().to_string()));
+            .find(|path| said.tail.as_str().contains(&path.display().to_string()));
         let tail = shown(dialect, found.expect("the remark names the file"));
         let row = number.to_string();
         assert!(tail.contains("alone") && tail.contains(&row), "{tail}");
@@ -132,10 +135,13 @@ async fn a_outcome_outlives_an_agent_that_is_restarted_while_data_are_copied() {
     deployment.start_agent(primary).await;
     let said = deployment.returned(next).await;
     println!("{said}");
-    let (outcome, _) = said.split_once(": ").expect("an outcome");
-    assert!(matches!(outcome, "diverged" | "ahead"), "{said}");
+    assert!(
+        matches!(said.rejoin, Rejoin::Diverged | Rejoin::Ahead),
+        "{said}"
+    );
     let saved = deployment.saved(primary);
-    let is_named = |path: &std::path::PathBuf| said.contains(&path.display().to_string());
+    let is_named =
+        |path: &std::path::PathBuf| said.tail.as_str().contains(&path.display().to_string());
     assert!(saved.iter().any(is_named), "{said}: {saved:?}");
     deployment.whole().await;
     after.acknowledged(200).await;

@@ -160,7 +160,7 @@ async fn a_service_can_be_removed_once_its_program_has_ended() {
     };
     says(
         String::from_utf8_lossy(&remove().await.stderr),
-        "may still run",
+        "may still be running",
     );
     std::fs::write(cluster.dir().join("over"), "").expect("a file");
     WAIT.eventually("the exit", async || a.check().err()).await;

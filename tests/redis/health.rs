@@ -15,7 +15,7 @@ async fn a_setting_that_stops_writes_or_a_failover_is_named() {
             &[1],
             "ACL SETUSER shop on >pw",
             Warning,
-            "may refuse the clients",
+            "might refuse your applications",
             "ACL DELUSER shop",
         ),
         (

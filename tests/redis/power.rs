@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use tenure_client::FailoverOptions;
 use tenure_client::ops::{End, Scoped};
 use tenure_core::controller::BlockerKind;
-use tenure_core::{Completeness, Epoch, LossPolicy, Note};
+use tenure_core::{Completeness, Epoch, LossPolicy, Note, Rejoin};
 use testkit::redis::link::Info;
 use testkit::store::Store as _;
 
@@ -70,7 +70,7 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
     println!("{blocker}");
     assert!(blocker.why().contains("restarted"), "{blocker}");
     let verb = "`tenure service set redis-server loss=available`";
-    assert!(blocker.why().contains(verb), "{blocker}");
+    assert!(blocker.to_string().contains(verb), "{blocker}");
     assert_eq!(
         deployment.assignment().await.epoch,
         epoch,
@@ -148,7 +148,8 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     deployment.whole().await;
     let said = deployment.returned(next).await;
     println!("{said}");
-    assert!(said.starts_with("diverged: all its data"), "{said}");
+    assert_eq!(said.rejoin, Rejoin::Diverged, "{said}");
+    assert!(said.tail.as_str().starts_with("all its data"), "{said}");
     load.acknowledged(200).await;
     load.rest().await;
     deployment.stop().await;

@@ -74,9 +74,7 @@ async fn a_replica_that_was_promoted_by_hand_proves_no_failover() {
     for node in [3, 1] {
         deployment.start_agent(node).await;
     }
-    deployment
-        .blocked(|blocker| blocker.to_string().contains("db-2 (restarted"))
-        .await;
+    deployment.blocked_by_restart_of(2).await;
     assert_eq!(load.lost_at(deployment.address(2)).await, [].into());
     deployment.stop().await;
 }

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
-use tenure_core::Note;
+use tenure_core::{Note, Rejoin};
 
 use super::deployment::{Deployment, Plan, eventually, service};
 use super::deployment::{ask, ask_all, node};
@@ -92,7 +92,8 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
     let moved = admin.switchover(&service(), to, Note::default()).await;
     let epoch = moved.expect("moved").epoch;
     let said = deployment.returned(epoch).await;
-    assert_eq!(said, "identical: it has no extra writes");
+    assert_eq!(said.rejoin, Rejoin::Identical, "{said}");
+    assert_eq!(said.tail.as_str(), "it has no extra writes");
     assert_eq!(deployment.saved(first), Vec::<PathBuf>::new());
     deployment.in_sync(&[first, second]).await;
 
@@ -104,14 +105,18 @@ async fn an_old_primary_is_identical_after_a_switchover_or_ahead_when_it_was_cut
     deployment.thaw_all(&[second]);
     let said = deployment.returned(next).await;
     println!("{said}");
-    assert!(said.starts_with("ahead: 3 changes"), "{said}");
+    assert_eq!(said.rejoin, Rejoin::Ahead, "{said}");
+    assert!(said.tail.as_str().starts_with("3 changes"), "{said}");
     deployment.in_sync(&[first, second]).await;
     assert!(
         !all_there(deployment.port(first)).await,
         "only the old primary has the writes"
     );
     let tail = deployment.one_saved(second, "resp");
-    assert!(said.contains(&tail.display().to_string()), "{said}");
+    assert!(
+        said.tail.as_str().contains(&tail.display().to_string()),
+        "{said}"
+    );
     // Redis counts a replica only a moment after the link is up.
     eventually("a write taken", || async {
         ask(deployment.port(first), &["SET", "a", "1"]).await.ok()
@@ -136,7 +141,8 @@ async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_wa
     let (_, next) = deployment.serves_after(epoch).await;
     deployment.start_store(first);
     let said = deployment.returned(next).await;
-    assert_eq!(said, "behind: it has no data");
+    assert_eq!(said.rejoin, Rejoin::Behind, "{said}");
+    assert_eq!(said.tail.as_str(), "it has no data");
     assert_eq!(deployment.saved(first), Vec::<PathBuf>::new());
     deployment.whole().await;
 
@@ -150,10 +156,14 @@ async fn an_old_primary_is_behind_when_it_lost_its_memory_or_diverged_when_it_wa
     deployment.thaw_all(&[primary]);
     let said = deployment.returned(next).await;
     println!("{said}");
-    assert!(said.starts_with("diverged: "), "{said}");
+    assert_eq!(said.rejoin, Rejoin::Diverged, "{said}");
+    assert_ne!(said.tail.as_str(), "");
     deployment.whole().await;
     let tail = deployment.one_saved(primary, "resp");
-    assert!(said.contains(&tail.display().to_string()), "{said}");
+    assert!(
+        said.tail.as_str().contains(&tail.display().to_string()),
+        "{said}"
+    );
     let copy = deployment.spare_store(None).await;
     replay(&tail, copy.port());
     assert!(
@@ -181,10 +191,14 @@ async fn an_old_primary_that_was_killed_and_kept_its_data_has_all_of_it_saved() 
     deployment.start_store(primary);
     let said = deployment.returned(next).await;
     println!("{said}");
-    assert!(said.starts_with("diverged: all its data"), "{said}");
+    assert_eq!(said.rejoin, Rejoin::Diverged, "{said}");
+    assert!(said.tail.as_str().starts_with("all its data"), "{said}");
     deployment.whole().await;
     let tail = deployment.one_saved(primary, "rdb");
-    assert!(said.contains(&tail.display().to_string()), "{said}");
+    assert!(
+        said.tail.as_str().contains(&tail.display().to_string()),
+        "{said}"
+    );
     let copy = deployment.spare_store(Some(&tail)).await;
     assert!(
         all_there(copy.port()).await,

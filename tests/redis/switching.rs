@@ -22,7 +22,7 @@ async fn a_switchover_is_aborted_if_the_candidate_stalls_and_refused_if_it_lags(
     assert_eq!(code, BlockerKind::Aborted, "{why}");
     assert!(why.contains(&format!("{name} did not catch up")), "{why}");
     assert!(
-        why.contains(&format!("db-{primary} stays primary")),
+        why.contains(&format!("db-{primary} is still the primary")),
         "{why}"
     );
     load.acknowledged(200).await;

@@ -1,6 +1,6 @@
 //! Two failovers in quick succession. The second depends on the in-sync set that the first left.
 
-use tenure_core::controller::BlockerKind;
+use tenure_core::decision::{Blocker, BlockerKind, ProofGap};
 use tenure_core::{Cause, Completeness, NodeId};
 
 use super::deployment::ask;
@@ -100,10 +100,20 @@ async fn a_failover_waits_for_both_acknowledging_replicas() {
         .blocked(|blocker| blocker.kind() == BlockerKind::NotProven)
         .await;
     println!("{blocker}");
-    assert!(
-        blocker.why().contains("1 of 2") && blocker.why().contains(&format!("missing: db-{away}")),
-        "{blocker}"
-    );
+    let Blocker::NotProven {
+        gap:
+            ProofGap::TooFewHeard {
+                heard: 1,
+                members: 2,
+                missing,
+                ..
+            },
+        ..
+    } = &blocker
+    else {
+        panic!("{blocker:?}");
+    };
+    assert_eq!(missing[0].node.as_str(), format!("db-{away}"), "{blocker}");
     assert_eq!(
         deployment.assignment().await.epoch,
         epoch,

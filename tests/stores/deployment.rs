@@ -14,9 +14,10 @@ use tenure_client::Error;
 use tenure_client::{Client, PrimaryWatcher, Resolved};
 use tenure_core::controller::BlockerKind;
 use tenure_core::controller::{Blocker, Explanation};
-use tenure_core::decision::Fact;
+use tenure_core::decision::{Fact, ProofGap, Unusable};
 use tenure_core::{Assignment, Cause, InstanceRole, Note, Policy, PrimaryPolicy, Severity};
 use tenure_core::{Attributes, Automation, Command, Epoch, NodeId, NodeRef, Receipt, ServiceName};
+use tenure_core::{Rejoin, Returned};
 use testkit::cluster::in_process::Servers;
 use testkit::cluster::{Access, Options, Timing};
 use testkit::deployment::config::{AgentFile, node_name};
@@ -134,7 +135,7 @@ pub trait Kind: Store + Sized {
     /// The time limit of each wait.
     const WAIT: Wait = Wait::DEFAULT;
     /// The outcomes that an old primary may get after a switchover.
-    const AFTER_SWITCHOVER: &[&str] = &["identical", "behind"];
+    const AFTER_SWITCHOVER: &[Rejoin] = &[Rejoin::Identical, Rejoin::Behind];
     /// Whether a switchover closes the connections of paused writers. Other stores refuse their writes.
     const CLOSES_AT_SWITCHOVER: bool = false;
 
@@ -569,10 +570,27 @@ impl<S: Kind> Deployment<S> {
         receipt.expect("every change of primary leaves a receipt")
     }
 
+    /// Waits until a failover is blocked for want of a proof, which `node` cannot give because it has restarted.
+    pub async fn blocked_by_restart_of(&self, node: u64) {
+        self.blocked(|blocker| {
+            let Blocker::NotProven {
+                gap: ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing },
+                ..
+            } = blocker
+            else {
+                return false;
+            };
+            missing
+                .iter()
+                .any(|it| it.node == node_name(node) && it.why == Unusable::Restarted)
+        })
+        .await;
+    }
+
     /// Waits until the receipt of `epoch` says how the old primary returned.
-    pub async fn returned(&self, epoch: Epoch) -> String {
+    pub async fn returned(&self, epoch: Epoch) -> Returned {
         self.until("the return of the old primary", async || {
-            Some(self.receipt(epoch).await.returned.as_ref()?.to_string())
+            self.receipt(epoch).await.returned
         })
         .await
     }
@@ -597,7 +615,7 @@ impl<S: Kind> Deployment<S> {
     }
 
     /// Waits until the old primary of this receipt is in sync again. Returns how it returned.
-    pub async fn rejoined(&self, receipt: &Receipt) -> String {
+    pub async fn rejoined(&self, receipt: &Receipt) -> Returned {
         self.whole().await;
         self.returned(receipt.epoch).await
     }

@@ -54,7 +54,7 @@ pub async fn hangs<S: Kind>(
     let proven = matches!(receipt.account.completeness, Completeness::Proven { .. });
     assert!(proven, "{receipt:?}");
     let evidence = receipt.account.evidence[0].to_string();
-    assert!(evidence.contains("has made no progress"), "{evidence}");
+    assert!(evidence.contains("made no progress"), "{evidence}");
     load.acknowledged(200).await;
     wake(deployment).await;
     deployment.rejoined(&receipt).await;
@@ -74,9 +74,8 @@ pub async fn a_switchover_under_load_fails_no_write<S: Kind>(mut deployment: Dep
         let said = deployment.rejoined(&receipt).await;
         let timeline = deployment.receipt(receipt.epoch).await.account.timeline;
         assert!(timeline.contains_key(&Phase::Confirmed), "{timeline:?}");
-        let (outcome, rest) = said.split_once(": ").expect("an outcome");
-        assert_eq!(rest, "it has no extra writes");
-        assert!(S::AFTER_SWITCHOVER.contains(&outcome), "{said}");
+        assert_eq!(said.tail.as_str(), "it has no extra writes");
+        assert!(S::AFTER_SWITCHOVER.contains(&said.rejoin), "{said}");
     }
     assert!(S::CLOSES_AT_SWITCHOVER || load.unknown_since(begun) == 0);
     let mut unreplicated = load.seen().into_iter().flat_map(|it| it.unreplicated);

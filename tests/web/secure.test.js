@@ -13,7 +13,7 @@ let dev, admin, ca, base;
 before(async () => {
   dev = await kit.example();
   admin = (...words) => dev.ask('--credentials', dev.credentials, ...words);
-  ca = (await admin('access', 'CA', 'show')).pem;
+  ca = (await admin('access', 'ca', 'show')).pem;
   base = dev.follower.replace('http', 'https');
   for (const role of ['operator', 'reader', 'service']) {
     await kit.run('join', (await admin('invite', 'user', role, '--role', role)).line, '--out', file(role));
@@ -32,7 +32,7 @@ test('a browser without a credentials file gets a page with the way in', async (
   for (const server of [base, dev.follower]) {
     const answer = await kit.open(`${server}/service/redis-server`, { ca, headers: { accept: 'text/html' } });
     assert.deepEqual([answer.statusCode, answer.headers['content-type']], [403, 'text/html; charset=utf-8']);
-    assert.match(Buffer.concat(await answer.toArray()).toString(), /tenure invite user.*tenure join TOKEN.*tenure ui.*it has no user/s);
+    assert.match(Buffer.concat(await answer.toArray()).toString(), /tenure invite user.*tenure join TOKEN.*tenure ui.*it has no client certificate/s);
     assert.equal((await kit.request(`${server}/v1/status`, { ca, headers: { accept: 'text/html' } })).json.error, 'denied');
   }
 });

@@ -118,15 +118,15 @@ fn ask(address: &str, request: &str, lines: usize) -> Vec<String> {
 fn shows_a_failover(demo: &mut Demo, service: &str) {
     demo.wait_for(&["Killing the primary, db-1"]);
     demo.wait_for(&[
-        "in place of db-1",
+        "failed over from db-1",
         "exited",
         "writes are there",
-        "now leader",
+        "crash Tenure's leader",
     ]);
     let acknowledged: u64 = demo.word_after("back: all ").parse().expect("a number");
     assert!(acknowledged >= 300, "{acknowledged}");
 
-    let page = demo.word_after("page      http://");
+    let page = demo.word_after("web UI    http://");
     let get = format!("GET / HTTP/1.1\r\nhost: {page}\r\naccept: text/html\r\n\r\n");
     assert_eq!(ask(&page, &get, 1), ["HTTP/1.1 200 OK"]);
     let get = "*2\r\n$3\r\nget\r\n$6\r\nwrites\r\n";
@@ -155,9 +155,9 @@ fn can_be_played_with(demo: &mut Demo) {
             .expect("a shell");
         assert!(ran.status.success(), "{line}: {ran:?}");
     }
-    demo.wait_for(&["epoch 3", "To kill its store", "writes are there"]);
+    demo.wait_for(&["epoch 3", "To crash it", "writes are there"]);
     send(&demo.word_after("kill -9 "), Signal::KILL);
-    demo.wait_for(&["epoch 4", "To kill its store", "writes are there"]);
+    demo.wait_for(&["epoch 4", "To crash it", "writes are there"]);
     assert!(!demo.said.concat().contains("LOST"), "{:#?}", demo.said);
     assert_eq!(demo.end_by(Signal::INT), Some(0));
     assert!(demo.is_gone(), "left: {:?}", demo.processes());
@@ -178,7 +178,7 @@ fn without_redis_a_stand_in_fails_over_and_ctrl_c_leaves_nothing() {
 #[ignore = "needs redis-server"]
 fn with_redis_a_real_one_fails_over_and_ctrl_c_leaves_nothing() {
     let mut demo = Demo::start(|it| it);
-    demo.wait_for(&["Each db node runs"]);
+    demo.wait_for(&["Each database node runs"]);
     assert!(demo.said.concat().contains("a real Redis"), "none on PATH");
     shows_a_failover(&mut demo, "redis-server");
     can_be_played_with(&mut demo);
@@ -187,7 +187,7 @@ fn with_redis_a_real_one_fails_over_and_ctrl_c_leaves_nothing() {
 #[test]
 fn a_killed_demo_leaves_nothing_even_if_a_process_is_frozen() {
     let mut demo = Demo::start(|it| it.arg("--no-redis"));
-    demo.wait_for(&["now leader"]);
+    demo.wait_for(&["crash Tenure's leader"]);
     // The demo and its janitor, three servers, three stores and seven agents.
     assert!(demo.processes().len() >= 15, "{:?}", demo.processes());
     send(&demo.word_after("kill -9 "), Signal::STOP);

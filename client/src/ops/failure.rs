@@ -156,10 +156,7 @@ mod tests {
             blocker: Some(Box::new(blocker)),
         });
         assert_eq!(blocked.kind, OpsErrorKind::Blocked);
-        assert_eq!(
-            blocked.message,
-            "blocked: no primary was ever chosen: choose one"
-        );
+        assert_eq!(blocked.message, "choose one [no-primary]");
         let reason = blocked.reason.unwrap();
         assert_eq!(reason["code"], "no_primary");
         assert_eq!(reason["values"]["service"], "db");

@@ -283,7 +283,7 @@ mod tests {
             ("kind=primary loss_bound=3", "only goes with loss=bounded"),
             (
                 "kind=primary write_acks=4",
-                "write_acks (4) must be at most replicas (1)",
+                "write_acks is 4, but cannot be more than replicas, which is 1",
             ),
             (
                 "kind=copies spread_zones=yes",

@@ -195,7 +195,8 @@ pub(super) fn holds() -> Vec<Blocker> {
 fn an_unknown_hold_keeps_its_kind_and_its_sentence() {
     let (code, why) = (BlockerKind::Pinned.number(), Some(unknown("to the moon")));
     let blocker = Blocker::try_from(v1::Blocker { code, why }).unwrap();
-    assert_eq!(blocker.to_string(), "pinned: to the moon");
+    assert_eq!(blocker.kind(), BlockerKind::Pinned);
+    assert_eq!(blocker.to_string(), "to the moon");
 }
 
 fn heard(nodes: Vec<u64>) -> v1::Completeness {
