@@ -41,7 +41,7 @@ impl Ports {
                 .all(is_free)
                 .then_some(Self { first, _claim })
         };
-        let none = || io::Error::other("programs use too many ports from 8000 to 11999");
+        let none = || io::Error::other("no block of 40 ports from 8000 to 11999 is free");
         blocks.find_map(claim).ok_or_else(none)
     }
 

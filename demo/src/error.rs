@@ -14,7 +14,7 @@ pub enum Error {
         why: io::Error,
     },
     /// A process ended before the deployment was ready.
-    #[error("{name} did not start; the end of its log:\n{log}")]
+    #[error("{name} did not start. Its log ends with:\n{log}")]
     NotStarted {
         /// The process.
         name: String,
@@ -22,7 +22,7 @@ pub enum Error {
         log: String,
     },
     /// The deployment did not reach a state in time.
-    #[error("waited {} s for {what}; last seen: {last}. Is this machine very busy?", within.as_secs())]
+    #[error("gave up after waiting {} for {what} ({last}). Is this machine very busy?", tenure_core::Millis::from(*within))]
     Late {
         /// The state.
         what: &'static str,
@@ -32,7 +32,10 @@ pub enum Error {
         last: String,
     },
     /// The primary lacks a write that the writer was told is safe.
-    #[error("write {acknowledged} was acknowledged, but the last write at the primary is {found}")]
+    #[error(
+        "acknowledged writes were lost. The client had written up to {acknowledged}, but the primary's counter \
+         is {found}"
+    )]
     Lost {
         /// The number of the last acknowledged write.
         acknowledged: u64,

@@ -45,7 +45,7 @@ impl Janitor {
         };
         let (group, directory) = group
             .zip(directory)
-            .ok_or_else(|| io::Error::other("it ended at once"))?;
+            .ok_or_else(|| io::Error::other("it exited immediately"))?;
         Ok(Self {
             child,
             group,
@@ -59,7 +59,9 @@ impl Janitor {
         let status = self.child.wait().await?;
         match status.success() {
             true => Ok(()),
-            false => Err(io::Error::other(format!("the janitor ended, {status}"))),
+            false => Err(io::Error::other(format!(
+                "the cleanup process failed ({status})"
+            ))),
         }
     }
 }

@@ -94,7 +94,7 @@ pub async fn run(options: DemoOptions) -> Result<(), Error> {
     };
     let stopped = deployment.processes.stop().await;
     shown.and(stopped)?;
-    say("\nStopped. The data is removed.");
+    say("\nStopped the cluster, and removed its data.");
     Ok(())
 }
 

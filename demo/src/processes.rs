@@ -5,8 +5,9 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io,
+    os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
-    process::Stdio,
+    process::{ExitStatus, Stdio},
     time::Duration,
 };
 use tokio::{
@@ -36,7 +37,7 @@ impl Processes {
     pub async fn new(tenure: &Path) -> Result<Self, Error> {
         let janitor = Janitor::start(tenure).await;
         Ok(Self {
-            janitor: janitor.map_err(Error::system("start the demo's janitor"))?,
+            janitor: janitor.map_err(Error::system("start the demo's cleanup process"))?,
             pids: watch::Sender::default(),
             stop: watch::Sender::default(),
             keepers: JoinSet::new(),
@@ -104,6 +105,14 @@ fn log(directory: &Path, name: &str) -> PathBuf {
     directory.join(format!("{name}.log"))
 }
 
+/// How a process has ended, to follow its name.
+fn ending(status: ExitStatus) -> String {
+    match status.signal() {
+        Some(signal) => format!("was killed by signal {signal}"),
+        None => format!("exited with code {}", status.code().unwrap_or_default()),
+    }
+}
+
 /// Keeps one process running.
 struct Keeper {
     name: String,
@@ -131,11 +140,11 @@ impl Keeper {
         loop {
             let again = async {
                 let how = child.wait().await;
-                let how = how.map_or_else(|why| why.to_string(), |status| status.to_string());
+                let how = how.map_or_else(|why| format!("has ended ({why})"), ending);
                 self.publish(None);
                 let seconds = AGAIN_AFTER.as_secs();
                 say(&format!(
-                    "{name} has ended, {how}. The demo starts it again in {seconds} s."
+                    "The process {name} {how}. The demo will restart it in {seconds} s."
                 ));
                 tokio::time::sleep(AGAIN_AFTER).await;
             };
@@ -145,7 +154,7 @@ impl Keeper {
             }
             child = match self.spawn() {
                 Ok(child) => child,
-                Err(why) => return say(&format!("{name} cannot start again: {why}")),
+                Err(why) => return say(&format!("The demo cannot restart {name}: {why}")),
             };
         }
         // An error means that the process has ended already.

@@ -28,12 +28,13 @@ const WRITES_BEFORE: u64 = 300;
 /// Runs until an error, or until the future is dropped.
 pub async fn run(deployment: &mut Deployment) -> Result<Infallible, Error> {
     say(
-        "Starting three servers, the nodes db-1 to db-3 and storage-1 to storage-3, and the node app-1 with a proxy.",
+        "Starting a cluster on this machine, with three Tenure servers, three database nodes (db-1 to db-3),\n\
+         three storage nodes for files, and a proxy that routes clients to the primary.",
     );
     say(&match &deployment.redis {
-        Some(redis) => format!("Each db node runs a real Redis, {}.", redis.display()),
-        None => "Each db node runs a stand-in for Redis: a toy store that is built into this demo.\n\
-                 The failovers are real. With redis-server on PATH, and without --no-redis, the store is real too."
+        Some(redis) => format!("Each database node runs a real Redis ({}).", redis.display()),
+        None => "Each database node runs a stand-in for Redis, which is a toy store built into this demo.\n\
+                 The failovers are real. For a real Redis, put redis-server on PATH and leave out --no-redis."
             .to_owned(),
     });
     deployment.start()?;
@@ -64,12 +65,12 @@ impl Show<'_> {
         let (admin, service) = (self.client.admin(), &self.deployment.service);
         let policy = Policy::Primary(PrimaryPolicy {
             replicas: 2,
-            // With the usual minute, the leader would hold the failover after a person's first kill.
+            // With the usual minute, the leader would block the failover after a person's first kill.
             anti_flap_ms: Millis(0),
             ..PrimaryPolicy::default()
         });
         // An attempt with an unknown outcome may have worked. So each step looks before it acts.
-        until("the servers", async || {
+        until("the servers to accept a service", async || {
             if self.resolve().await.is_err() {
                 let added = admin.add_service(service.clone(), policy).await;
                 added.map_err(|why| why.to_string())?;
@@ -84,7 +85,7 @@ impl Show<'_> {
             .flat_map(|it| ServiceName::new(it))
         {
             let policy = Policy::Copies(CopiesPolicy::default());
-            until("the servers", async || {
+            until("the servers to accept a service", async || {
                 if self
                     .client
                     .discovery()
@@ -114,13 +115,13 @@ impl Show<'_> {
         self.settled().await?;
         let waits = self.deployment.redis.is_none();
         let mut writer = Writer::start(self.deployment.ports.proxy(), waits);
-        say(match waits {
-            true => {
-                "A writer writes through the proxy. It counts a write once a replica has it (WAIT 1)."
-            }
-            false => {
-                "A plain client writes through the proxy. The proxy holds each answer until a replica has the write."
-            }
+        say("\ndb-1 is the primary, and db-2 and db-3 are its replicas.");
+        say(if waits {
+            "A client now counts upward through the proxy, with one write for each number.\n\
+             A write is acknowledged once a replica has it too, which the client checks with WAIT 1."
+        } else {
+            "An ordinary Redis client now counts upward through the proxy, with one write for each number.\n\
+             A write is acknowledged once a replica has it too, and only then does the proxy pass the reply on."
         });
         let enough = writer.acknowledged.wait_for(|it| *it >= WRITES_BEFORE);
         within("the first writes", async { enough.await.ok().map(drop) }).await?;
@@ -184,17 +185,19 @@ impl Show<'_> {
         let ops = self.client.ops();
         ops.acknowledge(&self.deployment.service, Some(new.epoch))
             .await?;
+        say(
+            "\nTenure has failed over. For each failover it keeps a receipt, which says what happened and why:",
+        );
         self.show_receipt(new.epoch).await;
+        let (successor, _) = self.process(&new);
         say(&format!(
-            "The receipt's times are the leader's. They count from the last heartbeat of {node}, before the kill.\n"
+            "\nWrites were acknowledged again as soon as a replica had connected to {successor}."
         ));
         say(&checked(gap)?);
-        say(
-            "That time is the writer's. It counts from one acknowledged write to the next, which needs a replica again.\n",
-        );
         self.settled().await?;
         say(&format!(
-            "{node} is back as a replica. The demo has acknowledged the receipt, as an operator would."
+            "\n{node} is back as a replica. The demo has cleared the failover's warning with `tenure \
+                 service ack`."
         ));
         Ok(new)
     }
@@ -248,9 +251,12 @@ impl Show<'_> {
             ran.map_err(Error::system(format!("store an item of {name}")))?;
         }
         say(match deployment.storage_nodes.len() {
-            1 => "The storage nodes have three copies of the file hello.txt.",
+            1 => {
+                "Tenure can also replicate files. The storage nodes now have three copies of hello.txt."
+            }
             _ => {
-                "The storage nodes have three copies of the file hello.txt, and of the repository hello.git."
+                "Tenure can also replicate files and Git repositories. The storage nodes now have three copies each\n\
+                 of hello.txt and hello.git."
             }
         });
         Ok(())
@@ -315,13 +321,13 @@ impl Show<'_> {
         let (api, proxy, sentinel) = (ports.api(1), ports.proxy(), ports.sentinel(1));
         let speaks = match self.deployment.redis {
             Some(_) => "",
-            None => "; the stand-in knows only PING, GET, SET and WAIT",
+            None => " (the stand-in knows only PING, GET, SET and WAIT)",
         };
         say(&format!(
-            "\nThe deployment stays up until Ctrl-C.\n  \
-             page      http://{api}\n  \
-             proxy     {proxy} leads to the primary{speaks}\n  \
-             Sentinel  {sentinel} names the primary of \"{service}\"\n  \
+            "\nThe cluster stays up until you press Ctrl-C.\n  \
+             web UI    http://{api}\n  \
+             proxy     {proxy} routes clients to the primary{speaks}\n  \
+             Sentinel  {sentinel} tells Sentinel clients the primary of \"{service}\"\n  \
              logs      {}\n\nTry these in a second terminal:",
             self.deployment.processes.directory().display()
         ));
@@ -360,7 +366,7 @@ impl Show<'_> {
                 sentinel.port()
             ));
         }
-        lines.extend(pid.map(|pid| format!("kill -9 {pid}   # the store of {node}, now primary")));
+        lines.extend(pid.map(|pid| format!("kill -9 {pid}   # crash the primary, {node}")));
         let status = self
             .client
             .admin()
@@ -371,7 +377,10 @@ impl Show<'_> {
                 .deployment
                 .processes
                 .pid(&format!("server-{}", leader.0))?;
-            Some(format!("kill -9 {pid}   # server {}, now leader", leader.0))
+            Some(format!(
+                "kill -9 {pid}   # crash Tenure's leader, server {}",
+                leader.0
+            ))
         }));
         say(&format!("  {}\n", lines.join("\n  ")));
         Ok(())
@@ -391,7 +400,7 @@ impl Show<'_> {
                     epoch = primary.epoch;
                     self.show_receipt(epoch).await;
                     if let (node, Some(pid)) = self.process(&primary) {
-                        say(&format!("{node} is primary now. To kill its store: kill -9 {pid}"));
+                        say(&format!("\n{node} is the primary now. To crash it, run: kill -9 {pid}"));
                     }
                 }
                 // A person may allow loss, or kill every store. The deployment stays up then.
@@ -405,7 +414,12 @@ impl Show<'_> {
 
 /// Describes a gap in which no acknowledged write was lost.
 fn checked(gap: WriteGap) -> Result<String, Error> {
-    let (acknowledged, found, ms) = (gap.acknowledged, gap.found, gap.lasted.as_millis());
+    let WriteGap {
+        lasted,
+        acknowledged,
+        found,
+    } = gap;
+    let lasted = Millis::from(lasted);
     if found < acknowledged {
         return Err(Error::Lost {
             acknowledged,
@@ -413,7 +427,8 @@ fn checked(gap: WriteGap) -> Result<String, Error> {
         });
     }
     Ok(format!(
-        "The writer's gap was {ms} ms. It read its counter back: all {acknowledged} acknowledged writes are there."
+        "The client waited {lasted} from one acknowledged write to the next.\n\
+         It read its counter back: all {acknowledged} acknowledged writes are there."
     ))
 }
 
@@ -429,7 +444,7 @@ async fn next_primary(follow: &mut PrimaryWatcher, after: Epoch) -> Result<Prima
 
 fn kill(pid: Option<u32>) -> io::Result<()> {
     let pid = pid.and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
-    let pid = pid.ok_or_else(|| io::Error::other("it does not run"))?;
+    let pid = pid.ok_or_else(|| io::Error::other("it is not running"))?;
     Ok(kill_process(pid, Signal::KILL)?)
 }
 
@@ -450,7 +465,7 @@ async fn until(
 
 async fn within<T>(what: &'static str, step: impl Future<Output = Option<T>>) -> Result<T, Error> {
     let done = timeout(STEP_WITHIN, step).await.ok().flatten();
-    done.ok_or_else(|| late(what, "none".to_owned()))
+    done.ok_or_else(|| late(what, "nothing arrived".to_owned()))
 }
 
 fn late(what: &'static str, last: String) -> Error {
