@@ -53,7 +53,7 @@ async fn everyday_operator_commands_work() {
     ];
     let done = text(&dev, 0, &moved);
     assert!(
-        done.starts_with("db-2 is primary of mysql-server, epoch 2 (revision "),
+        done.starts_with("db-2 is now the primary of mysql-server (epoch 2)."),
         "{done}"
     );
     let rejected = text(&dev, 1, &moved);
@@ -199,15 +199,15 @@ async fn a_topology_file_is_compared_and_applied() {
         std::fs::read_to_string(dev.deployment.cluster.dir().join("topology.toml")).unwrap();
     std::fs::write(&file, &example).unwrap();
     let path = file.to_str().unwrap();
-    assert!(text(&dev, 0, &["cluster", "plan", path]).starts_with("nothing to do"));
+    assert!(text(&dev, 0, &["cluster", "plan", path]).starts_with("The cluster matches the file"));
 
     std::fs::write(&file, format!("{example}\n[nodes.db-4]\nzone = \"a\"\n")).unwrap();
     assert_eq!(
         text(&dev, 1, &["cluster", "plan", path]),
         "   1. add node db-4\n"
     );
-    assert!(text(&dev, 3, &["cluster", "apply", path]).contains("repeat with --yes"));
-    assert!(text(&dev, 0, &["cluster", "apply", path, "--yes"]).contains("done: 1 step(s)"));
+    assert!(text(&dev, 3, &["cluster", "apply", path]).contains("repeat the command with --yes"));
+    assert!(text(&dev, 0, &["cluster", "apply", path, "--yes"]).contains("Applied 1 step."));
     text(&dev, 0, &["cluster", "plan", path]);
 
     std::fs::write(&file, &example).unwrap();

@@ -73,7 +73,8 @@ pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, CommandError> {
     let config = load(&file).map_err(CommandError::invalid)?;
     if args.config.check {
         crate::output::remark(&format!(
-            "{}: keys and values are valid; the credentials file and the data are read only at a start",
+            "{} is valid. The credentials file and the state directory are checked only when the agent \
+                 starts.",
             file.display()
         ));
         return Ok(Exit::Ok);
@@ -85,7 +86,8 @@ pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, CommandError> {
             .map_err(failure)?;
         said.iter().for_each(|it| crate::output::remark(it));
         crate::output::remark(&format!(
-            "{service} is released here: remove it from {} before you start the agent again",
+            "Tenure has released {service} on this node. Remove the service from {} before you start the \
+                 agent again.",
             file.display()
         ));
         return Ok(Exit::Ok);
@@ -103,10 +105,7 @@ pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, CommandError> {
 }
 
 fn before_it_started(signal: &str) -> Exit {
-    tracing::info!(
-        signal,
-        "signal received before the start was complete: stopping"
-    );
+    tracing::info!(signal, "stopping, because a signal arrived during startup");
     Exit::Ok
 }
 
@@ -130,11 +129,11 @@ async fn serve(
             ended = handle.ended() => return ended.map(|()| Exit::Ok).map_err(failure),
             never = daemon::feed_watchdog(is_alive) => match never {},
             signal = stop.next() => {
-                tracing::info!(signal, "signal received: stopping");
+                tracing::info!(signal, "stopping on a signal");
                 break Ending::AsConfigured;
             }
             signal = upgrade.next() => {
-                tracing::info!(signal, "signal received: stopping, every instance stays as it is");
+                tracing::info!(signal, "stopping for an upgrade; the instances keep their roles");
                 break Ending::Untouched;
             }
             () = async { sleep_until(rested).await; reload.next().await } => {}
@@ -155,16 +154,18 @@ async fn serve(
     tokio::select! {
         ended = tokio::time::timeout(bound, ended) => match ended {
             Ok(ended) => ended.map(|()| Exit::Ok).map_err(failure),
-            Err(_late) => Err(at_once(&format!("it did not stop within {} s", bound.as_secs()))),
+            Err(_late) => Err(at_once(&format!("it did not stop within {}", tenure_core::Millis::from(bound)))),
         },
-        signal = stop.next() => Err(at_once(&format!("it received a second signal, {signal}"))),
-        signal = upgrade.next() => Err(at_once(&format!("it received a second signal, {signal}"))),
+        signal = stop.next() => Err(at_once(&format!("it received a second signal ({signal})"))),
+        signal = upgrade.next() => Err(at_once(&format!("it received a second signal ({signal})"))),
     }
 }
 
 fn at_once(why: &str) -> CommandError {
-    tracing::warn!(why, "the agent ended at once");
-    let sentence = format!("the agent ended at once: {why}; every instance stays as it is");
+    tracing::warn!(why, "the agent exited without finishing its shutdown");
+    let sentence = format!(
+        "the agent exited without finishing its shutdown, because {why}. Its instances were left as they are"
+    );
     CommandError::fatal(sentence)
 }
 

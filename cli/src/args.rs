@@ -124,7 +124,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 pub fn pair(text: &str) -> Result<Pair, &'static str> {
     let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
     pair.map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .ok_or("KEY=VALUE is needed, as in weight=50")
+        .ok_or("expected KEY=VALUE, such as weight=50")
 }
 
 #[cfg(test)]

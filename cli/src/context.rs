@@ -72,8 +72,8 @@ impl Context {
                 Ok(client) => Ok((client, reach)),
                 Err(why @ Error::Unreachable { .. }) if reach.credentials.is_none() && self.global.server.is_empty() => {
                     Err(CommandError::from(why).and(&format!(
-                        "these are the addresses of `tenure dev`, because {} has no credentials file: set TENURE_DIR, or give \
-                         --credentials or --server",
+                        "These are the addresses of `tenure dev`, which were tried because {} has no credentials \
+                     file. To reach your cluster, give --credentials or --server, or set TENURE_DIR.",
                         Home::find().config.display()
                     )))
                 }
@@ -86,13 +86,14 @@ impl Context {
             let header = client.admin().status(Consistency::ANY_AGE).await?.header;
             output::remark(&match header.age.0 {
                 u64::MAX => format!(
-                    "server {} has had no quorum since its start: its state may be of any age",
+                    "Server {} has not been in contact with a quorum since it started, so its data may be of \
+                     any age.",
                     header.server
                 ),
                 _ => format!(
-                    "the state of server {} is at most {} old",
+                    "This answer comes from server {}, whose data is at most {} old.",
                     header.server,
-                    tenure_core::Period(header.age)
+                    header.age.rounded_up()
                 ),
             });
         }
@@ -134,7 +135,7 @@ impl Context {
     /// # Errors
     /// When stdout cannot be written to.
     pub fn done(&self, done: &DoneView) -> Result<Exit, CommandError> {
-        let text = || format!("{} (revision {})", escape(&done.what), done.revision);
+        let text = || escape(&done.what);
         self.out.show(done, text).map(|()| Exit::Ok)
     }
 
@@ -174,7 +175,7 @@ impl Context {
             && client.access().renew(false).await == Ok(true)
         {
             output::remark(
-                "the key of your credentials file was due for renewal and has been replaced",
+                "The key in your credentials file was due for renewal, and has been replaced.",
             );
         }
     }

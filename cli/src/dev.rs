@@ -9,7 +9,7 @@ pub use tenure_demo::{DemoOptions as DevArgs, DemoProcess as DevPart};
 pub async fn run(args: DevArgs, context: &Context) -> Result<Exit, CommandError> {
     if context.out.json {
         return Err(CommandError::invalid(
-            "`dev` prints no JSON: leave --json out",
+            "`tenure dev` has no JSON output. Run it without --json",
         ));
     }
     tenure_demo::run(args).await.map_err(CommandError::local)?;

@@ -92,12 +92,17 @@ impl Home {
         chown
             .args(["-R", "-h", "--from=0", "--reference"])
             .args([&self.data, &self.data]);
+        let failed = |why: &dyn std::fmt::Display| {
+            CommandError::local(format!(
+                "the files were written, but still belong to root, because chown failed ({why}). Give them to the \
+             owner of {}",
+                self.data.display()
+            ))
+        };
         match chown.args(files.filter(is_ours)).status() {
             Ok(status) if status.success() => Ok(()),
-            ended => Err(CommandError::local(format!(
-                "the files are written, but still belong to root ({ended:?}): give them to the owner of {}",
-                self.data.display()
-            ))),
+            Ok(status) => Err(failed(&status)),
+            Err(why) => Err(failed(&why)),
         }
     }
 
@@ -132,8 +137,8 @@ pub struct Reach {
 }
 
 impl Reach {
-    /// The options that were given, completed by the credentials file of this machine and that credentials file's servers. A server writes
-    /// its credentials file when it first starts, so this waits for that file.
+    /// The options that were given, completed by this machine's credentials file and the servers in it. A server
+    /// writes its credentials file when it first starts, so this waits for that file.
     ///
     /// # Errors
     /// When this machine's server has not started within the deadline.
@@ -147,8 +152,10 @@ impl Reach {
         while let Some(path) = credentials.as_ref().filter(|it| is_own && !it.exists()) {
             if Instant::now() >= until {
                 return Err(CommandError::local(format!(
-                    "the server of this machine has never run, so {} is missing: start `tenure server`",
-                    path.display()
+                    "the server on this machine has never run, so its credentials file {} does not exist yet. \
+                     Start it with `{}`",
+                    path.display(),
+                    Home::find().start("server")
                 )));
             }
             sleep(Duration::from_millis(20)).await;
@@ -222,7 +229,8 @@ impl ConfigArgs {
             Some(named) => Ok(named.clone()),
             None if usual.exists() => Ok(usual),
             None => Err(CommandError::invalid(format!(
-                "{} does not exist: run `tenure init` or `tenure join`, set TENURE_DIR as you did then, or give --config",
+                "{} does not exist. Run `tenure init` or `tenure join` first. If the file is elsewhere, \
+                     give --config or set TENURE_DIR",
                 usual.display()
             ))),
         }

@@ -120,7 +120,7 @@ async fn a_survivor_goes_on_alone() {
     for words in [
         "no: a quorum needs 2 servers",
         "still has a quorum",
-        "the state of server 1 is at most",
+        "from server 1, whose data is at most",
     ] {
         says(&screen, words);
     }

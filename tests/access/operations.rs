@@ -92,11 +92,11 @@ async fn a_running_redis_is_checked_and_adopted_and_its_writer_notices_nothing()
     );
     says(
         exits(&mut deployment, 1, 3, "tenure adopt --port 6390").await,
-        "is seen to listen",
+        "MariaDB or MySQL that listens at",
     );
     says(
         exits(&mut deployment, 2, 0, "tenure check").await,
-        ":7421: is free",
+        ":7421: the port is free",
     );
 
     deployment
@@ -178,8 +178,8 @@ async fn a_check_names_a_taken_port_and_a_missing_right_with_its_statement() {
         .await;
     let all = exits(&mut deployment, 2, 0, "tenure check").await;
     for part in [
-        "pledges of db-3",
-        "Raft of server 1",
+        "pledge port of db-3",
+        "Raft port of server 1",
         "the clocks agree",
         "cache at 127.",
         "Tenure listens there",
@@ -193,7 +193,7 @@ async fn a_check_names_a_taken_port_and_a_missing_right_with_its_statement() {
     .await;
     deployment.paste([3], "redis-server --bind 10.0.0.3 --port 7421 > squatter.log & until_said Ready cat squatter.log").await;
     let all = exits(&mut deployment, 3, 2, "tenure check").await;
-    says(&all, "redis-server listens there");
+    says(&all, "the port is in use by redis-server");
     let statement = all
         .lines()
         .find(|it| it.starts_with("    ACL SETUSER default"));
@@ -332,7 +332,7 @@ async fn a_reload_adds_a_service_under_load_and_a_balance_spreads_the_two() {
     );
     says(
         exits(&mut deployment, 1, 0, "tenure cluster balance --yes").await,
-        "cache: db-3 is primary, epoch 2",
+        "db-3 is now the primary of cache (epoch 2)",
     );
 
     let hooking = r#"printf "[[hooks]]\nname='note'\nevents=['*']\nprogram=['/bin/sh', '-c', 'cat >> $HOME/events']\n" >> server.toml

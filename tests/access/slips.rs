@@ -59,7 +59,9 @@ async fn servers_with_slow_disks_elect_a_leader_and_name_the_disks() {
         (server.daemon, server.sync_ms) = (None, 200);
     }
     all.iter_mut().for_each(|it| it.start("server"));
-    all[0].until("service add web kind=peers", "revision").await;
+    all[0]
+        .until("service add web kind=peers", "Added service web")
+        .await;
     all[0].until("status", "[disk-slow]").await;
 }
 

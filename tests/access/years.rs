@@ -40,7 +40,8 @@ async fn machines_in_1970_and_2100_form_one_cluster() {
     };
     let (ann, mut node) = (Machine::at(Y2100), Machine::at(60));
     admit(&ann, "invite user ann --role admin").await;
-    ann.until("raft transfer --to 2", "server 2 leads").await;
+    ann.until("raft transfer --to 2", "Server 2 is now the leader")
+        .await;
     admit(&node, "invite node db-1").await;
     node.start("agent");
     ann.until("history", "node db-1 joined").await;

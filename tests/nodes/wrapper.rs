@@ -69,8 +69,8 @@ async fn the_program_gets_its_epoch_and_its_input_and_its_exit_code_passes() {
         Some(139)
     );
     for (service, program, code, advice) in [
-        ("cron", "no-such-program", 127, "check its name"),
-        ("cron", "/etc/passwd", 126, "check its mode"),
+        ("cron", "no-such-program", 127, "Check its name"),
+        ("cron", "/etc/passwd", 126, "Check its permissions"),
         ("corn", "true", 125, "tenure service add corn"),
     ] {
         let (ended, said) = run(&cluster, service, &[program]).await;

@@ -16,7 +16,7 @@ before(async () => {
   ca = (await admin('access', 'ca', 'show')).pem;
   base = dev.follower.replace('http', 'https');
   for (const role of ['operator', 'reader', 'service']) {
-    await kit.run('join', (await admin('invite', 'user', role, '--role', role)).line, '--out', file(role));
+    await kit.run('join', (await admin('invite', 'user', role, '--role', role)).token, '--out', file(role));
   }
 });
 

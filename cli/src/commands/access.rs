@@ -15,7 +15,7 @@ use tenure_client::{
     ops::{DoneView, values},
 };
 use tenure_core::access::AccessRole;
-use tenure_core::{NodeName, ServiceName, UserName};
+use tenure_core::{NodeName, ServiceName, UserName, wording::counted};
 
 /// A join token to make.
 #[derive(Debug, Args)]
@@ -145,9 +145,9 @@ pub enum CaCommand {
     },
 }
 
-fn role(text: &str) -> Result<AccessRole, String> {
+fn role(text: &str) -> Result<AccessRole, &'static str> {
     let role = AccessRole::parse(text).filter(|it| it.is_of_users());
-    role.ok_or_else(|| "it must be reader, service, operator or admin".to_owned())
+    role.ok_or("the role must be reader, service, operator or admin")
 }
 
 pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, CommandError> {
@@ -184,22 +184,24 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
     };
     let access = context.ops().await?.client().access();
     for options in all {
-        let line = access.invite(&options).await?;
+        let token = access.invite(&options).await?;
         let TokenOptions {
             role, name, uses, ..
         } = options;
         if !context.out.json {
             let whom = if name.is_empty() {
-                format!("{uses} {role}(s)")
+                counted(uses, &role.to_string())
             } else {
                 name.clone()
             };
             output::remark(&format!(
-                "for {whom}: run `tenure join` there with this secret line"
+                "This join token is for {whom}, and is valid for {}. Keep it secret, and run `tenure join \
+                     TOKEN` with it on the machine that joins.",
+                tenure_core::Period(args.valid.into())
             ));
         }
-        let shape = json!({ "role": role, "name": name, "uses": uses, "line": line });
-        context.out.line(&shape, || output::escape(&line))?;
+        let shape = json!({ "role": role, "name": name, "uses": uses, "token": token });
+        context.out.line(&shape, || output::escape(&token))?;
     }
     Ok(Exit::Ok)
 }
@@ -222,7 +224,7 @@ pub(super) async fn access(
                 .await?
                 .revoke(&format!("{kind}/{name}"), now)
                 .await?;
-            context.done(&DoneView::new(format!("{kind} {name} revoked"), done))
+            context.done(&DoneView::new(format!("Revoked {kind} {name}."), done))
         }
         AccessSubcommand::Set { kind, name, rights } => {
             let ((role, [allow, deny]), whom) =
@@ -231,23 +233,28 @@ pub(super) async fn access(
                 .await?
                 .set_rights(&whom, role, &allow, &deny)
                 .await?;
-            context.done(&DoneView::new(format!("rights of {kind} {name} set"), done))
+            context.done(&DoneView::new(
+                format!("Changed the permissions of {kind} {name}."),
+                done,
+            ))
         }
         AccessSubcommand::Renew => {
             access().await?.renew(true).await?;
-            context.say("the key was replaced")
+            context.say(
+                "Replaced the key in your credentials file. Copies of the old file stop working.",
+            )
         }
         AccessSubcommand::Ca(CaCommand::New { file }) => {
             tenure_server::new_ca(&file).map_err(CommandError::local)?;
             context.say(&format!(
-                "{} has the key; give it to the servers alone",
+                "Wrote the private key of a new CA to {}. Give it only to the servers.",
                 file.display()
             ))
         }
         AccessSubcommand::Ca(CaCommand::Show) => {
             let none = || {
                 CommandError::invalid(
-                    "there is no credentials file here: run `tenure join`, or give --credentials",
+                    "this machine has no credentials file. Run `tenure join`, or give --credentials",
                 )
             };
             let credentials = Reach::find(&context.global).await?.credentials()?;
@@ -258,12 +265,16 @@ pub(super) async fn access(
                 .map(|()| Exit::Ok)
         }
         AccessSubcommand::Ca(CaCommand::Rotate { finish: false, .. }) => {
-            let what = "the new CA signs now; run this again with --finish in some seconds";
+            let what = "The new CA now signs all certificates, but the old one is still trusted. Give the nodes a few \
+                 seconds to renew theirs, and then run `tenure access ca rotate --finish`.";
             context.done(&DoneView::new(what, access().await?.rotate_ca().await?))
         }
         AccessSubcommand::Ca(CaCommand::Rotate { force, .. }) => {
             let done = access().await?.finish_rotation(force).await?;
-            context.done(&DoneView::new("the old CA is retired", done))
+            context.done(&DoneView::new(
+                "The rotation is finished, and the old CA is no longer trusted.",
+                done,
+            ))
         }
     }
 }
@@ -281,10 +292,14 @@ fn parse_rights(
             .collect::<Result<Vec<_>, _>>();
         let names = names.map_err(|why| wrong(why.to_string()));
         match key.as_str() {
-            "role" => new_role = Some(role(value).map_err(wrong)?),
+            "role" => new_role = Some(role(value).map_err(|why| wrong(why.to_owned()))?),
             "allow" => allow.extend(names?),
             "deny" => deny.extend(names?),
-            _ => return Err(wrong("the keys are role, allow and deny".to_owned())),
+            _ => {
+                return Err(wrong(
+                    "unknown key. The keys are role, allow and deny".to_owned(),
+                ));
+            }
         }
     }
     Ok((new_role, [allow, deny]))
@@ -296,7 +311,7 @@ fn table(out: Out, entries: &[Entry]) -> String {
         "name",
         "role",
         "services",
-        "standing",
+        "status",
         "key since",
         "until",
         "connected from",

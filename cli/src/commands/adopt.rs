@@ -79,7 +79,8 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Comm
     if !home.agent().exists() {
         let file = home.agent();
         return Err(CommandError::invalid(format!(
-            "{} does not exist: run `tenure join` with a join token for a node first",
+            "{} does not exist, so this machine is not a node yet. Get a join token with `tenure invite \
+                 node`, and run `tenure join` here first",
             file.display()
         )));
     }
@@ -97,7 +98,8 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Comm
         .filter(|it| !it.is_unspecified());
     let ip = ip.ok_or_else(|| {
         CommandError::invalid(
-            "agent.toml does not tell this machine's address: set pledge.listen there",
+            "this machine's IP address is unknown, because agent.toml has none in pledge.listen. Set that \
+                 key, such as to \"10.0.0.1:7421\"",
         )
     })?;
     let stores = match args.driver.as_deref().zip(args.port) {
@@ -127,11 +129,11 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Comm
         match is_done {
             true => {
                 format!(
-                    "start the agent, or reload it if it runs: {}",
+                    "This node is ready. Next, start the agent with `{}`, or reload it if it is running.",
                     home.start("agent")
                 )
             }
-            false => "repair what is CRITICAL, and run `tenure adopt` again".to_owned(),
+            false => "This node is not ready yet. Fix what is marked CRITICAL, and run `tenure adopt` again.".to_owned(),
         },
     );
     let shape = serde_json::json!({ "adopted": is_done, "checks": found, "next": next });
@@ -144,14 +146,16 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Comm
 fn password_in(file: &Path) -> Result<String, CommandError> {
     let wrong = |why: &dyn std::fmt::Display| {
         CommandError::invalid(format!(
-            "{}: {why}; name a file with one password",
+            "cannot read a password from {}: {why}",
             file.display()
         ))
     };
     let text = fs::read_to_string(file).map_err(|why| wrong(&why))?;
     match Vec::from_iter(text.lines()).as_slice() {
         [line] if !line.is_empty() => Ok((*line).to_owned()),
-        _ => Err(wrong(&"it is empty, or has several lines")),
+        _ => Err(wrong(
+            &"the file must have exactly one line, with the password",
+        )),
     }
 }
 
@@ -176,7 +180,7 @@ fn stores(ip: IpAddr, port: Option<u16>) -> Result<Vec<(&'static str, SocketAddr
             Some(port) => found.push((*driver, SocketAddr::new(ip, port))),
             None => hidden.extend(wanted.take(1).map(|it| {
                 format!(
-                    "; {} listens at {it}: add {ip} to its `bind` setting",
+                    ". {} listens at {it}, so add {ip} to its `bind` setting",
                     process.program
                 )
             })),
@@ -187,7 +191,8 @@ fn stores(ip: IpAddr, port: Option<u16>) -> Result<Vec<(&'static str, SocketAddr
     found.dedup();
     match found.is_empty() {
         true => Err(CommandError::invalid(format!(
-            "no Redis, Valkey, MariaDB or MySQL is seen to listen at {ip}; start it and run this as root, or give --driver and --port{hidden}"
+            "found no Redis, Valkey, MariaDB or MySQL that listens at {ip}{hidden}. Check that the database \
+                 is running, and run this command as root. If it runs in a container, give --driver and --port"
         ))),
         false => Ok(found),
     }
@@ -217,7 +222,8 @@ impl Adoption {
             (inspect(own).await, None)
         } else if config.services().any(|it| *it.0 == service) {
             let what = format!(
-                "agent.toml has another instance of {service}: adopt each with --port and --service"
+                "agent.toml already has another instance of {service}. Adopt this one under another name, \
+                     with --port and --service"
             );
             (InspectionFinding::critical(what).into(), None)
         } else {
@@ -259,7 +265,7 @@ impl Adoption {
             checks.push(Checked::new(
                 Severity::Ok,
                 &subject,
-                format!("is in {}", self.home.agent().display()),
+                format!("listed in {}", self.home.agent().display()),
             ));
             self.next.extend(
                 is_primary
@@ -309,7 +315,8 @@ impl Adoption {
             }
             first.get_or_insert((found, password));
         }
-        let what = "the agent needs an account there: choose its password, the same on each node, and give --password-file";
+        let what = "the agent needs an account in this database. Choose a password for it, the same on each node, and \
+             pass it with --password-file";
         first.unwrap_or((InspectionFinding::critical(what).into(), None))
     }
 
@@ -345,8 +352,10 @@ impl Adoption {
 async fn inspect(driver: Option<Box<dyn driver::Driver>>) -> Inspection {
     let found = async { driver?.inspect(None).await }.await;
     found.unwrap_or_else(|| {
-        InspectionFinding::critical("its driver cannot read it: check its entry in agent.toml")
-            .into()
+        InspectionFinding::critical(
+            "the agent's driver cannot inspect this database. Check its entry in agent.toml",
+        )
+        .into()
     })
 }
 
@@ -354,7 +363,8 @@ async fn inspect(driver: Option<Box<dyn driver::Driver>>) -> Inspection {
 fn naming(service: &ServiceName, node: &str, replicas: usize) -> Vec<String> {
     if replicas == 0 {
         return vec![format!(
-            "{service} follows nobody here, and has no replica. If the service has no primary yet, name the node that has your data"
+            "{service} on this node is not a replica, and has no replicas. If the service has no primary \
+                 yet, choose the node that has your data with `tenure service start {service} --on NODE`."
         )];
     }
     // With one replica, a write that waits for it would stop whenever that replica is away.
@@ -364,10 +374,12 @@ fn naming(service: &ServiceName, node: &str, replicas: usize) -> Vec<String> {
         "write_acks=0 loss=available"
     };
     vec![
-        "this node has the primary. An admin adds the service, unless it exists, and names that primary:".to_owned(),
+        "This node has the primary. As an admin, add the service unless it exists, and start it on this \
+             node:".to_owned(),
         format!("  tenure service add {service} kind=primary replicas={replicas} {policy}"),
         format!("  tenure service start {service} --on {node}"),
-        "from then on, the agent detaches whoever else replicates from the primary, such as change capture (docs/guides/adopt.md)".to_owned(),
+        "From then on, the agent disconnects replicas that Tenure does not manage, such as change data \
+             capture. See docs/guides/adopt.md.".to_owned(),
     ]
 }
 

@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use tenure_client::ops::topology;
-use tenure_core::{Era, NodeName, Note, State, Timestamp, access::Principal};
+use tenure_core::{Era, NodeName, Note, State, Timestamp, access::Principal, wording::counted};
 use tenure_server::{Backup, KeySource, NewBackup, RestorePlan, ServerConfig};
 
 /// A backup to write, or to check.
@@ -115,7 +115,9 @@ impl Contents {
             .map(|it| format!(" as of {it}"))
             .unwrap_or_default();
         output::escape(&format!(
-            "cluster {cluster}{time}, revision {revision}: {nodes} nodes, {services} services"
+            "cluster {cluster}{time} (revision {revision}), with {} and {}",
+            counted(nodes, "node"),
+            counted(services, "service")
         ))
     }
 }
@@ -144,11 +146,19 @@ pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, 
     }
     let contents = Contents::of(&backup);
     context.out.show(&contents, || {
-        format!("{} is intact\n{}", args.file.display(), contents.text())
+        let file = args.file.display();
+        let contents = contents.text();
+        if args.check {
+            format!("{file} is intact. It is a backup of {contents}.")
+        } else {
+            format!("Wrote {file}, and verified that it is intact. It is a backup of {contents}.")
+        }
     })?;
     if !contents.has_ca_key && !backup.state.access().cas.is_empty() {
         output::remark(
-            "it lacks the CA's key: keep a server's access/ca.pem, or back up with --passphrase-file",
+            "This backup does not include the CA's key, without which every node and user must join again \
+                 after a restore. Back up with --passphrase-file, or keep a copy of access/ca.pem from a \
+                 server's data directory.",
         );
     }
     Ok(Exit::Ok)
@@ -168,7 +178,8 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
         .or(config.as_ref().map(ServerConfig::data_dir));
     let source = source.ok_or_else(|| {
         CommandError::invalid(format!(
-            "{} does not exist: name a backup, or give --config",
+            "there is nothing to restore from, because {} does not exist. Name a backup file, or give the \
+                 server's configuration with --config",
             file.display()
         ))
     })?;
@@ -184,7 +195,10 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
             .then(|| ServerConfig::ca_keys_file_in(source)),
         is_new: args.new_ca || (config.is_none() && is_topology(source)),
     };
-    let mut plan = vec![format!("restores {}", Contents::of(&backup).text())];
+    let mut plan = vec![format!(
+        "This will restore {}.",
+        Contents::of(&backup).text()
+    )];
     let (config, text) = match config {
         Some(config) => (config, None),
         None => {
@@ -204,20 +218,21 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
     let recovery = RestorePlan::plan(config, backup, &keys, actor)
         .await
         .map_err(CommandError::fatal)?;
-    plan.push(format!("server {server} at {} becomes the only server; the earlier content of its directory stays in {}", recovery.api(), recovery.aside.display()));
+    plan.push(format!("Server {server} at {} becomes the only server. Whatever is in its data directory now is kept in {}.", recovery.api(), recovery.aside.display()));
     plan.extend(consequences(&recovery, is_secure));
     plan.iter().for_each(|it| output::remark(it));
     if !args.yes && !agreed("this restore")? {
-        output::remark("nothing was changed");
+        output::remark("Nothing was changed.");
         return Ok(Exit::Warning);
     }
     recovery.carry_out().await.map_err(CommandError::fatal)?;
     text.map(|it| join::create(&file, &it)).transpose()?;
     let shape = serde_json::json!({ "server": server, "revision": recovery.state.revision(), "plan": plan });
     let next = [
-        "restored",
-        &format!("start it: {}", home.start("server")),
-        "then get a line for two more: tenure invite server --uses 2",
+        "The cluster's state is restored. Next, start the server:",
+        &format!("  {}", home.start("server")),
+        "Then create a join token for two more servers:",
+        "  tenure invite server --uses 2",
     ];
     context
         .out
@@ -239,20 +254,25 @@ async fn read(source: &Path, cluster: Option<&str>) -> Result<Backup, CommandErr
         return Backup::read(source).map_err(CommandError::fatal);
     }
     let cluster = cluster.ok_or_else(|| {
-        CommandError::invalid("a topology file does not name its cluster: give --cluster")
+        CommandError::invalid(
+            "a topology file does not contain the name of its cluster. Give it with --cluster",
+        )
     })?;
     let name = source.display().to_string();
-    let text = std::fs::read_to_string(source)
-        .map_err(|why| CommandError::invalid(format!("{name}: {why}")))?;
+    let text = std::fs::read_to_string(source).map_err(|why| {
+        CommandError::invalid(format!("cannot read the topology file {name}: {why}"))
+    })?;
     RestorePlan::of_topology(cluster, &topology::parse(&name, &text)?)
         .map_err(CommandError::invalid)
 }
 
 /// The configuration of a server with an id that no earlier server had.
 fn new_config(args: &RestoreArgs, home: &Home, backup: &Backup) -> Result<String, CommandError> {
-    let address = args
-        .address
-        .ok_or_else(|| CommandError::invalid("this machine has no server yet: give --address"))?;
+    let address = args.address.ok_or_else(|| {
+        CommandError::invalid(
+            "this machine has no server.toml yet. Give its IP address with --address",
+        )
+    })?;
     let (raft, api) = join::addresses(address, args.port);
     join::check_free(&[raft, api])?;
     let id = Era(backup.state.era().0 + 1).first_server();
@@ -263,12 +283,14 @@ fn new_config(args: &RestoreArgs, home: &Home, backup: &Backup) -> Result<String
 fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
     let (state, old) = (&recovery.state, &recovery.old_servers);
     let mut all = vec![
-        "each primary keeps its role, if its agent and those of its replicas answer the roll call"
+        "Each primary keeps its role, provided that its agent and the agents of its replicas reach the \
+             restored server."
             .to_owned(),
     ];
     if !old.is_empty() && !old.contains(recovery.api()) {
         let old = Vec::from_iter(old.iter().map(String::as_str)).join(", ");
-        all.push(format!("agents and clients know only {old}: add a server at one of these addresses, or change their files"));
+        all.push(format!("Agents and clients know only the old addresses ({old}). Add a server at one of these, or change \
+             the addresses in their configuration."));
     }
     for service in state
         .services()
@@ -276,19 +298,25 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
         .filter(|it| state.is_catalog_suspect(it))
     {
         all.push(format!(
-            "{service} serves no item until its catalog has the later writes: `tenure copies rebuild --service {service}`"
+            "{service} serves no reads or writes until you bring its catalog up to date with `tenure copies \
+                 rebuild --service {service}`."
         ));
     }
     if state.access().cas.is_empty() {
         all.extend(is_secure.then(|| {
-            "every node and user must join again: `tenure invite`, and `tenure join --again`"
+            "Every node and user must join again, with `tenure invite` and `tenure join --again`."
                 .to_owned()
         }));
     } else {
-        all.push(format!(
-            "these identities are valid; revoke again what was revoked since: {}",
-            valid(state).join(", ")
-        ));
+        let valid = valid(state);
+        all.push(if valid.is_empty() {
+"No node or user has valid credentials in the restored state.".to_owned()
+} else {
+format!(
+"The credentials of {} will be valid. If you have revoked any of them since, revoke them again.",
+tenure_core::wording::listed(&valid)
+)
+});
     }
     all
 }

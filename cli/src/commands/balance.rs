@@ -36,8 +36,8 @@ pub(super) async fn run(args: BalanceArgs, context: &Context) -> Result<Exit, Co
                 break;
             };
             output::remark(&format!(
-                "{}: {} is primary, epoch {}",
-                moved.service, moved.primary, moved.epoch
+                "{} is now the primary of {} (epoch {}).",
+                moved.primary, moved.service, moved.epoch
             ));
         }
         view = ops.balance().await?;
@@ -68,8 +68,8 @@ fn text(out: Out, view: &BalanceView) -> String {
         .map(|it| format!("move {} from {} to {}", it.service, it.from, it.to));
     let blocked = view.blocked.iter().map(|it| format!("blocked: {it}"));
     let last = match view.moves.is_empty() {
-        true => "no allowed move would spread the primaries better",
-        false => "`tenure cluster balance --yes` carries that out",
+        true => "No allowed switchover would spread the primaries more evenly.",
+        false => "To carry out these switchovers, run `tenure cluster balance --yes`.",
     };
     format!(
         "{table}\n\n{}",

@@ -111,7 +111,8 @@ pub(super) async fn all(context: &Context) -> Vec<Checked> {
     );
     let agent = machine::config(&home.agent(), crate::agent::load, &mut found);
     if found.is_empty() {
-        let what = "has neither server.toml nor agent.toml: run `tenure init` or `tenure join`, or set TENURE_DIR";
+        let what = "found neither server.toml nor agent.toml. Run `tenure init` or `tenure join`, or set TENURE_DIR if \
+             the files are elsewhere";
         return vec![Checked::new(
             Severity::Critical,
             home.config.display(),
@@ -148,7 +149,8 @@ async fn stores(config: tenure_agent::AgentConfig, state: &State) -> Vec<Checked
             .services()
             .any(|(name, _)| state.assignment(name).is_some())
     {
-        let what = "is not set, so a primary stops when all servers are lost: give an address of this machine";
+        let what = "not set, so a primary on this node stops taking writes if all of Tenure's servers are lost. Set it \
+             to an address of this machine in agent.toml";
         found.push(Checked::new(Severity::Warning, "pledge.listen", what));
     }
     let drivers = match Launch::new(config).drivers() {

@@ -14,6 +14,7 @@ use std::{
     path::PathBuf,
 };
 use tenure_client::ops::{OpsErrorKind, PlanView, topology, values};
+use tenure_core::wording::counted;
 
 /// The commands of `cluster`.
 #[derive(Debug, Subcommand)]
@@ -127,7 +128,8 @@ pub(super) async fn run(command: ClusterCommand, context: &Context) -> Result<Ex
         ClusterCommand::Versions => versions(context).await,
         ClusterCommand::Finalize => match context.ops().await?.finalize().await? {
             Some(done) => context.done(&done),
-            None => context.say("nothing to finalize: the cluster uses the highest feature level that its versions have"),
+            None => context.say("There is nothing to finalize, because the cluster already uses the highest feature level that \
+                 it supports."),
         },
         ClusterCommand::Watch(args) => watch::run(args, context).await,
         ClusterCommand::Import(command) => import::run(&command, context).await,
@@ -149,7 +151,7 @@ async fn versions(context: &Context) -> Result<Exit, CommandError> {
             },
         );
         format!(
-            "{table}\n\nthe cluster uses feature level {}",
+            "{table}\n\nThe cluster uses feature level {}.",
             now.feature_level
         )
     };
@@ -179,7 +181,7 @@ async fn plan(wanted: &TopologyArgs, context: &Context) -> Result<PlanView, Comm
     let file = wanted.file.display().to_string();
     let text = std::fs::read_to_string(&wanted.file);
     let text = text.map_err(|why| {
-        CommandError::invalid(format!("{file}: {why}; name a readable topology file"))
+        CommandError::invalid(format!("cannot read the topology file {file}: {why}"))
     })?;
     let topology = topology::parse(&file, &text)?;
     Ok(context.ops().await?.plan(&topology, wanted.remove).await?)
@@ -187,7 +189,7 @@ async fn plan(wanted: &TopologyArgs, context: &Context) -> Result<PlanView, Comm
 
 fn describe(plan: &PlanView) -> String {
     if plan.steps.is_empty() && plan.blockers.is_empty() {
-        return "nothing to do: the cluster matches the file".to_owned();
+        return "The cluster matches the file, so there is nothing to do.".to_owned();
     }
     let steps = plan
         .steps
@@ -200,7 +202,7 @@ fn describe(plan: &PlanView) -> String {
         .map(|blocker| format!("blocked: {blocker}"));
     let done = plan
         .revision
-        .map(|it| format!("done: {} step(s), revision {it}", plan.steps.len()));
+        .map(|_| format!("Applied {}.", counted(plan.steps.len(), "step")));
     lines(steps.chain(blockers).chain(done))
 }
 
@@ -210,8 +212,8 @@ async fn apply(wanted: &TopologyArgs, yes: bool, context: &Context) -> Result<Ex
     if asks {
         describe(&plan).lines().for_each(output::remark);
     }
-    if asks && !agreed(&format!("these {} step(s)", plan.steps.len()))? {
-        output::remark("nothing was changed");
+    if asks && !agreed(&counted(plan.steps.len(), "step"))? {
+        output::remark("Nothing was changed.");
         return Ok(Exit::Warning);
     }
     if let Err(why) = context
@@ -222,10 +224,11 @@ async fn apply(wanted: &TopologyArgs, yes: bool, context: &Context) -> Result<Ex
         .map_err(CommandError::from)
     {
         return Err(match plan.revision {
-            Some(_) => why
-                .and("the first steps were carried out; `tenure cluster plan` shows what is left"),
+            Some(_) => {
+                why.and("The first steps were applied. `tenure cluster plan` shows what is left.")
+            }
             None if why.shown.kind == OpsErrorKind::OutcomeUnknown => why,
-            None => why.and("none of the steps was carried out"),
+            None => why.and("None of the steps was applied."),
         });
     }
     context.out.show(&plan, || describe(&plan))?;
@@ -236,10 +239,11 @@ async fn apply(wanted: &TopologyArgs, yes: bool, context: &Context) -> Result<Ex
 pub(super) fn agreed(what: &str) -> Result<bool, CommandError> {
     if !io::stdin().is_terminal() {
         return Err(CommandError::invalid(format!(
-            "cannot ask for confirmation of {what}, because stdin is no terminal: repeat with --yes"
+            "cannot ask for confirmation of {what}, because stdin is not a terminal. To go ahead, repeat \
+                 the command with --yes"
         )));
     }
-    output::remark(&format!("Carry out {what}? Type yes:"));
+    output::remark(&format!("Carry out {what}? Type yes to continue:"));
     let mut answer = String::new();
     io::stdin()
         .read_line(&mut answer)

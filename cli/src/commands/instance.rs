@@ -77,7 +77,7 @@ pub(super) async fn run(command: InstanceCommand, context: &Context) -> Result<E
                 endpoint,
                 preference,
             } = values::assign(base, &values, "an instance")?;
-            let what = format!("{service} on {node} added");
+            let what = format!("Added {service} on {node}.");
             context
                 .execute(
                     what,
@@ -101,7 +101,7 @@ pub(super) async fn run(command: InstanceCommand, context: &Context) -> Result<E
                 preference: now.preference,
             };
             let wanted = values::assign(base, &wanted.values, "an instance")?;
-            let what = format!("{} on {} changed", place.service, place.node);
+            let what = format!("Changed {} on {}.", place.service, place.node);
             let command = Command::UpdateInstance {
                 service: place.service,
                 node: now.node.into(),
@@ -113,7 +113,7 @@ pub(super) async fn run(command: InstanceCommand, context: &Context) -> Result<E
         }
         InstanceCommand::Remove { place, expected } => {
             let now = read(&place, context).await?;
-            let what = format!("{} on {} removed", place.service, place.node);
+            let what = format!("Removed {} from {}.", place.service, place.node);
             let (service, node, expected) =
                 (place.service, now.node.into(), expected.or(now.modified));
             context
@@ -139,7 +139,8 @@ async fn read(
         .ok()
         .and_then(|it| state.instance(service, it.id));
     let why = format!(
-        "there is no instance of {service} on node {node}; `tenure service show {service}` lists them"
+        "there is no instance of {service} on node {node}. `tenure service show {service}` lists the \
+             instances"
     );
     found
         .cloned()

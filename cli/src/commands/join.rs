@@ -61,7 +61,7 @@ Example:
 pub struct JoinArgs {
     /// The join token that `tenure invite` printed
     #[arg(env = "TENURE_JOIN_TOKEN", hide_env_values = true)]
-    line: String,
+    token: String,
     /// IP address at which other machines reach this one [default: the one on the route to the servers]
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
@@ -96,7 +96,8 @@ pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandEr
     }
     create(&home.server(), &text)?;
     let next = &format!(
-        "start it: {}\nthen get a join token for two more: tenure invite server --uses 2",
+        "Next, start the server:\n  {}\nThen create a join token for two more servers:\n  tenure invite \
+             server --uses 2",
         home.start("server")
     );
     tell(
@@ -108,7 +109,7 @@ pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandEr
 }
 
 pub(super) async fn join(args: JoinArgs, context: &Context) -> Result<Exit, CommandError> {
-    let invitation = Invitation::parse(&args.line)?;
+    let invitation = Invitation::parse(&args.token)?;
     let joining = Joining {
         args,
         invitation,
@@ -135,7 +136,8 @@ impl Joining<'_> {
     async fn server(&self) -> Result<Exit, CommandError> {
         if self.args.out.is_some() || self.args.again {
             return Err(CommandError::invalid(
-                "--out and --again are not for servers: a server joins with an empty directory",
+                "this join token is for a server, which cannot use --out or --again. A server always joins \
+                     with an empty data directory",
             ));
         }
         let config = self.home.server();
@@ -163,7 +165,7 @@ impl Joining<'_> {
         };
         let Principal::Server(id) = credentials.principal() else {
             return Err(CommandError::invalid(format!(
-                "{} is not a server's identity",
+                "{} is not the credentials file of a server",
                 path.display()
             )));
         };
@@ -176,7 +178,10 @@ impl Joining<'_> {
             self.context,
             &format!("server {id} of {cluster}"),
             &config,
-            Some(&format!("start it: {}", self.home.start("server"))),
+            Some(&format!(
+                "Next, start the server:\n  {}",
+                self.home.start("server")
+            )),
         )
     }
 
@@ -193,8 +198,8 @@ impl Joining<'_> {
             // An interrupted run may have written only the identity.
             if is_agent && config.is_none() {
                 return Err(CommandError::local(format!(
-                    "this node has joined, but {} is missing: restore it, or run `tenure join --again` with a new \
-                     invite for this node",
+                    "this node has joined, but {} is missing. Restore that file, or run `tenure join --again` \
+                     with a new join token for this node",
                     file.display()
                 )));
             }
@@ -234,12 +239,16 @@ impl Joining<'_> {
         }
         let next = if is_agent {
             format!(
-                "run `tenure adopt`, or list its [[services]] in {}; then start it: {}",
+                "Next, run `tenure adopt` to find the databases on this node, or list them under \
+                     [[services]] in {}.\nThen start the agent:\n  {}",
                 file.display(),
                 self.home.start("agent")
             )
         } else {
-            format!("use it: TENURE_CREDENTIALS={}", path.display())
+            format!(
+                "To use these credentials, set TENURE_CREDENTIALS={}",
+                path.display()
+            )
         };
         tell(
             self.context,
@@ -262,8 +271,11 @@ impl Joining<'_> {
             credentials, name, ..
         } = self.enrol(JoinDetails::Invited, &path).await?;
         let next = match self.args.out {
-            Some(_) => format!("use it: TENURE_CREDENTIALS={}", path.display()),
-            None => "try it: tenure status".to_owned(),
+            Some(_) => format!(
+                "To use these credentials, set TENURE_CREDENTIALS={}",
+                path.display()
+            ),
+            None => "To test your access, run `tenure status`.".to_owned(),
         };
         tell(
             self.context,
@@ -307,7 +319,8 @@ impl Joining<'_> {
             .or_else(|| self.invitation.servers().iter().find_map(towards));
         found.ok_or_else(|| {
             CommandError::local(
-                "no route leads to the servers: check the network, or give --address",
+                "this machine has no route to the servers. Check the network, or give this machine's \
+                     address with --address",
             )
         })
     }
@@ -323,8 +336,9 @@ fn tell(
     let (who, file) = (crate::output::escape(who), file.display().to_string());
     let shape = json!({ "identity": who, "file": file, "changed": next.is_some() });
     context.out.show(&shape, || match next {
-        Some(next) => format!("this is {who} now ({file})\n{next}"),
-        None => format!("this is {who} already ({file}); the join token was not used, see --again"),
+        Some(next) => format!("Set up {who} on this machine, and wrote {file}.\n{next}"),
+        None => format!("This machine has already joined as {who} ({file}), so the join token was not used.\nTo replace the \
+             credentials of a user or node, add --again."),
     })?;
     Ok(Exit::Ok)
 }
@@ -334,8 +348,8 @@ pub(super) fn check_free(addresses: &[SocketAddr]) -> Result<(), CommandError> {
     addresses.iter().try_for_each(|address| {
         TcpListener::bind(address).map(drop).map_err(|why| {
             CommandError::invalid(format!(
-                "this machine cannot listen at {address}: {why}; give one of its own addresses with --address, and a \
-                 free --port"
+                "this machine cannot listen at {address}: {why}. Give one of its own addresses with \
+                     --address, and a free port with --port"
             ))
         })
     })
@@ -360,7 +374,8 @@ pub(super) fn server_text(
 
 fn has_server(home: &Home) -> CommandError {
     CommandError::invalid(format!(
-        "this machine has a server already: to start over, remove {} and its data directory",
+        "this machine has a server already. To discard that server and all its state, remove {} and its \
+             data directory",
         home.server().display()
     ))
 }
@@ -376,7 +391,8 @@ pub fn host_name() -> Result<NodeName, CommandError> {
         .to_lowercase();
     NodeName::new(&name).map_err(|why| {
         CommandError::invalid(format!(
-            "the host's name {name:?} is not a valid node name, so give --name: {why}"
+            "the host name \"{name}\" is not a valid node name ({why}). Choose a name for this node, with \
+                 --name for `tenure join` or --node for `tenure run`"
         ))
     })
 }

@@ -13,6 +13,7 @@ use tenure_client::ops::{AssignmentView, DoneView, ExplanationView, Ops, OpsErro
 use tenure_core::{
     Command, Done, Lifecycle, NodeRecord, RecordKind, ServiceKind, ServiceName, State,
     controller::{Blocker, Explanation},
+    wording::counted,
 };
 
 /// How many items of each service an error names.
@@ -65,14 +66,19 @@ struct Progress {
 
 impl Progress {
     fn remaining(&self) -> Vec<String> {
-        let primaries = self
-            .left
-            .iter()
-            .map(|it| format!("{}: still primary here; {}", it.service, it.sentence()));
-        let copies = self
-            .copies
-            .iter()
-            .map(|(name, items)| format!("{name}: copies of {items} items are still here"));
+        let primaries = self.left.iter().map(|it| {
+            format!(
+                "The primary of {} is still on this node. {}",
+                it.service,
+                it.sentence()
+            )
+        });
+        let copies = self.copies.iter().map(|(name, items)| {
+            format!(
+                "This node still has copies of {} of {name}.",
+                counted(items, "item")
+            )
+        });
         primaries.chain(copies).collect()
     }
 }
@@ -211,7 +217,10 @@ impl<'a> Changing<'a> {
                 let to = it.primary.as_ref().map_or("nobody", |it| &it.node);
                 (
                     (it.service.clone(), None),
-                    format!("{}: moved to {to}, epoch {}", it.service, it.epoch),
+                    format!(
+                        "The primary of {} has moved to {to} (epoch {}).",
+                        it.service, it.epoch
+                    ),
                 )
             });
             let blocked = progress.left.iter().filter_map(|it| {
@@ -222,7 +231,11 @@ impl<'a> Changing<'a> {
                     .kind;
                 Some((
                     (it.service.clone(), Some(kind)),
-                    format!("{}: {}", it.service, it.sentence()),
+                    format!(
+                        "Waiting to move the primary of {}. {}",
+                        it.service,
+                        it.sentence()
+                    ),
                 ))
             });
             for (key, line) in moved.chain(blocked) {
@@ -236,7 +249,7 @@ impl<'a> Changing<'a> {
                 bar.draw(
                     total - items,
                     total,
-                    &format!("copies of {items} items are still on {}", self.node.name),
+                    &format!("{} still on {}", counted(items, "copy"), self.node.name),
                 );
             }
             if is_done(&progress) || !self.context.looks_again().await {
@@ -253,8 +266,8 @@ impl<'a> Changing<'a> {
             #[serde(flatten)]
             progress: &'a Progress,
         }
-        let done = &DoneView::new(format!("node {} {what}", self.node.name), done);
-        let heading = format!("{} (revision {})", done.what, done.revision);
+        let done = &DoneView::new(format!("Node {} {what}", self.node.name), done);
+        let heading = done.what.clone();
         let text = || lines([heading].into_iter().chain(progress.remaining()));
         self.context.out.show(&Shape { done, progress }, text)
     }
@@ -274,7 +287,8 @@ impl<'a> Changing<'a> {
             true => refused,
             false => refused
                 .and(&copies::describe_obstacles(&all, step))
-                .and("repeat with --accept-loss to proceed anyway"),
+                .and("To go ahead anyway, repeat the command with --accept-loss. Items that are left without a \
+                     copy are lost."),
         }
     }
 
@@ -296,8 +310,8 @@ impl<'a> Changing<'a> {
             );
             return Err(match (why.shown.kind, self.node.lifecycle) {
                 (OpsErrorKind::Rejected, Lifecycle::Joining) => why.and(&format!(
-                    "node {name} is joining, so its copies do not move to other nodes: run `tenure node activate \
-                     {name}`, then remove it again"
+                    "Node {name} is still joining, so its copies do not move to other nodes. Run `tenure node \
+                     activate {name}`, and then remove it again."
                 )),
                 _ => why,
             });
@@ -337,23 +351,32 @@ pub(super) async fn activate(args: LifecycleArgs, context: &Context) -> Result<E
     let mut it = Changing::read(args, context).await?;
     let done = it.set(Lifecycle::Active, false).await?;
     context.done(&DoneView::new(
-        format!("node {} is active", it.node.name),
+        format!("Node {} is active, and can be given roles.", it.node.name),
         done,
     ))
 }
 
 pub(super) async fn drain(args: DrainArgs, context: &Context) -> Result<Exit, CommandError> {
     let mut it = Changing::read(args.change, context).await?;
-    let what = match it.node.lifecycle == Lifecycle::Draining {
-        true => "was draining already; nothing was changed",
-        false => "is draining",
+    let state = if it.node.lifecycle == Lifecycle::Draining {
+        "was draining already"
+    } else {
+        "is draining"
     };
     let done = it.drain(args.accept_loss).await?;
     let progress = match args.no_wait {
         true => it.look().await?,
         false => it.wait(|it| it.remaining().is_empty()).await?,
     };
-    it.tell(what, done, &progress)?;
+    let what = if progress.remaining().is_empty() {
+        format!(
+            "{state}, and has no primaries or copies left. To put it back into use, run `tenure node activate {}`.",
+            it.node.name
+        )
+    } else {
+        format!("{state}, but is not empty yet. The drain continues in the background.")
+    };
+    it.tell(&what, done, &progress)?;
     Ok(Exit::ok_if(args.no_wait || progress.remaining().is_empty()))
 }
 
@@ -370,13 +393,17 @@ pub(super) async fn maintenance(
         let done = it.drain(false).await?;
         progress = it.wait(|it| it.left.is_empty()).await?;
         if !progress.left.is_empty() {
-            let what = "is draining and not under maintenance yet, because it still has primaries";
+            let what = "is draining and not in maintenance yet, because it still has primaries. Run this command again \
+                 to continue.";
             return it.tell(what, done, &progress).map(|()| Exit::Warning);
         }
     }
     let done = it.set(Lifecycle::Maintenance, false).await?;
-    it.tell("is under maintenance", done, &progress)
-        .map(|()| Exit::Ok)
+    let what = format!(
+        "is in maintenance. When the work is done, run `tenure node activate {}`.",
+        it.node.name
+    );
+    it.tell(&what, done, &progress).map(|()| Exit::Ok)
 }
 
 pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, CommandError> {
@@ -390,9 +417,9 @@ pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, 
             false => it.wait(|it| it.copies.is_empty()).await?,
         };
         if !args.accept_loss && !progress.copies.is_empty() {
-            let (name, left) = (&it.node.name, progress.remaining().join("; "));
+            let (name, left) = (&it.node.name, progress.remaining().join(" "));
             let why = format!(
-                "node {name} is draining and not removed yet: {left}; run the same command again to continue"
+                "node {name} is draining and not removed yet. {left} Run this command again to continue"
             );
             return Err(CommandError::new(OpsErrorKind::Blocked, why));
         }
@@ -406,6 +433,6 @@ pub(super) async fn remove(args: RemoveArgs, context: &Context) -> Result<Exit, 
         reason: it.args.why.reason,
     };
     context
-        .execute(format!("node {} removed", it.node.name), command)
+        .execute(format!("Removed node {}.", it.node.name), command)
         .await
 }

@@ -81,7 +81,7 @@ fn position(text: &str) -> Result<Position, &'static str> {
         let (history, offset) = (HistoryId::new(history).ok()?, offset.parse().ok()?);
         Some(Position::at(history, offset))
     });
-    parsed.ok_or("HISTORY:OFFSET is needed, as in a1b2:42")
+    parsed.ok_or("expected HISTORY:OFFSET, such as a1b2:42")
 }
 
 pub(super) async fn run(command: ManualCommand, context: &Context) -> Result<Exit, CommandError> {
@@ -94,7 +94,7 @@ pub(super) async fn run(command: ManualCommand, context: &Context) -> Result<Exi
             why,
         } => {
             let what = format!(
-                "{to} is primary of {service}, epoch {}",
+                "{to} is now the primary of {service} (epoch {}).",
                 expected_epoch.saturating_add(1)
             );
             let (succeeds, reason) = (Epoch(expected_epoch), why.reason);
@@ -123,7 +123,7 @@ pub(super) async fn run(command: ManualCommand, context: &Context) -> Result<Exi
             note,
         } => {
             let state = context.ops().await?.service_state(&service).await?;
-            let what = format!("{service} on {node} is {health}");
+            let what = format!("Reported {service} on {node} as {health}.");
             let report = Report {
                 health: serde_json::from_value::<Health>(health.into())
                     .map_err(CommandError::invalid)?,
@@ -170,7 +170,10 @@ async fn in_sync(
     let in_sync = nodes
         .iter()
         .map(|it| find_node(&state, it).map(|node| node.id));
-    let what = format!("{} instance(s) of {service} are in sync", nodes.len());
+    let what = format!(
+        "{service} now has {} in sync.",
+        tenure_core::wording::counted(nodes.len(), "instance")
+    );
     let command = Command::SetInSync {
         service,
         epoch: now.epoch,

@@ -61,7 +61,7 @@ fn of_this_machine() -> Result<(Option<ServerId>, Option<NodeRef>), CommandError
         agent.transpose().map_err(CommandError::invalid)?,
     ) {
         (None, None) => Err(CommandError::invalid(format!(
-            "{} has no server and no agent: give --node or --id",
+            "{} has neither server.toml nor agent.toml. Say what is to be stopped with --node or --id",
             home.config.display()
         ))),
         (server, agent) => Ok((

@@ -88,6 +88,14 @@ pub(super) async fn failover(args: FailoverArgs, context: &Context) -> Result<Ex
     )
 }
 
+/// Makes a sentence of a clause that does not begin with a name.
+fn sentence(mut clause: String) -> String {
+    if let Some(first) = clause.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    clause + "."
+}
+
 fn tell(moved: &MovedView, context: &Context) -> Result<Exit, CommandError> {
     let MovedView {
         service,
@@ -95,13 +103,16 @@ fn tell(moved: &MovedView, context: &Context) -> Result<Exit, CommandError> {
         epoch,
         ..
     } = moved;
-    let heading = escape(&format!("{service}: {primary} is primary, epoch {epoch}"));
+    let heading = escape(&format!(
+        "{primary} is now the primary of {service} (epoch {epoch})."
+    ));
     context.out.show(moved, || match &moved.receipt {
         None => format!(
-            "{heading}\ncommitted, but {primary} has not confirmed yet that it serves: `tenure explain {service}`"
+            "{heading}\nIts agent has not reported yet that it takes writes. Run `tenure explain {service}` \
+                 to see why."
         ),
         Some(receipt) => {
-            let outage = receipts::outage(&receipt.record).unwrap_or_default();
+            let outage = receipts::outage(&receipt.record).map(sentence).unwrap_or_default();
             format!("{heading}\n{outage}\n\n{}", receipts::body(receipt))
         }
     })?;

@@ -153,13 +153,13 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
             let none = || {
                 CommandError::new(
                     OpsErrorKind::NotFound,
-                    format!("node {} has no pin", now.name),
+                    format!("node {} is not pinned", now.name),
                 )
             };
             let (node, expected) = (now.id.into(), expected.or(pinned.ok_or_else(none)?));
             context
                 .execute(
-                    format!("pin of node {} removed", now.name),
+                    format!("Node {} is no longer pinned.", now.name),
                     Command::RemovePin { node, expected },
                 )
                 .await
@@ -172,7 +172,7 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
             } = values::assign(TopologyNode::default(), &values, "a node")?;
             context
                 .execute(
-                    format!("node {name} added"),
+                    format!("Added node {name}."),
                     Command::AddNode {
                         name,
                         zone,
@@ -215,7 +215,11 @@ async fn set_pin(
     context: &Context,
 ) -> Result<Exit, CommandError> {
     let (until, (now, pinned)) = (lasting.end()?.timestamp()?, read(&of.node, context).await?);
-    let what = format!("node {} pinned {pin} {}", now.name, wording::until(until));
+    let what = format!(
+        "Node {} is pinned {pin} {}.",
+        now.name,
+        wording::until(until)
+    );
     let command = Command::SetPin {
         node: now.id.into(),
         expected: expected.given().or(pinned),
@@ -251,7 +255,7 @@ async fn set(
         weight: wanted.weight,
     };
     context
-        .execute(format!("node {} changed", now.name), command)
+        .execute(format!("Changed node {}.", now.name), command)
         .await
 }
 
@@ -262,7 +266,7 @@ fn table(out: Out, all: &[NodeView]) -> String {
         "zone",
         "lifecycle",
         "pin",
-        "last heard",
+        "last heartbeat",
         "incarnation",
         "weight",
         "labels",

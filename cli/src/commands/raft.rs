@@ -99,31 +99,31 @@ pub(super) async fn run(command: RaftCommand, context: &Context) -> Result<Exit,
             (
                 id,
                 format!(
-                    "server {id} is a {}",
+                    "Server {id} is now a {}.",
                     if votes { "voter" } else { "learner" }
                 ),
             )
         }
         RaftCommand::Move(Addresses { id, raft, api }) => {
             admin.move_server(ServerId(id), raft, api.clone()).await?;
-            (id, format!("server {id} is reached at {api}"))
+            (id, format!("Server {id} now has the address {api}."))
         }
         RaftCommand::Remove { id } => {
             admin.remove_server(ServerId(id)).await?;
             (
                 id,
-                format!("server {id} is removed; its process can be stopped"),
+                format!("Removed server {id} from the cluster. You can stop its process now."),
             )
         }
         RaftCommand::Transfer { to } => {
             let leader = admin.transfer_leader(to.map(ServerId)).await?;
-            (leader.0, format!("server {leader} leads"))
+            (leader.0, format!("Server {leader} is now the leader."))
         }
         RaftCommand::Checkpoint { id } => {
             let applied = admin.checkpoint(Target::Id(ServerId(id))).await?;
             (
                 id,
-                format!("the checkpoint of server {id} covers the log up to entry {applied}"),
+                format!("The checkpoint of server {id} now covers the log up to entry {applied}."),
             )
         }
     };

@@ -72,7 +72,8 @@ pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, C
         None => {
             let mut view = rehearse().await?;
             view.summary.push(
-                "no prober ran: it needs this service's Redis or MySQL in a readable agent.toml"
+                "No test writes were made, because this machine has no readable agent.toml with the \
+                     service's Redis or MySQL."
                     .to_owned(),
             );
             view
@@ -102,7 +103,7 @@ pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, C
     };
     let outcome = if view.passed { "passed" } else { "failed" };
     context.out.show(&view, || {
-        format!("{}\nthe rehearsal has {outcome}", lines(&view.summary))
+        format!("{}\nThe rehearsal has {outcome}.", lines(&view.summary))
     })?;
     Ok(Exit::ok_if(view.passed))
 }
@@ -150,7 +151,8 @@ impl Prober {
             Ok(Some(false)) | Err(_) => Err(CommandError::new(
                 OpsErrorKind::Refused,
                 format!(
-                    "no rehearsal, and nothing has moved: a test write at {} is not confirmed; see `tenure status` and `tenure check`",
+                    "the rehearsal did not start, because a test write to the primary at {} was not \
+                     acknowledged. Nothing has moved. Run `tenure status` and `tenure check` to find the cause",
                     now.endpoint
                 ),
             )),

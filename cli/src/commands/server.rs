@@ -56,7 +56,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
     args.daemon.take_up(json);
     // Huge pages make the unused parts of all buffers resident: 39 KB for each connection instead of 24 KB.
     if let Err(why) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::debug!(%why, "cannot switch huge pages off");
+        tracing::debug!(%why, "cannot disable transparent huge pages");
     }
     // The log and the image contain everything that clients stored. Other users must not read them.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
@@ -64,7 +64,8 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
     let config = ServerConfig::load(&file).map_err(CommandError::invalid)?;
     if args.config.check {
         output::remark(&format!(
-            "{}: keys and values are valid; the credentials file and the data are read only at a start",
+            "{} is valid. The credentials file and the data directory are checked only when the server \
+                 starts.",
             file.display()
         ));
         return Ok(Exit::Ok);
@@ -73,13 +74,16 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
         Server::accept_directory(&config).map_err(CommandError::fatal)?;
         Home::find().hand_over()?;
         let directory = config.data_dir().display();
-        output::remark(&format!("{directory} is accepted; start the server"));
+        output::remark(&format!(
+            "Accepted {directory} as this server's data directory. You can start the server now."
+        ));
         return Ok(Exit::Ok);
     }
     let config = match std::env::current_exe() {
         Ok(program) => config.with_probe(program),
         Err(why) => {
-            tracing::warn!(%why, "the path of this program is unknown: no separate process checks the image");
+            tracing::warn!(%why, "cannot find the path of this program, so the state image will not be checked in a separate \
+                 process");
             config
         }
     };
@@ -89,7 +93,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
     let running = tokio::select! {
         started = Server::start_with(config, web) => started.map_err(CommandError::fatal)?,
         signal = stop.next() => {
-            tracing::info!(signal, "signal received before the start was complete: stopping");
+            tracing::info!(signal, "stopping, because a signal arrived during startup");
             return Ok(Exit::Ok);
         }
     };
@@ -107,7 +111,7 @@ async fn serve(
         tokio::select! {
             ended = running.wait() => break ended.map_err(CommandError::fatal)?,
             never = daemon::feed_watchdog(async || running.is_alive().await) => match never {},
-            signal = stop.next() => break tracing::info!(signal, "signal received: stopping"),
+            signal = stop.next() => break tracing::info!(signal, "stopping on a signal"),
             () = reload.next() => {}
         }
         let config = ServerConfig::load(file).map_err(|why| why.to_string());
@@ -116,8 +120,9 @@ async fn serve(
     tokio::select! {
         () = running.shutdown() => Ok(Exit::Ok),
         signal = stop.next() => {
-            tracing::warn!(signal, "second signal received: the server ended at once");
-            Err(CommandError::fatal("ended at once by a second signal; no acknowledged change is lost"))
+            tracing::warn!(signal, "exiting without finishing the shutdown, because a second signal arrived");
+            Err(CommandError::fatal("the server exited without finishing its shutdown, because it received a second signal. No \
+                 committed change is lost"))
         }
     }
 }

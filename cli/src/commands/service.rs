@@ -9,7 +9,8 @@ use crate::{
 use clap::Subcommand;
 use tenure_client::ops::{ListedService, ServiceDetail, find_service, values};
 use tenure_core::{
-    Command, CopiesPolicy, Epoch, NodeRef, PeersPolicy, PrimaryPolicy, ServiceName, decision::Fact,
+    Command, CopiesPolicy, Epoch, NodeRef, PeersPolicy, Policy, PrimaryPolicy, ServiceName,
+    decision::Fact,
 };
 
 /// The commands of `service`.
@@ -132,7 +133,12 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
             policy,
         } => {
             let policy = values::new_policy(&policy.values)?;
-            let what = format!("service {name} added ({})", policy.kind());
+            let mut what = format!("Added service {name} (kind={}).", policy.kind());
+            if matches!(policy, Policy::Primary(it) if !it.stateless) {
+                what += &format!(
+                    " Next, choose its first primary with `tenure service start {name} --on NODE`."
+                );
+            }
             context
                 .execute(what, Command::AddService { name, policy })
                 .await
@@ -165,7 +171,7 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
             let expected = expected.or(find_service(&state, &name)?.modified);
             context
                 .execute(
-                    format!("service {name} removed"),
+                    format!("Removed service {name}."),
                     Command::RemoveService { name, expected },
                 )
                 .await
@@ -281,7 +287,8 @@ async fn objective(service: &ServiceName, context: &Context) -> Result<Exit, Com
     }
     // The change is committed, so a leader that cannot answer must not make it look failed.
     remark(&format!(
-        "the leader has not said yet whether the objective is met: run `tenure explain {service}`"
+        "The policy is changed, but it is not known yet whether the outage objective is met. Run `tenure \
+             explain {service}` to find out."
     ));
     Ok(Exit::Ok)
 }

@@ -108,11 +108,11 @@ pub(super) async fn run(args: SupportArgs, context: &Context) -> Result<Exit, Co
         .iter_mut()
         .for_each(|it| it.1 = struck(&it.1, &secrets));
     write(&args.file, &parts).map_err(|why| {
-        CommandError::local(format!("cannot write {file}: {why}; name a new file"))
+        CommandError::local(format!("cannot write {file}: {why}. Name a file that does not exist yet, in a writable directory"))
     })?;
     context.say(&format!(
-        "{file} has {} files; look through them before you send it",
-        parts.len()
+        "Wrote {file} with {}. Look through them before you send the archive.",
+        tenure_core::wording::counted(parts.len(), "file")
     ))
 }
 

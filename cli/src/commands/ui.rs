@@ -34,7 +34,7 @@ pub(super) async fn run(args: UiArgs, context: &Context) -> Result<Exit, Command
     let port = args.port.unwrap_or(0);
     let failed = |why| {
         CommandError::local(format!(
-            "cannot serve on port {port}: {why}; try another --port"
+            "cannot serve the web UI on port {port}: {why}. Try another port with --port"
         ))
     };
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
@@ -47,12 +47,12 @@ pub(super) async fn run(args: UiArgs, context: &Context) -> Result<Exit, Command
         "http://{}/#key={key}",
         listener.local_addr().map_err(failed)?
     );
-    let front = HttpHandler::of_person(reach.servers.clone(), context.options(&reach)?, key)
+    let handler = HttpHandler::of_person(reach.servers.clone(), context.options(&reach)?, key)
         .map_err(failed)?;
-    let text = || format!("Open {address}\nCtrl-C ends it.");
+    let text = || format!("Open {address}\nPress Ctrl-C to stop the web UI.");
     context.out.line(&json!({ "address": address }), text)?;
     tokio::select! {
-        served = front.serve(listener) => served.map_err(failed)?,
+        served = handler.serve(listener) => served.map_err(failed)?,
         _ = stop.next() => {}
     }
     Ok(Exit::Ok)

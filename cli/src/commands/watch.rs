@@ -56,11 +56,14 @@ pub(super) async fn run(args: WatchArgs, context: &Context) -> Result<Exit, Comm
             WatchEvent::Progress { .. } => {}
             WatchEvent::Compacted { oldest } => {
                 output::remark(&format!(
-                    "the watch was too slow and missed changes up to revision {oldest}"
+                    "The watch fell behind, and missed the changes up to revision {oldest}. It continues from \
+                     the current state."
                 ));
             }
             WatchEvent::Interrupted { why } => {
-                output::remark(&format!("interrupted, continues at another server: {why}"));
+                output::remark(&format!(
+                    "The watch was interrupted ({why}), and continues on another server."
+                ));
             }
         }
     }

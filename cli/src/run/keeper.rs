@@ -100,12 +100,15 @@ async fn name_of(client: &Client, id: NodeId) -> Result<String, Stop> {
                 let own = state.nodes().get(&id).map(|node| node.name.to_string());
                 let gone = || {
                     CommandError::invalid(format!(
-                        "the credentials file's node {id} does not exist: invite the node again"
+                        "the credentials file is for a node that is no longer in the cluster (id {id}). Create a \
+                     new join token with `tenure invite node`, and join again"
                     ))
                 };
                 return Ok(own.ok_or_else(gone)?);
             }
-            Err(why) if why.is_retryable() => tracing::warn!(%why, "cannot join yet"),
+            Err(why) if why.is_retryable() => {
+                tracing::warn!(%why, "cannot join the cluster yet; retrying")
+            }
             Err(why) => return Err(CommandError::from(why).into()),
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -120,7 +123,7 @@ impl Keeper<'_> {
             let is_stopped = tree::is_stopped(self.front);
             node.set_failing(
                 service,
-                is_stopped.then_some("`tenure run` is stopped: send it SIGCONT"),
+                is_stopped.then_some("`tenure run` is suspended; send it SIGCONT to continue"),
             )?;
             let lease = tokio::select! {
                 biased;
@@ -183,7 +186,10 @@ impl Keeper<'_> {
         drop((timer, lease));
         let goes_on = (is_deposed || status.is_none()) && !self.must_end();
         match goes_on {
-            true => tracing::info!(code, "the lease has ended: waiting as a standby"),
+            true => tracing::info!(
+                code,
+                "the program was stopped because the lease has ended; waiting as a standby"
+            ),
             false => tracing::info!(code, "the program has ended"),
         }
         Ok((!goes_on).then_some(code))
@@ -194,7 +200,7 @@ impl Keeper<'_> {
             .args
             .program
             .split_first()
-            .ok_or_else(|| CommandError::invalid("name a program after --"))?;
+            .ok_or_else(|| CommandError::invalid("no program was given. Put it after --"))?;
         let mut command = Command::new(program);
         command.args(arguments).env_remove(FRONT);
         command

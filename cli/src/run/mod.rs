@@ -141,7 +141,9 @@ async fn front(args: &RunArgs) -> Result<i32, Stop> {
         if is_stopping || status.terminating_signal() != Some(Signal::KILL.as_raw()) {
             return Ok(tree::exit_code(status));
         }
-        tracing::warn!("the keeper was killed, and the program with it: joining again");
+        tracing::warn!(
+            "the supervising process (run-keeper) was killed, and the program with it; rejoining as a standby"
+        );
     }
 }
 
@@ -161,8 +163,11 @@ fn check_program(program: PathBuf) -> Result<(), Stop> {
         .any(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
     {
         true => return Ok(()),
-        false if found.is_empty() => (NOT_FOUND, "was not found: check its name and PATH"),
-        false => (CANNOT_START, "is not an executable file: check its mode"),
+        false if found.is_empty() => (NOT_FOUND, "was not found. Check its name and PATH"),
+        false => (
+            CANNOT_START,
+            "is not an executable file. Check its permissions",
+        ),
     };
     Err(Stop(
         code,

@@ -14,8 +14,9 @@ use std::{
 use tenure_agent::driver::{millis, pid};
 use tenure_client::Credentials;
 use tenure_core::{
-    DiskUsage, Millis, ServerId,
+    DiskUsage, Millis, Problem, ServerId,
     Severity::{self, Critical, Unknown},
+    wording::size,
 };
 
 /// How deep the check of owners looks below the data directory. Deeper files are items, and may be millions.
@@ -32,11 +33,11 @@ pub(super) fn config<T, E: Display>(
     }
     let loaded = load(file);
     found.push(match (&loaded, fs::File::open(file)) {
-        (Ok(_), _) => Checked::new(Severity::Ok, file.display(), "is valid"),
+        (Ok(_), _) => Checked::new(Severity::Ok, file.display(), "valid"),
         (Err(_), Err(why)) => Checked::new(
             Unknown,
             file.display(),
-            format!("{why}: run this as root, or as the file's owner"),
+            format!("cannot be read ({why}). Run `tenure check` as root, or as the file's owner"),
         ),
         (Err(why), Ok(_)) => Checked::new(Critical, "configuration", why),
     });
@@ -73,7 +74,7 @@ pub(super) fn owners(home: &Home) -> Option<Checked> {
     let mut data = below.filter(|it| is_closed(it) && *it != home.credentials());
     let path = closed.into_iter().next().or_else(|| data.next())?;
     let what = format!(
-        "the owner of {0} cannot read it: run `chown -R --reference={0} {1}`",
+        "Tenure runs as the owner of {0}, who cannot read this file. Run `chown -R --reference={0} {1}`",
         home.data.display(),
         path.display()
     );
@@ -93,9 +94,13 @@ pub(super) fn process(
             Ok(it) => Checked::new(
                 Severity::Ok,
                 credentials.display(),
-                format!("is {} of {}", it.principal(), it.cluster()),
+                format!(
+                    "valid credentials for {} of {}",
+                    it.principal(),
+                    it.cluster()
+                ),
             ),
-            Err(why) => Checked::new(Critical, "identity", why),
+            Err(why) => Checked::new(Critical, "credentials", why),
         });
     let listeners = pid::listeners();
     let ports = listens
@@ -115,26 +120,26 @@ fn port(key: &str, address: SocketAddr, listeners: &[pid::Listening]) -> Checked
                 || it.ip().is_unspecified()
                 || address.ip().is_unspecified())
     };
-    let storage_node = listeners.iter().find(|it| it.addresses.iter().any(covers));
-    let (severity, what) = match (TcpListener::bind(address), storage_node) {
+    let listener = listeners.iter().find(|it| it.addresses.iter().any(covers));
+    let (severity, what) = match (TcpListener::bind(address), listener) {
         (_, Some(it)) if it.program.starts_with("tenure") => {
             (Severity::Ok, "Tenure listens there".to_owned())
         }
-        (Ok(_), _) => (Severity::Ok, "is free".to_owned()),
+        (Ok(_), _) => (Severity::Ok, "the port is free".to_owned()),
         (Err(_), Some(it)) => (
             Critical,
             format!(
-                "{} listens there: stop it, or choose another port",
+                "the port is in use by {}. Stop that program, or choose another port",
                 it.program
             ),
         ),
         (Err(why), None) if why.kind() == ErrorKind::AddrInUse => (
             Unknown,
-            "a process of another user listens there: run this as root".to_owned(),
+            "the port is in use by a process of another user. Run `tenure check` as root to see which".to_owned(),
         ),
         (Err(why), None) => (
             Critical,
-            format!("{why}: give one of this machine's addresses"),
+            format!("cannot listen there ({why}). Use one of this machine's own addresses"),
         ),
     };
     Checked::new(severity, format!("{key} {address}"), what)
@@ -152,24 +157,43 @@ fn disk(directory: &Path) -> Vec<Checked> {
             return vec![Checked::new(
                 Critical,
                 subject,
-                format!("cannot be written to: {why}; make room, or repair its rights"),
+                format!(
+                    "a test write failed ({why}). Free some space, or fix the directory's permissions"
+                ),
             )];
         }
     };
-    let fine = format!(
-        "{} MiB are free, and a sync takes {}",
-        disk.free >> 20,
-        disk.sync
-    );
+    let fine = format!("{} free, and an fsync takes {}", size(disk.free), disk.sync);
+    // Only the thresholds are those of a server's findings. This disk may be an agent's, so the words are our own.
     let found = Vec::from_iter(
         disk.findings(ServerId(0))
-            .map(|it| Checked::new(it.severity, &subject, &it)),
+            .map(|it| Checked::new(it.severity, &subject, disk_problem(&it.what, &disk))),
     );
     if found.is_empty() {
         vec![Checked::new(Severity::Ok, subject, fine)]
     } else {
         found
     }
+}
+
+/// The message for one of the problems that [`DiskUsage::findings`] returns.
+fn disk_problem(problem: &Problem, disk: &DiskUsage) -> String {
+    if let Problem::DiskSlow(sync) = problem {
+        return format!(
+            "an fsync takes at least {sync}, which delays elections and failovers. Move the directory to a faster \
+         or less busy disk"
+        );
+    }
+    let state = if matches!(problem, Problem::DiskFull { .. }) {
+        "full"
+    } else {
+        "nearly full"
+    };
+    format!(
+        "{state}, with {} of {} free. Free some space",
+        size(disk.free),
+        size(disk.total)
+    )
 }
 
 /// The file has no name, so a running server never sees it, and nothing is left after a kill.

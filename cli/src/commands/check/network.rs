@@ -64,11 +64,7 @@ pub(super) async fn all(
     let mut rafts = Vec::from_iter(listed.map(|it| (it.raft.clone(), it.id)));
     let client = Client::new(ports.keys().cloned(), options);
     let unchecked = |why: &dyn std::fmt::Display| {
-        Checked::new(
-            Unknown,
-            "other machines",
-            format!("were not checked: {why}"),
-        )
+        Checked::new(Unknown, "other machines", format!("not checked ({why})"))
     };
     found.extend(client.as_ref().err().map(|why| unchecked(why)));
     if let Ok(client) = client {
@@ -98,7 +94,7 @@ pub(super) async fn all(
         rafts
             .into_iter()
             .filter(|_| server.is_some())
-            .map(|(raft, id)| (raft, format!("Raft of server {id}"))),
+            .map(|(raft, id)| (raft, format!("Raft port of server {id}"))),
     );
     found.extend(other_ports(ports, &state, agent.is_some()).await);
     state
@@ -113,7 +109,7 @@ async fn other_ports(
     // Nothing else uses these ports before all servers fail.
     for node in state.nodes().values().filter(|_| is_node) {
         let address = state.of_agent(node.id).and_then(|it| it.pledges.as_ref());
-        ports.extend(address.map(|it| (it.to_string(), format!("pledges of {}", node.name))));
+        ports.extend(address.map(|it| (it.to_string(), format!("pledge port of {}", node.name))));
     }
     let checks =
         stream::iter(&ports).map(|(address, name)| port(format!("{name} at {address}"), address));
@@ -153,8 +149,8 @@ async fn of_server(
             Warning,
             subject,
             format!(
-                "its clock differs from this machine's by {} s: run NTP on both",
-                skew.as_secs()
+                "its clock differs from this machine's by {}. Run NTP on both machines",
+                tenure_core::Millis::from(skew)
             ),
         )),
         Ok((said, _)) => {
@@ -165,7 +161,7 @@ async fn of_server(
             Checked::new(
                 Unknown,
                 subject,
-                format!("the port is open, but the call fails: {why}"),
+                format!("the port is open, but a request failed ({why})"),
             )
         }),
     };
@@ -184,16 +180,17 @@ async fn port(subject: String, address: &str) -> Checked {
             }
             Ok(Err(why)) if why.kind() == ErrorKind::ConnectionRefused => (
                 Warning,
-                "nothing listens there yet, or a firewall rejects it: start it, and check again"
+                "nothing listens there yet, or a firewall rejects the connection. Start Tenure on that \
+                     machine, and check again"
                     .to_owned(),
             ),
             Ok(Err(why)) => (
                 Critical,
-                format!("{why}: check the address, the route and the firewall"),
+                format!("cannot connect ({why}). Check the address, the route and the firewall"),
             ),
             Err(_) => (
                 Critical,
-                "does not answer: start that machine, or open the port in the firewall".to_owned(),
+                "does not answer. Start that machine, or open the port in the firewall".to_owned(),
             ),
         };
         return Checked::new(severity, subject, what);
@@ -204,7 +201,8 @@ async fn port(subject: String, address: &str) -> Checked {
             Warning,
             subject,
             format!(
-                "{took}: keep all machines in one data centre, or raise the timing (docs/guides/servers.md)"
+                "{took}, which is too slow for the default timeouts. Keep all machines in one data centre, \
+                     or raise the timeouts as docs/guides/servers.md describes"
             ),
         ),
         false => Checked::new(Severity::Ok, subject, took),

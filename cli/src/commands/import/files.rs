@@ -13,9 +13,9 @@ const PORT_STEP: usize = 100;
 /// Settings of one primary that the files leave out, and what to do about each.
 #[rustfmt::skip]
 const LEFT_OUT: [(&str, &str); 3] = [
-    ("down-after-milliseconds", "Tenure replaces a silent primary after its lease; see `tenure cluster show`"),
-    ("notification-script", "use a hook"),
-    ("client-reconfig-script", "use a hook"),
+    ("down-after-milliseconds", "Tenure replaces a silent primary when its lease expires; see `tenure cluster show`"),
+    ("notification-script", "Use a hook instead (docs/guides/hooks.md)"),
+    ("client-reconfig-script", "Use a hook instead (docs/guides/hooks.md)"),
 ];
 
 /// The result of an import.
@@ -270,35 +270,41 @@ impl Plan<'_> {
         let general = [
             (
                 true,
-                "Each agent needs a credentials file: `tenure invite node`, then `tenure join` there. docs/guides/sentinel.md has the steps.",
+                "Each agent needs a credentials file. Run `tenure invite node`, and then `tenure join` on \
+                     the node. docs/guides/sentinel.md has the steps.",
             ),
             (
                 true,
-                "This file does not show replica-priority. Set preference = 0 for a replica that must never be primary.",
+                "sentinel.conf does not contain replica-priority. Set preference = 0 for a replica that \
+                     must never be primary.",
             ),
             (
                 setup.sentinels.iter().any(|it| host(it) == UNKNOWN_HOST),
-                "This file does not show its own host. Repeat the import with --host.",
+                "sentinel.conf does not contain the address of its own host. Repeat the import with --host.",
             ),
             (
                 setup.sentinels.len() < 3,
-                "This file names fewer than three Sentinels. Tenure needs three servers to survive the loss of one.",
+                "sentinel.conf lists fewer than three Sentinels. Tenure needs three servers to survive the \
+                     loss of one.",
             ),
             (
                 setup.users.len() > 1 || setup.get("aclfile").is_some(),
-                "Tenure's Sentinel port has one user. Check sentinel.username.",
+                "Tenure's Sentinel port supports only one user. Check sentinel.username.",
             ),
             (
                 setup.is_half_open(),
-                "Tenure's Sentinel port has one user. These files keep the one without a password.",
+                "Tenure's Sentinel port supports only one user. These files keep the one without a \
+                     password.",
             ),
             (
                 setup.get("tls-key-file-pass").is_some(),
-                "Tenure reads no encrypted key (tls-key-file-pass). Give it a decrypted copy that only it can read.",
+                "Tenure cannot read an encrypted key (tls-key-file-pass). Give it a decrypted copy that \
+                     only it can read.",
             ),
             (
                 setup.monitored.iter().any(|it| !it.renamed.is_empty()),
-                "The names of rename-command are secrets, too. Put them into `renamed` in each agent's file.",
+                "The new names from rename-command are secrets, so they are not printed. Put them into \
+                     `renamed` in each agent's file.",
             ),
             (
                 setup.get("tls-port").and(setup.get("port")).is_some(),
@@ -328,17 +334,19 @@ impl Plan<'_> {
             notes.push(match instances.len() {
                 1 => format!("{name} has no known replica. Import the file of a running Sentinel."),
                 2 => format!("{name} has one replica. As under Sentinel, a failover may lose writes."),
-                _ => format!("{name} gets loss = \"never\": its primary takes writes only while a replica follows."),
+                _ => format!("{name} gets loss = \"never\", so its primary takes writes only while a replica is \
+                     connected."),
             });
             let left_out = LEFT_OUT.iter().filter(|it| settings.contains_key(it.0));
             notes.extend(
-                left_out.map(|(key, advice)| format!("{key} of {name} is left out: {advice}.")),
+                left_out.map(|(key, advice)| format!("{key} of {name} is left out. {advice}.")),
             );
         }
         // The leader adopts a running primary only when an operator names it after its agent has started.
         for (service, monitored) in &self.services {
             let node = self.node(places(&monitored.instances).next());
-            notes.push(format!("When the agents run, name the present primary: tenure service start {service} --on {node}"));
+            notes.push(format!("When the agents are running, tell Tenure the current primary: tenure service start {service} \
+                 --on {node}"));
         }
         notes
     }

@@ -18,7 +18,7 @@ pub(super) async fn correct(setup: &mut Setup) -> Result<Vec<String>, String> {
             match ask_sentinel(at, username.clone(), password.clone(), &name).await {
                 Ok(view) => views.push(view),
                 Err(why) => notes.push(format!(
-                    "The Sentinel at {at} says nothing of {name}: {why}."
+                    "Could not ask the Sentinel at {at} about {name} ({why})."
                 )),
             }
         }
@@ -37,7 +37,8 @@ pub(super) fn apply(
     let name = &monitored.name;
     let Some(primary) = views.first().map(|it| it.primary.0.clone()) else {
         return Ok(vec![format!(
-            "No Sentinel has confirmed the instances of {name}. A file keeps dead ones: remove those from the topology."
+            "No Sentinel has confirmed the instances of {name}. sentinel.conf may still list dead \
+                 instances, so remove those from the topology."
         )]);
     };
     if views.iter().any(|it| it.primary != (primary.clone(), true)) {
@@ -49,7 +50,7 @@ pub(super) fn apply(
     monitored.instances = [vec![primary], replicas].concat();
     let (_, gone) = by_health(views.iter().flat_map(|it| &it.sentinels));
     setup.sentinels.retain(|it| !gone.contains(it));
-    let note = |it| format!("{it} is left out: the Sentinels of {name} see it as down.");
+    let note = |it| format!("{it} is left out, because the Sentinels of {name} see it as down.");
     Ok(dead.iter().chain(&gone).map(note).collect())
 }
 

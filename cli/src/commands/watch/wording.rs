@@ -30,7 +30,7 @@ pub(super) fn sentence(state: &State, named: &NamedRecord, before: Option<&Recor
             return format!("{}: {}", now.service, of_assignment(state, now, before));
         }
         Some(RecordView::Instance(now)) => of_instance(now),
-        Some(RecordView::Pin(now)) => format!("{}: {}", now.pin.kind, now.pin.reason),
+        Some(RecordView::Pin(now)) => format!("{} (\"{}\")", now.pin.kind, now.pin.reason),
         Some(RecordView::Automation(now)) => {
             let before = match before {
                 Some(Record::Automation(before)) => values::pairs(before),
@@ -43,7 +43,7 @@ pub(super) fn sentence(state: &State, named: &NamedRecord, before: Option<&Recor
                     .collect(),
             )
         }
-        Some(RecordView::Pause(now)) => format!("{}: {}", until(now.until_ms), now.reason),
+        Some(RecordView::Pause(now)) => format!("{} (\"{}\")", until(now.until_ms), now.reason),
     };
     format!("{}: {what}", named.key)
 }
@@ -85,7 +85,7 @@ fn of_assignment(state: &State, now: &AssignmentView, before: Option<&Record>) -
 fn of_instance(now: &InstanceView) -> String {
     let mut text = format!("{} at {}", now.health, now.endpoint);
     if let Some((role, epoch)) = now.role.as_ref().zip(now.role_epoch) {
-        text += &format!(", says {role} in epoch {epoch}");
+        text += &format!(", reports being {role} in epoch {epoch}");
     }
     if let Some(at) = position(&now.position) {
         text += &format!(", position {at}");
