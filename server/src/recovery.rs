@@ -14,7 +14,9 @@ use tenure_proto::identity::{PrivateKey, decrypt};
 use tenure_proto::{net::Security, secret};
 use tenure_storage::{Backup, DirectoryOwner, Label, types::ServerAddr};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 
+use crate::config::Address;
 use crate::{ServerConfig, clock};
 
 /// How long an old server may take to say whether it has a quorum.
@@ -75,64 +77,38 @@ impl RestorePlan {
         actor: Note,
     ) -> io::Result<Self> {
         let Backup { label, mut state } = backup;
-        if label.cluster != config.cluster {
-            let (theirs, ours) = (&label.cluster, &config.cluster);
-            return Err(io::Error::other(format!(
-                "this is the state of cluster {theirs}, and this server belongs to {ours}"
-            )));
-        }
-        if state.servers().is_empty() && label.server != 0 {
-            return Err(io::Error::other(
-                "that server has never belonged to a cluster: name another source",
-            ));
-        }
-        let trusted = state.access().cas.iter().filter(|it| it.trusted);
-        let trusted = Vec::from_iter(trusted.map(|it| it.key));
-        let admitted = state
-            .servers()
-            .values()
-            .filter(|it| it.status == ServerStatus::Admitted);
-        let listed = config.servers.iter().map(|it| it.api.clone());
-        let old_servers: BTreeSet<String> = admitted
-            .map(|it| it.api.to_string())
-            .chain(listed)
-            .collect();
-        let own = own_keys(&config)?;
-        let pins = Vec::from_iter(trusted.iter().copied().chain(own.iter().map(fingerprint)));
-        check_none_leads(&old_servers, &pins).await?;
-        let new_keys = match keys.is_new {
-            true => vec![PrivateKey::generate()?],
-            false
-                if trusted.is_empty()
-                    || own.iter().any(|it| trusted.contains(&fingerprint(it))) =>
-            {
-                Vec::new()
-            }
-            false => find_keys(&label, keys, &trusted)?,
+        check_source(&config, &label, &state)?;
+        let trusted = trusted_cas(&state);
+        let old_servers = old_servers(&config, &state);
+        let own_cas: Vec<Fingerprint> = own_keys(&config)?.iter().map(fingerprint).collect();
+        let known_cas = [trusted.as_slice(), own_cas.as_slice()].concat();
+        check_none_leads(&old_servers, &known_cas).await?;
+
+        let was_open = trusted.is_empty();
+        let has_trusted_key = own_cas.iter().any(|ca| trusted.contains(ca));
+        let new_keys = if keys.is_new {
+            vec![PrivateKey::generate()?]
+        } else if was_open || has_trusted_key {
+            Vec::new()
+        } else {
+            find_keys(&label, keys, &trusted)?
         };
-        let address = |it: &crate::config::Address| {
-            it.advertise
-                .clone()
-                .unwrap_or_else(|| it.listen.to_string())
-        };
-        let address = ServerAddr {
-            raft: address(&config.raft),
-            api: address(&config.api),
-        };
-        let endpoint = |it: &str| Endpoint::new(it).map_err(io::Error::other);
         let identities = if keys.is_new {
             RestoredIdentities::Forget
         } else {
             RestoredIdentities::Keep
         };
+
+        let address = ServerAddr {
+            raft: advertised(&config.raft),
+            api: advertised(&config.api),
+        };
+        let raft = Endpoint::new(&address.raft).map_err(io::Error::other)?;
+        let api = Endpoint::new(&address.api).map_err(io::Error::other)?;
         let restore = restore(actor, identities);
-        let applied = restore.apply(
-            &mut state,
-            config.server,
-            endpoint(&address.raft)?,
-            endpoint(&address.api)?,
-        );
-        applied.map_err(io::Error::other)?;
+        restore
+            .apply(&mut state, config.server, raft, api)
+            .map_err(io::Error::other)?;
         let aside = config
             .data_dir
             .join(format!("before-restore-{}", restore.stamp.0));
@@ -157,31 +133,109 @@ impl RestorePlan {
     /// # Errors
     /// The server runs, or the disk fails. A retry is safe.
     pub async fn carry_out(&self) -> io::Result<()> {
-        let Self { config, aside, .. } = self;
-        let write_keys = || {
-            if self.keys.is_empty() {
-                return Ok(());
-            }
-            let directory = config.ca_keys_file().with_file_name("");
-            if directory.exists() {
-                fs::create_dir_all(aside)?;
-                fs::rename(directory, aside.join("access"))?;
-            }
-            let text: String = self.keys.iter().map(PrivateKey::pem).collect();
-            secret::write(&config.ca_keys_file(), text.as_bytes())
-        };
-        let identity = DirectoryOwner {
-            cluster: config.cluster.clone(),
-            server: config.server.0,
+        let owner = DirectoryOwner {
+            cluster: self.config.cluster.clone(),
+            server: self.config.server.0,
         };
         tenure_storage::restore(
-            &config.data_dir,
-            aside,
-            (identity, self.address.clone()),
+            &self.config.data_dir,
+            &self.aside,
+            (owner, self.address.clone()),
             &self.state,
-            write_keys,
+            || self.write_keys(),
         )
         .await
+    }
+
+    /// Moves the server's earlier secrets aside, and writes the keys of the CAs. Does nothing without new keys.
+    fn write_keys(&self) -> io::Result<()> {
+        if self.keys.is_empty() {
+            return Ok(());
+        }
+        let file = self.config.ca_keys_file();
+        let directory = file.with_file_name("");
+        if directory.exists() {
+            fs::create_dir_all(&self.aside)?;
+            fs::rename(directory, self.aside.join("access"))?;
+        }
+        let text: String = self.keys.iter().map(PrivateKey::pem).collect();
+        secret::write(&file, text.as_bytes())
+    }
+}
+
+/// Why a restore is refused.
+#[derive(Debug, thiserror::Error)]
+enum RestoreRefusal {
+    #[error(
+        "the source is the state of cluster {found}, but this server is configured for cluster {expected}. Restore \
+         from another source, or correct `cluster` in the configuration"
+    )]
+    OtherCluster { found: String, expected: String },
+    #[error(
+        "the source comes from a server that has never belonged to a cluster, so there is nothing to restore. Use a \
+         backup, or the data directory of another server"
+    )]
+    NeverJoined,
+    #[error("the CA's key in this backup is encrypted. Give its passphrase with --passphrase-file")]
+    KeyEncrypted,
+    #[error(
+        "the CA's key is missing. Copy `access/ca.pem` from the data directory of any old server to the same place \
+         on this server. If the key is lost, use --new-ca; every node and user must then join again"
+    )]
+    KeyMissing,
+    #[error(
+        "the server at {server} still has a quorum, so the cluster needs no restore. Replace the failed server \
+         instead (see docs/guides/disaster-recovery.md). To go back to an older state, stop all servers first"
+    )]
+    StillHasQuorum { server: String },
+}
+
+impl From<RestoreRefusal> for io::Error {
+    fn from(refusal: RestoreRefusal) -> Self {
+        Self::other(refusal)
+    }
+}
+
+/// Refuses the state of another cluster, and that of a server which never joined one.
+fn check_source(config: &ServerConfig, label: &Label, state: &State) -> Result<(), RestoreRefusal> {
+    if label.cluster != config.cluster {
+        return Err(RestoreRefusal::OtherCluster {
+            found: label.cluster.clone(),
+            expected: config.cluster.clone(),
+        });
+    }
+    let is_from_topology = label.server == 0;
+    if state.servers().is_empty() && !is_from_topology {
+        return Err(RestoreRefusal::NeverJoined);
+    }
+    Ok(())
+}
+
+/// The CAs that the cluster trusted. Empty if it was open.
+fn trusted_cas(state: &State) -> Vec<Fingerprint> {
+    let trusted = state.access().cas.iter().filter(|ca| ca.trusted);
+    trusted.map(|ca| ca.key).collect()
+}
+
+/// The API addresses of the servers in the restored state, and of those that the configuration lists.
+fn old_servers(config: &ServerConfig, state: &State) -> BTreeSet<String> {
+    let mut addresses = BTreeSet::new();
+    for server in state.servers().values() {
+        if server.status == ServerStatus::Admitted {
+            addresses.insert(server.api.to_string());
+        }
+    }
+    for server in &config.servers {
+        addresses.insert(server.api.clone());
+    }
+    addresses
+}
+
+/// The address at which others reach a port.
+fn advertised(address: &Address) -> String {
+    match &address.advertise {
+        Some(advertise) => advertise.clone(),
+        None => address.listen.to_string(),
     }
 }
 
@@ -198,69 +252,89 @@ fn fingerprint(key: &PrivateKey) -> Fingerprint {
     key.public().fingerprint()
 }
 
-/// The keys with which the server would start.
+/// The keys of CAs with which the server would start.
 fn own_keys(config: &ServerConfig) -> io::Result<Vec<PrivateKey>> {
-    let given = config
-        .access
-        .ca_file
-        .clone()
-        .filter(|_| !config.credentials_file().exists());
-    let file = given.or(Some(config.ca_keys_file()).filter(|it| it.exists()));
-    file.map_or(Ok(Vec::new()), |it| PrivateKey::all_in(&secret::read(&it)?))
+    // A server reads `access.ca_file` only until it has a credentials file.
+    if let Some(file) = &config.access.ca_file
+        && !config.credentials_file().exists()
+    {
+        return PrivateKey::all_in(&secret::read(file)?);
+    }
+    let file = config.ca_keys_file();
+    if !file.exists() {
+        return Ok(Vec::new());
+    }
+    PrivateKey::all_in(&secret::read(&file)?)
 }
 
+/// The keys of the trusted CAs that the source has. There is at least one.
 fn find_keys(
     label: &Label,
     source: &KeySource,
     trusted: &[Fingerprint],
 ) -> io::Result<Vec<PrivateKey>> {
-    let pem = match (&source.file, &source.passphrase, label.keys.is_empty()) {
-        (Some(file), _, _) if file.exists() => secret::read(file)?,
-        (_, Some(passphrase), false) => decrypt(&label.keys, passphrase)?,
-        (_, None, false) => {
-            return Err(io::Error::other(
-                "the CA's key in this backup is encrypted: give --passphrase-file",
-            ));
-        }
-        (_, _, true) => Vec::new(),
-    };
+    let pem = read_keys(label, source)?;
     let mut keys = PrivateKey::all_in(&pem).unwrap_or_default();
-    keys.retain(|it| trusted.contains(&fingerprint(it)));
+    keys.retain(|key| trusted.contains(&fingerprint(key)));
     if keys.is_empty() {
-        return Err(io::Error::other(
-            "the CA's key is missing: put `access/ca.pem` of any old server into this server's data \
-             directory. If it is lost, give --new-ca; every node and user must then join again",
-        ));
+        return Err(RestoreRefusal::KeyMissing.into());
     }
     Ok(keys)
 }
 
-async fn check_none_leads(servers: &BTreeSet<String>, cas: &[Fingerprint]) -> io::Result<()> {
-    let pinned = cas.iter().filter_map(|it| it.0.first_chunk().copied());
-    let ways = Vec::from_iter(pinned.map(Security::Pinned).chain([Security::Plain]));
-    let all = servers
-        .iter()
-        .flat_map(|server| ways.iter().map(move |way| (server, way)));
-    let ask = async |(server, way): (&String, _)| {
-        matches!(
-            tokio::time::timeout(ANSWER_WITHIN, has_quorum(server, way)).await,
-            Ok(Ok(true))
-        )
-        .then(|| server.clone())
-    };
-    match join_all(all.map(ask)).await.into_iter().flatten().next() {
-        None => Ok(()),
-        Some(server) => Err(io::Error::other(format!(
-            "the server at {server} still has a quorum, so nothing is lost: replace the failed server instead \
-             (docs/guides/disaster-recovery.md). To go back to an older state, stop all servers first"
-        ))),
+/// The keys in the restored data directory, or else those in the backup, as PEM. Empty if neither has any.
+fn read_keys(label: &Label, source: &KeySource) -> io::Result<Vec<u8>> {
+    if let Some(file) = &source.file
+        && file.exists()
+    {
+        return secret::read(file);
+    }
+    if label.keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    match &source.passphrase {
+        Some(passphrase) => decrypt(&label.keys, passphrase),
+        None => Err(RestoreRefusal::KeyEncrypted.into()),
     }
 }
 
+/// Refuses if one of the old servers still has a quorum. Each is asked under every CA, and also without TLS.
+async fn check_none_leads(
+    servers: &BTreeSet<String>,
+    cas: &[Fingerprint],
+) -> Result<(), RestoreRefusal> {
+    let mut securities = Vec::new();
+    for ca in cas {
+        if let Some(pin) = ca.0.first_chunk() {
+            securities.push(Security::Pinned(*pin));
+        }
+    }
+    securities.push(Security::Plain);
+
+    let mut questions = Vec::new();
+    for server in servers {
+        for security in &securities {
+            questions.push(async move {
+                let answer = timeout(ANSWER_WITHIN, has_quorum(server, security)).await;
+                matches!(answer, Ok(Ok(true))).then_some(server)
+            });
+        }
+    }
+    let answers = join_all(questions).await;
+    match answers.into_iter().flatten().next() {
+        Some(server) => Err(RestoreRefusal::StillHasQuorum {
+            server: server.clone(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Whether the server answers `GET /ready` with the status 200.
 async fn has_quorum(server: &str, security: &Security) -> io::Result<bool> {
-    let (mut wire, mut answer) = (security.open(server).await?, [0; 12]);
-    wire.write_all(b"GET /ready HTTP/1.0\r\n\r\n").await?;
-    wire.flush().await?;
-    wire.read_exact(&mut answer).await?;
-    Ok(answer.ends_with(b" 200"))
+    let mut connection = security.open(server).await?;
+    connection.write_all(b"GET /ready HTTP/1.0\r\n\r\n").await?;
+    connection.flush().await?;
+    let mut status_line = [0; b"HTTP/1.0 200".len()];
+    connection.read_exact(&mut status_line).await?;
+    Ok(status_line.ends_with(b" 200"))
 }
