@@ -37,9 +37,13 @@ async fn one_search_finds_a_failover_in_the_logs_of_leader_and_agents() {
     line_with(&[server], &[&old, "exited"]).await;
     line_with(&[server], &[&new, "proposing"]).await;
     line_with(&[server], &[&new, "committed"]).await;
-    line_with(&agents, &[&new, "Promote"]).await;
-    line_with(&agents, &[&new, "Follow"]).await;
-    line_with(&[server], &[&new, "the new primary serves"]).await;
+    line_with(
+        &agents,
+        &[&new, "promoted redis-server to primary in epoch 2"],
+    )
+    .await;
+    line_with(&agents, &[&new, "made redis-server a replica of"]).await;
+    line_with(&[server], &[&new, "the new primary takes writes"]).await;
     let log = server.log();
     let is_noise = |it: &&str| it.contains("INFO") && it.contains("openraft");
     assert_eq!(log.lines().find(is_noise), None);

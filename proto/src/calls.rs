@@ -87,7 +87,9 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 
 /// A status without a refusal: the call may have taken effect.
 fn unknown(why: &str) -> Status {
-    Status::unavailable(format!("the stream of calls broke: {why}"))
+    Status::unavailable(format!(
+        "the connection broke during the request, because {why}"
+    ))
 }
 
 impl CallStream {
@@ -155,7 +157,7 @@ impl CallStream {
 async fn run(channel: Channel, state: Weak<Mutex<State>>) {
     let failure = match exchange(channel, &state).await {
         Ok(()) => {
-            let why = "this server is shutting down; nothing happened";
+            let why = "this server is shutting down, and did not run the request";
             status(Code::Unavailable, because(Reason::ShuttingDown, why))
         }
         // A refusal of the stream says nothing about its calls. Callers would mistake it for "nothing happened".

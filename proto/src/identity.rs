@@ -24,7 +24,8 @@ pub(crate) use certificate::key_of;
 
 fn fill_random(bytes: &mut [u8]) -> std::io::Result<()> {
     let filled = SystemRandom::new().fill(bytes);
-    filled.map_err(|_| std::io::Error::other("the system has no random numbers"))
+    filled
+        .map_err(|_| std::io::Error::other("the operating system's random number generator failed"))
 }
 
 fn invalid(why: impl ToString) -> std::io::Error {

@@ -159,7 +159,7 @@ async fn open_tcp(to: String) -> io::Result<Box<dyn Wire>> {
             TcpStream::connect(address).await
         });
     }
-    let mut last = io::Error::other("the name has no address");
+    let mut last = io::Error::other("the host name does not resolve to any address");
     while let Some(attempt) = attempts.join_next().await {
         match attempt? {
             Ok(stream) => {

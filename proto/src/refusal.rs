@@ -67,10 +67,10 @@ pub fn because(reason: Reason, detail: impl Into<String>) -> v1::Refusal {
 #[must_use]
 pub fn not_leader(leader: Option<(ServerId, &Endpoint)>) -> v1::Refusal {
     let Some((id, api)) = leader else {
-        let detail = "there is no leader at the moment; nothing happened, try again";
+        let detail = "Tenure's servers have no leader at the moment, so nothing was changed. Try again shortly";
         return because(Reason::NoLeader, detail);
     };
-    let detail = format!("this server does not lead; ask server {id} at {api}");
+    let detail = format!("this server is not the leader; ask server {id} at {api}");
     v1::Refusal {
         leader: Some(v1::ServerHint {
             id: id.0,

@@ -20,7 +20,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
         let forbidden = if found.uid() == 0 { 0o037 } else { 0o077 };
         if found.mode() & forbidden != 0 {
             let why = format!(
-                "other users have access to this secret: run `chmod 600 {}`",
+                "other users have access to this secret. Run `chmod 600 {}`",
                 path.display()
             );
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
@@ -41,7 +41,9 @@ pub fn passphrase(path: &Path) -> io::Result<String> {
     match text.trim_end_matches(['\r', '\n']) {
         "" => Err(named(
             path,
-            &io::Error::other("it has no passphrase: write one into it"),
+            &io::Error::other(
+                "the file is empty or is not UTF-8 text. Write the passphrase into it",
+            ),
         )),
         passphrase => Ok(passphrase.to_owned()),
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use openraft::errors::{ClientWriteError, ForwardToLeader};
-use tenure_core::{Command, LogIndex, Outcome, ServerId};
+use tenure_core::{Command, LogIndex, Millis, NodeId, Outcome, ServerId, State};
 use tenure_storage::StateReader;
 use tenure_storage::types::{Payload, ServerAddr, TypeConfig};
 use tokio::runtime::Handle;
@@ -165,7 +165,7 @@ impl Consensus {
         sent.map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => {
-                ProposeError::Fatal("consensus was stopped".into())
+                ProposeError::Fatal("Raft was shut down".into())
             }
         })?;
         let (meters, began) = (self.0.meters.clone(), Instant::now());
@@ -174,11 +174,11 @@ impl Consensus {
             let result = match tokio::time::timeout(write::PROPOSAL_TIMEOUT, outcome).await {
                 Ok(Ok(result)) => result,
                 Ok(Err(_)) => Err(ProposeError::Unknown(
-                    "consensus stopped before it answered".into(),
+                    "Raft stopped before it reported a result".into(),
                 )),
                 Err(_) => Err(ProposeError::Unknown(format!(
-                    "no quorum stored it within {} s",
-                    write::PROPOSAL_TIMEOUT.as_secs()
+                    "a majority of the servers did not store the change within {}",
+                    Millis::from(write::PROPOSAL_TIMEOUT)
                 ))),
             };
             meters.proposal(write::label(&result), began.elapsed());
@@ -276,6 +276,13 @@ impl Consensus {
     /// The reason why there is no new checkpoint, as a sentence. A retry is safe.
     pub async fn checkpoint(&self) -> Result<LogIndex, String> {
         checkpoint::write(self).await
+    }
+
+    /// The name of a node, for a message. Its id if this server does not know the node.
+    pub(crate) fn node_name(&self, node: NodeId) -> String {
+        let known = |state: &State| state.nodes().get(&node).map(|it| it.name.to_string());
+        let name = self.reader().read(known);
+        name.unwrap_or_else(|| format!("node {node}"))
     }
 
     /// The disk of this server's data directory. The error says why the directory cannot be found.
@@ -384,9 +391,9 @@ fn peer(id: u64, node: &ServerAddr) -> Peer {
 fn write_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
     match error {
         ClientWriteError::ForwardToLeader(forward) => refused(&forward),
-        ClientWriteError::LogEntryDiscarded(_) => {
-            ProposeError::Unknown("another server took over before it was committed".into())
-        }
+        ClientWriteError::LogEntryDiscarded(_) => ProposeError::Unknown(
+            "another server became the leader before the change was committed".into(),
+        ),
         ClientWriteError::ChangeMembershipError(error) => ProposeError::Fatal(error.to_string()),
         ClientWriteError::PreconditionFailed(error) => ProposeError::Fatal(error.to_string()),
     }

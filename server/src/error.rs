@@ -30,26 +30,26 @@ fn hint(leader: Option<&Peer>) -> String {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ProposeError {
     /// Another server leads. Nothing was proposed; ask that server.
-    #[error("this server does not lead{}", hint(leader.as_ref()))]
+    #[error("this server is not the leader{}", hint(leader.as_ref()))]
     NotLeader {
         /// The leader, as far as this server knows.
         leader: Option<Peer>,
     },
     /// No server leads, or the leader has lost its quorum. Nothing was proposed; a retry is safe.
-    #[error("no server leads with a quorum now; try again shortly")]
+    #[error("Tenure's servers have no leader with a quorum at the moment; try again shortly")]
     NoLeader,
     /// The command may have been committed, or may still be. Retry only with a request id, or when repeating
     /// the command is harmless.
-    #[error("the outcome is unknown: {0}")]
+    #[error("the change may or may not take effect, because {0}")]
     Unknown(String),
     /// This server is shutting down. Nothing was proposed; ask another server.
     #[error("this server is shutting down; ask another one")]
     ShuttingDown,
     /// Too many proposals are under way. Nothing was proposed; a retry after a pause is safe.
-    #[error("too many proposals are under way on this server; try again after a pause")]
+    #[error("too many changes are in progress on this server; try again shortly")]
     Overloaded,
     /// Consensus has stopped on this server for good. Whether the command was committed is unknown.
-    #[error("consensus has stopped on this server: {0}")]
+    #[error("Raft has stopped on this server: {0}")]
     Fatal(String),
 }
 
@@ -60,13 +60,13 @@ pub enum ReadError {
     #[error("no leader is reachable now; try again shortly")]
     NoLeader,
     /// The leader could not confirm in time that it still leads.
-    #[error("the leader found no quorum: {0}")]
+    #[error("the leader could not reach a majority of the servers ({0})")]
     NoQuorum(String),
     /// This server is shutting down.
     #[error("this server is shutting down; ask another one")]
     ShuttingDown,
     /// Consensus has stopped on this server for good.
-    #[error("consensus has stopped on this server: {0}")]
+    #[error("Raft has stopped on this server: {0}")]
     Fatal(String),
 }
 
@@ -86,7 +86,7 @@ pub enum MembershipError {
     #[error("{0}")]
     Invalid(String),
     /// Another change is in progress; retry when it has finished.
-    #[error("another change of the group is in progress; retry when it has finished")]
+    #[error("another change of the servers' membership is in progress; retry when it has finished")]
     Busy,
     /// A step timed out, but may still complete. A retry continues where this call stopped.
     #[error("{0}")]

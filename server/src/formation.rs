@@ -1,7 +1,7 @@
 //! The first formation of a cluster. All its servers have the same list of servers and may start in any
 //! order.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,9 +40,10 @@ pub(crate) async fn form_once(
     if mark.exists() {
         return match raft.is_initialized().await {
             Ok(false) => Err(format!(
-                "server {own} has lost its log: {} shows that it belonged to a cluster, and it founds no second one. \
-                 Put its data directory back. If that is lost, run `tenure raft remove {own}` at the others, and join with \
-                 an empty directory. If no other server is left, run `tenure restore` (docs/guides/disaster-recovery.md)",
+                "server {own} has lost its Raft log. The file {} shows that it belonged to a cluster, so it \
+                 will not create a second one. Put its data directory back. If that is lost, run `tenure raft \
+                 remove {own}` against the remaining servers, and join again with an empty directory. If no \
+                 other server is left, run `tenure restore` (see docs/guides/disaster-recovery.md)",
                 mark.display()
             )),
             Ok(true) | Err(_) => Ok(()),
@@ -58,7 +59,7 @@ pub(crate) async fn form_once(
     }
     let written = work::blocking(move || secret::write(&mark, b"")).await;
     if let Ok(Err(why)) = written {
-        tracing::warn!(server = own, %why, "cannot note that the cluster is formed");
+        tracing::warn!(server = own, %why, "cannot write the file that marks this server as a member of a cluster");
     }
     Ok(())
 }
@@ -83,7 +84,7 @@ async fn form(
     if servers.is_empty() {
         tracing::info!(
             server = own,
-            "waiting for the leader of a cluster to add this server"
+            "this server is not a member of a cluster yet; waiting for the leader to add it"
         );
         return Ok(());
     }
@@ -101,7 +102,7 @@ async fn form(
             waiting = true;
             tracing::info!(
                 server = own,
-                "the cluster is formed already; waiting for its leader to connect"
+                "the cluster already exists; waiting for its leader to connect"
             );
         } else if !formed && unformed * 2 > servers.len() {
             return initialize(servers, raft).await;
@@ -131,8 +132,8 @@ fn check_welcome(own: u64, directory_id: u128, answers: &[(u64, Hello)]) -> Resu
         if hello.retired {
             return Err(format!(
                 "server {peer} says that server {own} was removed from the cluster. That id is never used \
-                 again: give this server a new id, set `join = true` instead of the list of [[servers]], and \
-                 add it with `tenure raft add`"
+                 again, so give this server a new id, set `join = true` instead of the list of [[servers]], \
+                 and add it with `tenure raft add`"
             ));
         }
         if hello
@@ -140,10 +141,10 @@ fn check_welcome(own: u64, directory_id: u128, answers: &[(u64, Hello)]) -> Resu
             .is_some_and(|known| known != directory_id)
         {
             return Err(format!(
-                "server {peer} knows server {own} by another data directory: this directory is new and lacks the \
-                 votes that server {own} gave. Put the right directory back. If it is lost, run `tenure raft \
-                 remove {own}`. Then add this server under an id that was never used, with `join = true` \
-                 instead of the list of [[servers]]"
+                "server {peer} knows server {own} by another data directory. This directory is new, so it \
+                 lacks the Raft votes that server {own} has cast. Put the right directory back. If it is \
+                 lost, run `tenure raft remove {own}`. Then add this server under an id that was never used, \
+                 with `join = true` instead of the list of [[servers]]"
             ));
         }
     }
@@ -161,10 +162,13 @@ async fn initialize(servers: &[Peer], raft: &Raft) -> Result<(), String> {
             (peer.id.0, address)
         })
         .collect();
-    let ids: BTreeSet<u64> = members.keys().copied().collect();
+    let ids: Vec<u64> = members.keys().copied().collect();
     match raft.initialize(members).await {
         Ok(()) => {
-            tracing::info!(?ids, "the cluster is formed");
+            tracing::info!(
+                servers = tenure_core::wording::join(&ids, ", "),
+                "formed a new cluster"
+            );
             Ok(())
         }
         // Another server was faster: its vote or its first entry is already here.

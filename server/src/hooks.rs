@@ -11,7 +11,7 @@ mod trace;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Command, HistoryEntry, Revision, State, Timestamp};
+use tenure_core::{Command, HistoryEntry, Millis, Revision, State, Timestamp};
 use tokio::time::{sleep, timeout};
 
 use crate::clock;
@@ -62,7 +62,7 @@ impl Sender {
             self.until(|state| self.queue(state).is_none_or(|mut it| it.next().is_some()))
                 .await;
             if let Err(why) = self.advance().await {
-                tracing::warn!(hook = %self.hook.name, why, again_in = ?pause, "a hook failed");
+                tracing::warn!(hook = %self.hook.name, why, again_in = %Millis::from(pause), "could not deliver an event to a hook; retrying");
                 sleep(pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
             } else {
@@ -144,7 +144,8 @@ impl Sender {
             }
         };
         let sent = timeout(hook.timeout, attempt).await;
-        let sent = sent.unwrap_or_else(|_| Err(format!("timed out after {:?}", hook.timeout)));
+        let sent =
+            sent.unwrap_or_else(|_| Err(format!("timed out after {}", Millis::from(hook.timeout))));
         self.consensus.meters().hook_attempt(&hook.name, &sent);
         sent
     }

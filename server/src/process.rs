@@ -66,13 +66,14 @@ pub enum StartError {
     /// The server's identity is missing or damaged.
     #[error("{0}")]
     Access(String),
-    /// An operator has sealed an upgrade to this feature level, and this program is older.
+    /// An operator has finalized an upgrade to this feature level, and this program is older.
     #[error(
-        "the cluster was sealed at feature level {0}, which this version does not support: install the newer version again"
+        "this version of Tenure is too old for the cluster, whose upgrade to feature level {0} was finalized. \
+         Install the newer version again"
     )]
     Sealed(u32),
     /// Consensus did not start.
-    #[error("consensus did not start: {0}")]
+    #[error("Raft did not start: {0}")]
     Consensus(String),
 }
 
@@ -375,12 +376,18 @@ impl Running {
         peers.closing.cancel();
         peers.rollback.keep().await;
         if let Err(error) = consensus.stop_core().await {
-            tracing::warn!(server = %id, error, "consensus did not stop cleanly");
+            tracing::warn!(server = %id, error, "Raft did not stop cleanly");
         }
         match timeout(CHECKPOINT_TIMEOUT, checkpoints.make()).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => tracing::warn!(server = %id, %error, "last checkpoint not written"),
-            Err(_) => tracing::warn!(server = %id, "the last checkpoint took too long"),
+            Ok(Err(error)) => {
+                tracing::warn!(server = %id, %error, "could not write a checkpoint at shutdown; the next start \
+             will replay the Raft log instead")
+            }
+            Err(_) => {
+                tracing::warn!(server = %id, "the checkpoint at shutdown took too long; the next start \
+             will replay the Raft log instead")
+            }
         }
         raft_threads.end(DRAIN_TIMEOUT).await;
         tracing::info!(server = %id, "stopped");
@@ -391,7 +398,11 @@ async fn hand_over(consensus: &Consensus) {
     let id = consensus.id();
     match timeout(HAND_OVER_TIMEOUT, consensus.transfer_leader(None)).await {
         Ok(Ok(to)) => tracing::info!(server = %id, %to, "handed leadership over"),
-        Ok(Err(error)) => tracing::info!(server = %id, %error, "leadership was not handed over"),
-        Err(_) => tracing::warn!(server = %id, "leadership was not handed over in time"),
+        Ok(Err(error)) => {
+            tracing::info!(server = %id, %error, "could not hand leadership over; stopping anyway")
+        }
+        Err(_) => {
+            tracing::warn!(server = %id, "no other server took over as leader in time; stopping anyway")
+        }
     }
 }

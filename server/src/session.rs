@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
-use tenure_core::{Ask, Heartbeat, Member};
+use tenure_core::{Ask, Heartbeat, Member, Millis};
 use tenure_proto::refusal::{because, status};
 use tenure_proto::v1::{self, member_message, refusal::Reason, server_message};
 use tokio::time::timeout;
@@ -38,8 +38,8 @@ impl Service {
         let ours = self.consensus.cluster();
         if !hello.cluster.is_empty() && hello.cluster != ours {
             return Err(refusal::invalid(format!(
-                "hello.cluster: this server belongs to cluster {ours:?}, the member asks for {:?}: \
-                 correct the address or the cluster's name in the agent's configuration",
+                "hello.cluster: this server belongs to cluster {ours:?}, but the agent is configured for \
+                 {:?}. Correct `servers` or `cluster` in the agent's configuration",
                 hello.cluster
             )));
         }
@@ -57,11 +57,13 @@ impl Service {
         let handle = match self.hub.sessions.open(member, hello.session) {
             Ok(handle) => handle,
             Err(NotOpened::Full) => {
-                return Err(refusal::overloaded("too many sessions at a time"));
+                return Err(refusal::overloaded(
+                    "this server has reached its limit of agent sessions",
+                ));
             }
             Err(NotOpened::Duplicate(ago)) => {
                 self.hub.duplicate(member);
-                return Err(duplicate(member, ago));
+                return Err(duplicate(&self.consensus.node_name(member.node), ago));
             }
         };
         tracing::debug!(server = %self.consensus.id(), %member, version = hello.version, "opened a session");
@@ -107,8 +109,8 @@ impl v1::session_server::Session for Service {
         let mut messages = request.into_inner();
         let first = timeout(HELLO_WITHIN, messages.message()).await;
         let first = first.map_err(|_| {
-            let within = HELLO_WITHIN.as_secs();
-            let why = format!("no hello came within {within} s");
+            let within = Millis::from(HELLO_WITHIN);
+            let why = format!("the agent sent no hello message within {within}");
             status(Code::DeadlineExceeded, because(Reason::Invalid, why))
         })??;
         let Some(member_message::Kind::Hello(hello)) = first.and_then(|first| first.kind) else {
@@ -182,7 +184,7 @@ async fn hear(
         let message = match timeout(SILENCE_MAX, messages.message()).await {
             Ok(Ok(Some(message))) => message,
             Ok(Ok(None) | Err(_)) => return None,
-            Err(_) => return Some(silent(handle.member)),
+            Err(_) => return Some(silent()),
         };
         meters.heartbeat(handle.hear());
         match beat(message, handle.session) {
@@ -208,23 +210,23 @@ fn beat(message: v1::MemberMessage, session: u64) -> Result<Heartbeat, Status> {
 }
 
 fn leaving() -> Status {
-    let why = "this server is shutting down; the member's other sessions stay open";
+    let why = "this server is shutting down; sessions with the other servers are not affected";
     status(Code::Unavailable, because(Reason::ShuttingDown, why))
 }
 
-fn silent(member: Member) -> Status {
+fn silent() -> Status {
     let why = format!(
-        "no heartbeat of {member} within {} s",
-        SILENCE_MAX.as_secs()
+        "the server closed this session, because it received no heartbeat for {}",
+        Millis::from(SILENCE_MAX)
     );
     status(Code::DeadlineExceeded, because(Reason::Invalid, why))
 }
 
-fn duplicate(member: Member, ago: Duration) -> Status {
+fn duplicate(node: &str, ago: Duration) -> Status {
     let why = format!(
-        "another agent speaks for {member} and was heard {} ms ago: two agents have the same node name or a \
-         copied state directory; give each its own",
-        ago.as_millis()
+        "another agent is already connected as {node} (last heard from {} ago). Two agents have the same node \
+         name or a copied state directory; give each its own",
+        Millis::from(ago)
     );
     status(Code::AlreadyExists, because(Reason::Unspecified, why))
 }

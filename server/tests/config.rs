@@ -62,7 +62,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "join = false",
         "join = true",
-        "join = true: there is a list",
+        "join = true: the file also has a list",
     ),
     ("join = false", "jion = false", "unknown field `jion`"),
     (
@@ -88,7 +88,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "heartbeat = '30ms'",
         "heartbeat = '40ms'",
-        "timing.election_min = \"100ms\": it must be from 120ms to 59s: with less than three times timing.heartbeat = \"40ms\"",
+        "timing.election_min = \"100ms\": it must be from 120ms to 59s. With less than three times timing.heartbeat = \"40ms\"",
     ),
     (
         "heartbeat = '30ms'",

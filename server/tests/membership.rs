@@ -224,8 +224,10 @@ async fn a_server_is_not_moved_to_an_api_address_where_it_does_not_answer() {
     let mut cluster = Cluster::formed(3).await;
     let right = cluster.peers[1].clone();
     let another = cluster.start_joining(4).await;
+    let nowhere = peer(2).api;
+    let unreachable = format!("its new API address {nowhere} (cannot reach the other server");
     for (api, says) in [
-        (peer(2).api, "its new API address: not reached"),
+        (nowhere, unreachable.as_str()),
         (another.api, "but this is server 4"),
     ] {
         let wrong = Peer {

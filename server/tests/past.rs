@@ -99,14 +99,17 @@ async fn a_server_whose_rollback_others_detect_stops_and_stays_down() {
     let ended = tokio::time::timeout(BOUND, old.wait()).await;
     let why = ended.expect("stops by itself").expect_err("refused");
     assert!(
-        why.contains("is older than server 3 was") && why.contains("server 1"),
+        why.contains("is an outdated copy of server 3's") && why.contains("server 1"),
         "{why}"
     );
     assert!(!cluster.consensus(1).leads(), "it had voted");
     old.shutdown().await;
     // The next start is refused even without another server.
     let refused = start(&cluster, 3).await.err().expect("marked");
-    assert!(refused.to_string().contains("is older than"), "{refused}");
+    assert!(
+        refused.to_string().contains("is an outdated copy"),
+        "{refused}"
+    );
     cluster.start(2).await;
     cluster.leader().await;
     cluster.sees(1, "late").await;

@@ -35,7 +35,10 @@ async fn an_invalid_hello_is_refused_with_the_reason() {
         ..hello(1, 7)
     };
     let firsts = [
-        (message(Kind::Hello(elsewhere)), "asks for \"elsewhere\""),
+        (
+            message(Kind::Hello(elsewhere)),
+            "is configured for \"elsewhere\"",
+        ),
         (message(Kind::Hello(nobody)), "hello.member: is missing"),
         (message(Kind::Hello(hello(0, 7))), "hello.member.node is"),
         (message(Kind::Heartbeat(beat(7, 1))), "must be a hello"),
@@ -92,7 +95,11 @@ async fn a_reconnect_replaces_its_session_and_a_second_process_is_refused() {
     let (mut newer, _) = Session::welcomed(&api, hello(1, 7)).await;
     let refused = older.refusal().await;
     assert_eq!(refused.code(), Code::Aborted, "{refused}");
-    assert!(refused.message().contains("a newer session of node 1"));
+    assert!(
+        refused
+            .message()
+            .contains("a newer session of the same node")
+    );
     // The open sessions end only when the server stops.
     cluster.stop_all().await;
     for session in [&mut another, &mut newer] {

@@ -107,7 +107,10 @@ impl NewBackup {
         {
             return Err(named(
                 path,
-                invalid("it exists, and is no backup: name another file"),
+                invalid(
+                    "this file exists and is not a backup, so Tenure will not overwrite it. Choose \
+                 another file name",
+                ),
             ));
         }
         let partial = path.with_added_extension("partial");
@@ -163,19 +166,19 @@ fn invalid(why: impl ToString) -> io::Error {
 }
 
 fn damaged(why: impl std::fmt::Display) -> io::Error {
-    invalid(format!("the backup is damaged: {why}; take another one"))
+    invalid(format!("the backup is damaged ({why}). Use another backup"))
 }
 
 fn newer(what: impl std::fmt::Display) -> io::Error {
     invalid(format!(
-        "this program cannot read the backup: {what}; use the version that wrote it"
+        "this version of Tenure cannot read the backup ({what}); use the version that wrote it"
     ))
 }
 
 fn read(path: &Path, take: impl FnMut(Record)) -> io::Result<(Label, Meta)> {
     let read = File::open(path).and_then(|file| Frames(BufReader::new(file)).all(take));
     read.map_err(|why| match why.kind() == io::ErrorKind::UnexpectedEof {
-        true => named(path, damaged("it is cut short")),
+        true => named(path, damaged("the file is truncated")),
         false => named(path, why),
     })
 }
@@ -191,7 +194,9 @@ impl<R: Read> Frames<R> {
     fn chunk(&mut self, number: u32) -> io::Result<(Kind, Vec<u8>)> {
         let length = u32::from_le_bytes(self.bytes()?);
         if length > FRAME_BYTES_MAX {
-            return Err(damaged(format!("chunk {number} claims {length} bytes")));
+            return Err(damaged(format!(
+                "chunk {number} has the impossible length of {length} bytes"
+            )));
         }
         let mut bytes = vec![0; length as usize];
         self.0.read_exact(&mut bytes)?;
@@ -201,21 +206,21 @@ impl<R: Read> Frames<R> {
                 "chunk {} is in the place of chunk {number}",
                 it.number
             ))),
-            Err(why) => Err(damaged(format!("chunk {number}: {why}"))),
+            Err(why) => Err(damaged(format!("in chunk {number}, {why}"))),
         }
     }
 
     fn all(mut self, mut take: impl FnMut(Record)) -> io::Result<(Label, Meta)> {
         if self.bytes()? != MAGIC {
             return Err(invalid(
-                "it is no backup of Tenure: name a file that `tenure backup` wrote",
+                "this file is not a Tenure backup. Use a file that `tenure backup` wrote",
             ));
         }
         match u16::from_le_bytes(self.bytes()?) {
             VERSION => {}
             other => {
                 return Err(newer(format!(
-                    "it has format version {other}, and not {VERSION}"
+                    "it has format version {other} instead of {VERSION}"
                 )));
             }
         }
@@ -241,11 +246,11 @@ impl<R: Read> Frames<R> {
             }
         }
         if !joiner.is_done() || (tally.parts, tally.sum) != (meta.parts, meta.sum) {
-            return Err(damaged("its rows are not those that it announces"));
+            return Err(damaged("its contents do not match its header"));
         }
         match self.0.read(&mut [0])? {
             0 => Ok((label, meta)),
-            _ => Err(damaged("more bytes follow its end")),
+            _ => Err(damaged("there is extra data after its end")),
         }
     }
 }

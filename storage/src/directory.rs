@@ -356,7 +356,12 @@ mod tests {
                 good.clone(),
                 "belongs to server 3",
             ),
-            ("magic", mine(), changed(0, b'X'), "not a file of Tenure"),
+            (
+                "magic",
+                mine(),
+                changed(0, b'X'),
+                "was not written by Tenure",
+            ),
             (
                 "version",
                 mine(),

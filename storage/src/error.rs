@@ -44,8 +44,7 @@ impl DiskError {
 
     fn advice(&self) -> &'static str {
         if self.is_full() {
-            ". Free some space on this file system and start the server again; nothing that was \
-             acknowledged is lost"
+            ". Free some space on this file system and start the server again. No committed change was lost"
         } else {
             ""
         }
@@ -91,7 +90,7 @@ pub enum OpenError {
     },
     /// The directory holds files, but no identity of Tenure.
     #[error(
-        "{} is not a data directory of Tenure, and not empty: it contains {found:?}. Name an empty or \
+        "{} is neither empty nor a Tenure data directory (it contains {found:?}). Set data_dir to an empty or \
          a new directory",
         path.display()
     )]
@@ -103,8 +102,8 @@ pub enum OpenError {
     },
     /// The directory was made for a server of another cluster.
     #[error(
-        "{} belongs to cluster {found:?}, but this server is configured for cluster {expected:?}. \
-         Correct the cluster's name in the configuration, or name another directory",
+        "{} belongs to cluster {found:?}, but this server is configured for cluster {expected:?}. Correct the \
+         cluster's name in the configuration, or set data_dir to another directory",
         path.display()
     )]
     WrongCluster {
@@ -117,8 +116,9 @@ pub enum OpenError {
     },
     /// The directory was made for another server of the cluster.
     #[error(
-        "{} belongs to server {found}, but this server is configured as server {expected}. Correct \
-         the server id in the configuration, or name another directory; the id of a directory never changes",
+        "{} belongs to server {found}, but this server is configured as server {expected}. Correct the server \
+         id in the configuration, or set data_dir to another directory. A data directory cannot change its \
+         server id",
         path.display()
     )]
     WrongServer {
@@ -131,8 +131,8 @@ pub enum OpenError {
     },
     /// The file does not begin like our files of this kind.
     #[error(
-        "{} is not a file of Tenure: byte 0 starts with {found}, expected {expected}. Name another \
-         directory, or put the right file back",
+        "{} was not written by Tenure, because it starts with {found} instead of {expected}. Check data_dir \
+         in the configuration, or put the right file back",
         path.display()
     )]
     Foreign {
@@ -145,8 +145,8 @@ pub enum OpenError {
     },
     /// The file was written by a version of Tenure that this one does not know.
     #[error(
-        "{} has format version {found} (byte {offset}), and this program reads only {known}. Start \
-         it with the version of Tenure that wrote it",
+        "{} has format version {found} (at byte {offset}), but this version of Tenure reads only {known}. \
+         Start the server with the version of Tenure that wrote it",
         path.display()
     )]
     UnknownVersion {
@@ -160,15 +160,15 @@ pub enum OpenError {
         known: u16,
     },
     /// The directory is ours, but lacks a part that is never removed.
-    #[error("{} is missing, and with it acknowledged votes and entries. {REPLACE_SERVER}", path.display())]
+    #[error("{} is missing, so this server has lost its Raft votes and log entries. {REPLACE_SERVER}", path.display())]
     Missing {
         /// The missing file or directory.
         path: PathBuf,
     },
     /// Other users may read a file, and this server may not change that.
     #[error(
-        "other users can read {}, and this server may not change that: another user owns it. Give the \
-         whole data directory to the user that runs the server (`chown -R`)",
+        "other users can read {}, and this server cannot restrict its permissions, because another user owns \
+         it. Give the whole data directory to the user that runs the server (`chown -R`)",
         path.display()
     )]
     Exposed {
@@ -177,10 +177,10 @@ pub enum OpenError {
     },
     /// The directory is a copy.
     #[error(
-        "{} is a copy of server {server}'s data directory. It may lack votes and changes that were \
-         acknowledged after it was copied. Start server {server} with its original directory. If that \
-         directory was moved here after the last stop, accept it: `tenure server --config FILE \
-         --accept-directory moved`. Otherwise run `tenure raft remove {server}` and add a server with an \
+        "{} is a copy of server {server}'s data directory. It may lack Raft votes and log entries from after \
+         the copy was made, so the server will not start from it. Start server {server} with its original \
+         directory. If you moved the directory here after the server's last stop, run `tenure server --config \
+         FILE --accept-directory moved`. Otherwise run `tenure raft remove {server}` and add a server with an \
          empty directory and a new id",
         path.display()
     )]
@@ -192,8 +192,8 @@ pub enum OpenError {
     },
     /// Another server has seen a later log position of this server than the directory contains.
     #[error(
-        "{} is older than server {server} was: {why}. It lacks votes and changes that were \
-         acknowledged. Start server {server} with its latest data directory, or run `tenure raft remove \
+        "{} is an outdated copy of server {server}'s data directory ({why}). Running on it could lose \
+         committed changes. Start server {server} with its latest data directory, or run `tenure raft remove \
          {server}` and add a server with an empty directory and a new id",
         path.display()
     )]

@@ -30,8 +30,8 @@ pub enum FormatError {
     Empty,
     /// A version of Tenure that this program does not know wrote the bytes.
     #[error(
-        "it has format version {found}, and this program reads only {known}. Start this server with \
-         the version of Tenure that the others run"
+        "it has format version {found}, but this version of Tenure reads only {known}. Start this server with \
+         the version of Tenure that the other servers run"
     )]
     UnknownVersion {
         /// The version found.
@@ -41,8 +41,8 @@ pub enum FormatError {
     },
     /// A command, or a value in it, of a kind that this program does not know.
     #[error(
-        "it has a kind of command or value that this program does not know ({0}). Start this server \
-         with the version of Tenure that the others run: an entry is never skipped"
+        "it has a kind of command or value that this program does not know ({0}), and a log entry cannot be \
+         skipped. Start this server with the version of Tenure that the other servers run"
     )]
     UnknownKind(String),
     /// A record of a kind that this program does not know.
@@ -50,12 +50,12 @@ pub enum FormatError {
     UnknownRecord(u8),
     /// The bytes have fields that this program does not know, or Tenure did not write them.
     #[error(
-        "it has fields that this program does not know, or Tenure did not write it. Start this server \
-         with the version of Tenure that the others run"
+        "it has fields that this program does not know, or Tenure did not write it. Start this server with \
+         the version of Tenure that the other servers run"
     )]
     UnknownFields,
     /// The bytes are not the expected CBOR, or a name or text in them is invalid.
-    #[error("it cannot be decoded: {0}")]
+    #[error("it cannot be decoded ({0})")]
     Malformed(String),
     /// A required field is missing.
     #[error("{0} is missing")]
@@ -69,7 +69,7 @@ pub enum FormatError {
         number: i64,
     },
     /// A value breaks a rule of its type.
-    #[error("{what} is not valid: {why}")]
+    #[error("{what} is not valid ({why})")]
     Invalid {
         /// The kind of value that is invalid.
         what: &'static str,

@@ -216,6 +216,8 @@ fn out_of_order(entry: &LogId, applied: Option<LogId>) -> io::Error {
     let applied = applied.map_or_else(|| "nothing".to_owned(), |id| format!("entry {id}"));
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("entry {entry} cannot be applied after {applied}: the log is out of order"),
+        format!(
+            "entry {entry} cannot be applied after {applied}, because the Raft log is out of order"
+        ),
     )
 }

@@ -238,7 +238,7 @@ impl Drop for LogStore {
             Some(WrittenBy::Thread(thread)) => {
                 let ended = thread.join();
                 if ended.is_err() {
-                    tracing::error!("the log's writer panicked");
+                    tracing::error!("the thread that writes the Raft log crashed");
                 }
             }
             Some(WrittenBy::Caller(mut writer)) => writer

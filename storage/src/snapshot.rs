@@ -45,16 +45,16 @@ pub enum SnapshotError {
         what: String,
     },
     /// The meta in a snapshot cannot be read. Another transfer does not help.
-    #[error("the meta of the snapshot cannot be used: {0}")]
+    #[error("the metadata of the snapshot cannot be used: {0}")]
     Meta(#[from] FormatError),
     /// The snapshot ended too early. Another transfer may succeed.
-    #[error("the snapshot is truncated after {chunks} chunks")]
+    #[error("the snapshot is truncated before chunk {chunks}")]
     Incomplete {
         /// How many chunks there were.
         chunks: u32,
     },
     /// The snapshot is not the one that was announced. Another transfer may succeed.
-    #[error("the snapshot covers {found:?}, but {announced:?} was announced")]
+    #[error("the snapshot covers {found}, but {announced} was announced")]
     OtherThanAnnounced {
         /// The description of the received snapshot.
         found: Box<SnapshotMeta>,
@@ -306,10 +306,9 @@ impl Incoming {
             (Kind::Rows, true, false) => self.take_rows(&chunk)?,
             (Kind::End, true, false) if chunk.body.is_empty() => self.ended = true,
             (Kind::Meta | Kind::Rows | Kind::End, _, _) => {
-                return Err(refused(format!(
-                    "unexpected chunk of kind {:?}",
-                    chunk.kind
-                )));
+                return Err(refused(
+                    "a chunk of its kind is not expected here".to_owned(),
+                ));
             }
         }
         Ok(())

@@ -104,7 +104,7 @@ fn decode(entry: Entry) -> Result<Decoded, io::Error> {
         EntryPayload::Blank => What::Blank,
         EntryPayload::Normal(payload) => {
             let envelope = decode_command(&payload.0).map_err(|error| {
-                let what = format!("entry {id} cannot be applied: {error}");
+                let what = format!("log entry {id} cannot be applied, because {error}");
                 io::Error::new(io::ErrorKind::InvalidData, what)
             })?;
             What::Command(Box::new(envelope))
@@ -221,7 +221,10 @@ pub(crate) async fn checkpoint(shared: Arc<Shared>) -> Result<crate::format::Met
     while !files::enough_are_free(shared.image.path()) {
         if !logged {
             logged = true;
-            tracing::warn!("too many files are open for a checkpoint; waiting");
+            tracing::warn!(
+                "the checkpoint is delayed, because too many files are open. If this lasts, raise \
+             `LimitNOFILE` in the server's systemd unit"
+            );
         }
         tokio::time::sleep(AGAIN_AFTER).await;
     }

@@ -168,7 +168,9 @@ fn rebuild(
         });
     }
     let aside = image::set_aside(&directory.image_dir())?;
-    tracing::warn!(%damage, aside = ?aside, "the image is rebuilt from the log");
+    let moved_to = aside.as_ref().map(|path| path.display().to_string());
+    tracing::warn!(%damage, moved_to, "the state image is damaged or missing, so it is being rebuilt \
+     from the Raft log");
     let (image, state) = open_and_load(directory, &ImageProbe::None)?;
     Ok(Opened {
         image,

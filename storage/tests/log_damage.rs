@@ -266,7 +266,7 @@ fn missing_and_foreign_segments_are_refused() {
         (without(SECOND), "is missing"),
         (Files::new(), "is missing"),
         (with(SECOND, files[FIRST].clone()), "the file's header says"),
-        (with(SECOND, Vec::new()), "is not a file of Tenure"),
+        (with(SECOND, Vec::new()), "was not written by Tenure"),
         (
             with(SECOND, files[SECOND][..20].to_vec()),
             "ends within its header",
@@ -276,7 +276,7 @@ fn missing_and_foreign_segments_are_refused() {
             "first batch is incomplete",
         ),
         (with("notes.wal", Vec::new()), "not a valid segment name"),
-        (changed(FIRST, 0, b'X'), "is not a file of Tenure"),
+        (changed(FIRST, 0, b'X'), "was not written by Tenure"),
         (changed(FIRST, 8, 2), "format version 2 (byte 8)"),
         (changed(FIRST, 20, 1), "does not match its checksum"),
     ];

@@ -200,7 +200,7 @@ fn entries_that_leave_a_hole_or_are_too_long_are_refused_and_change_nothing() {
         let cases = [
             (
                 vec![entry(1, 2, 10)],
-                "entry 2 cannot be appended, the next one is 1",
+                "entry 2 cannot be appended, because the next one must be 1",
             ),
             (
                 vec![entry(1, 1, 10), entry(1, 3, 10)],
@@ -208,7 +208,7 @@ fn entries_that_leave_a_hole_or_are_too_long_are_refused_and_change_nothing() {
             ),
             (
                 vec![entry(1, 1, 40 << 20)],
-                "the log takes 33554432 at most",
+                "the log accepts at most 33554432",
             ),
         ];
         for (entries, says) in cases {

@@ -118,7 +118,7 @@ async fn a_survivor_goes_on_alone() {
     deployment.follow(section("Add two servers")).await;
     let screen = fails_over(&mut deployment).await;
     for words in [
-        "no: a quorum needs 2 servers",
+        "no: A quorum needs 2 servers",
         "still has a quorum",
         "from server 1, whose data is at most",
     ] {
@@ -167,9 +167,9 @@ async fn a_backup_from_before_a_move_disturbs_no_client_and_old_servers_stop() {
     deployment.follow(section("Add two servers")).await;
     let screen = fails_over(&mut deployment).await;
     for words in [
-        "cut short",
-        "no backup of Tenure",
-        "give --passphrase-file",
+        "the file is truncated",
+        "not a Tenure backup",
+        "Give its passphrase with --passphrase-file",
         "the passphrase is wrong",
         "user ann came with a key",
     ] {

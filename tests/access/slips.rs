@@ -43,7 +43,7 @@ async fn the_first_server_outlives_slips_and_founds_no_second_cluster() {
     assert!(status.starts_with("CRITICAL"), "{status}");
     first.daemon = None;
     let ended = first.try_run("server").expect_err("it refuses");
-    assert!(ended.contains("founds no second one"), "{ended}");
+    assert!(ended.contains("will not create a second one"), "{ended}");
 }
 
 #[tokio::test]

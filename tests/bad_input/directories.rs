@@ -114,7 +114,7 @@ async fn damaged_directories_are_refused_with_file_and_offset_and_left_alone() {
     refused(
         &alone,
         &directory,
-        &["is not a file of Tenure", "ELF file", "TENUREWL"],
+        &["was not written by Tenure", "ELF file", "TENUREWL"],
     );
 
     used.end().await;
@@ -129,7 +129,7 @@ async fn damaged_identities_are_refused_and_left_alone() {
     refused(
         &alone,
         &directory,
-        &["identity is not a file of Tenure", "TENUREID"],
+        &["identity was not written by Tenure", "TENUREID"],
     );
 
     let directory = used.copy("identity-flipped");
@@ -139,7 +139,7 @@ async fn damaged_identities_are_refused_and_left_alone() {
     refused(
         &alone,
         &directory,
-        &["identity is damaged at byte", "wrong checksum"],
+        &["identity is damaged at byte", "the checksum is"],
     );
 
     let directory = used.copy("identity-version");
@@ -181,7 +181,7 @@ async fn directories_that_lack_a_part_are_refused_and_left_alone() {
     refused(
         &alone,
         &directory,
-        &["is not a data directory of Tenure, and not empty"],
+        &["is neither empty nor a Tenure data directory"],
     );
     used.end().await;
 }
@@ -240,7 +240,7 @@ async fn foreign_directories_are_refused_and_left_alone() {
     fs::create_dir(&photos).expect("a directory");
     fs::write(photos.join("holiday.jpg"), b"not ours").expect("a file");
     let texts = [
-        "is not a data directory of Tenure, and not empty",
+        "is neither empty nor a Tenure data directory",
         "holiday.jpg",
         "an empty or a new directory",
     ];

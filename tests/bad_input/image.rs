@@ -60,7 +60,7 @@ async fn a_corrupt_image_is_set_aside_and_rebuilt_from_a_complete_log() {
         .expect("a list");
     assert_eq!(after, before, "everything is there");
     let log = cluster.servers()[0].log();
-    assert!(log.contains("the image is rebuilt from the log"), "{log}");
+    assert!(log.contains("is being rebuilt from the Raft log"), "{log}");
     assert!(
         data.join("image.damaged-1").is_dir(),
         "the old image is kept for inspection"

@@ -65,17 +65,17 @@ async fn a_server_of_another_cluster_is_kept_out_and_both_say_why() {
         logged(
             &cluster,
             at,
-            "server 3 belongs to cluster \"another\", this one to \"test\"",
+            "server 3 belongs to cluster \"another\", but this server belongs to \"test\"",
         )
         .await;
     }
     logged(
         &cluster,
         2,
-        "belongs to cluster \"test\", this one to \"another\"",
+        "belongs to cluster \"test\", but this server belongs to \"another\"",
     )
     .await;
-    logged(&cluster, 2, "correct the address or the cluster's name").await;
+    logged(&cluster, 2, "Correct the address or the cluster's name").await;
     let anonymous_client = cluster
         .calls(2)
         .digest()
@@ -121,7 +121,7 @@ async fn a_list_with_swapped_addresses_is_noticed_by_both_ends() {
         "looked for server 2 here, but this is server 1",
     )
     .await;
-    logged(&cluster, 2, "correct the address of server 2").await;
+    logged(&cluster, 2, "Correct the address of server 2").await;
     logged(
         &cluster,
         0,
@@ -172,7 +172,7 @@ async fn a_wrong_server_at_an_address_gets_nothing_and_the_others_go_on() {
     logged(
         &cluster,
         3,
-        "looked for server 3 here, but this is server 4: correct the address of server 3",
+        "looked for server 3 here, but this is server 4. Correct the address of server 3",
     )
     .await;
     let api = &list[2].api;

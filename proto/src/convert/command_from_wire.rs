@@ -64,7 +64,7 @@ fn single(kind: Option<Kind>) -> Parsed {
             "batch",
             Err(ParseError::new(
                 "",
-                "is inside a batch: batches do not nest",
+                "is inside a batch, but batches do not nest",
             )),
         ),
     };

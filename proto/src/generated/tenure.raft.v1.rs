@@ -137,7 +137,7 @@ pub struct Vote {
     pub term: u64,
     #[prost(uint64, tag = "2")]
     pub server: u64,
-    /// Whether a quorum has granted the vote. Its storage node is the leader then.
+    /// Whether a quorum has granted the vote. The server that has the vote is then the leader.
     #[prost(bool, tag = "3")]
     pub committed: bool,
 }

@@ -7496,7 +7496,7 @@ pub struct InviteRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InviteResponse {
-    /// The secret line for `tenure join`.
+    /// The secret join token for `tenure join`.
     #[prost(string, tag = "1")]
     pub line: ::prost::alloc::string::String,
 }

@@ -23,7 +23,7 @@ fn key(passphrase: &str, salt: &[u8]) -> io::Result<(LessSafeKey, Nonce)> {
         &mut key,
     );
     let key = UnboundKey::new(&AES_256_GCM, &key)
-        .map_err(|_| io::Error::other("cannot make a key for AES"))?;
+        .map_err(|_| io::Error::other("cannot derive an AES key from the passphrase"))?;
     Ok((LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12])))
 }
 

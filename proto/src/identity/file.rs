@@ -60,7 +60,12 @@ impl CredentialsFile {
         let own = Presented::of(&self.chain, &self.cas);
         let own = own.filter(|own| own.key == self.key.public().fingerprint());
         let own = own.filter(|_| !self.cas.is_empty());
-        own.ok_or_else(|| invalid("it lacks a CA, or a certificate for its key"))
+        own.ok_or_else(|| {
+            invalid(
+                "the credentials file has no CA certificate, or no certificate that matches \
+         its private key",
+            )
+        })
     }
 
     /// Reads the text of a file.
@@ -72,7 +77,7 @@ impl CredentialsFile {
             .ok()
             .filter(|it| it.starts_with(FIRST_LINE));
         let text = text.ok_or_else(|| {
-            invalid("it is not a credentials file of this version: `tenure join` makes one")
+            invalid("it is not a credentials file that this version of Tenure can read. `tenure join` creates one")
         })?;
         let after = |start: &'static str| text.lines().filter_map(move |it| it.strip_prefix(start));
         let chain = CertificateDer::pem_slice_iter(bytes).map(|der| der.map(|der| der.to_vec()));

@@ -42,9 +42,9 @@ impl PrivateKey {
             // The parser's own error may quote a part of the key.
             let der = der.map_err(|_| invalid("it is not valid PEM"))?;
             let pair = KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ECDSA_P256_SHA256);
-            keys.push(Self(Arc::new(
-                pair.map_err(|_| invalid("its key is damaged, or not on P-256"))?,
-            )));
+            keys.push(Self(Arc::new(pair.map_err(|_| {
+                invalid("its private key is damaged, or is not an ECDSA P-256 key")
+            })?)));
         }
         if keys.is_empty() {
             return Err(invalid("it has no private key"));

@@ -68,11 +68,12 @@ impl JoinToken {
     pub fn parse(text: &str) -> io::Result<Self> {
         let Some(rest) = text.trim().strip_prefix(START) else {
             return Err(invalid(format!(
-                "a join token begins with {START}: `tenure invite` prints one"
+                "this is not a join token, because a join token begins with {START}. Run `tenure invite` to \
+                 get one"
             )));
         };
         Self::decode(rest).ok_or_else(|| {
-            invalid("the join token was truncated or miscopied: copy the whole line again")
+            invalid("the join token was truncated or miscopied. Copy the whole token again")
         })
     }
 

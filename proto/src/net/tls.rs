@@ -140,10 +140,12 @@ fn is_server(other: &Presented) -> Result<(), String> {
     } = other;
     match (other.vouched, principal) {
         (true, Principal::Server(_)) => Ok(()),
-        (true, _) => Err(format!("{principal} answers there, but is not a server")),
+        (true, _) => Err(format!(
+            "the certificate at that address belongs to {principal}, which is not a server"
+        )),
         (false, _) => Err(format!(
-            "it claims to be {principal} of cluster {cluster}, but has another CA: check the address, and \
-             which user or join token you use"
+            "the other side claims to be {principal} of cluster {cluster}, but has another CA than yours. \
+             Check the address, and that your credentials file or join token is for this cluster"
         )),
     }
 }
@@ -197,8 +199,9 @@ impl Security {
                 )
             }
         };
-        let outcome = outcome
-            .unwrap_or_else(|| Err("its certificate is not a Tenure certificate".to_owned()));
+        let outcome = outcome.unwrap_or_else(|| {
+            Err("the other side's certificate was not issued by Tenure".to_owned())
+        });
         outcome.map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))?;
         Ok(Box::new(stream))
     }
@@ -213,7 +216,8 @@ async fn handshake(
     let connected = TlsConnector::from(config).connect(name, wire).await;
     connected.map_err(|error| {
         let why = format!(
-            "the TLS handshake failed (an open cluster takes no credentials file): {error}"
+            "the TLS handshake failed ({error}). If the cluster is open (without TLS), connect without a \
+             credentials file"
         );
         io::Error::new(error.kind(), why)
     })
@@ -272,7 +276,7 @@ macro_rules! signatures {
             _: &CertificateDer<'_>,
             _: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            Err(Error::General("TLS 1.2 is off".to_owned()))
+            Err(Error::General("TLS 1.2 is not supported".to_owned()))
         }
 
         fn verify_tls13_signature(

@@ -21,7 +21,7 @@ use crate::lock;
 /// The file exists, or cannot be written.
 pub fn new_ca(path: &Path) -> io::Result<()> {
     if path.exists() {
-        let why = format!("{} exists already", path.display());
+        let why = format!("{} already exists", path.display());
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
     }
     secret::write(path, PrivateKey::generate()?.pem().as_bytes())
@@ -91,7 +91,8 @@ impl Keyring {
         let found = tls_identity.own();
         if (&found.cluster, &found.principal) != (&cluster, &own) {
             return Err(io::Error::other(format!(
-                "{} belongs to {} of cluster {}, and the configuration says {own} of {cluster}",
+                "{} belongs to {} of cluster {}, but this server is configured as {own} of cluster {cluster}. \
+                 Correct the configuration, or put this server's own credentials file back",
                 credentials_file.display(),
                 found.principal,
                 found.cluster
@@ -139,7 +140,7 @@ impl Keyring {
         Ok(())
     }
 
-    /// Updates the server's credentials file for these CAs. New connections use the new credentials file even if the disk fails.
+    /// Updates the server's credentials file for these CAs. New connections use the new certificate even if the disk fails.
     pub(crate) fn follow(&self, cas: &[Ca], trust: v1::Trust) -> io::Result<()> {
         let mut file = self.tls_identity.file().trusting(trust);
         if let Some(signer) = self.signer(cas) {

@@ -31,7 +31,8 @@ impl Service {
     fn access(&self) -> Result<&Arc<Access>, Status> {
         let open = || {
             refusal::invalid(
-                "this cluster is open and has no identities: `tenure init` makes a secure one",
+                "this cluster is open (it runs without TLS), so it has no users, certificates or join tokens. \
+                 `tenure init` creates a secure cluster",
             )
         };
         self.consensus.access().ok_or_else(open)

@@ -210,7 +210,7 @@ impl v1::admin_server::Admin for Service {
         &self,
         request: Request<v1::BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
-        let failed = |why| Status::internal(format!("the backup was not made: {why}"));
+        let failed = |why| Status::internal(format!("the backup failed: {why}"));
         let passphrase = Some(request.into_inner().passphrase).filter(|it| !it.is_empty());
         let mut file = backup::file(&self.consensus, &self.reads, passphrase)
             .await

@@ -117,11 +117,11 @@ impl Authorizer {
             // The owner has replaced the key since it connected. Its next connection shows the new one.
             remote.cut();
             return Err(refusal::no_quorum(
-                "the key of this connection was replaced; connect again",
+                "the client's key was renewed after this connection was opened; connect again",
             ));
         }
         if matches!(why, Denied::Ended { .. }) {
-            // This server's clock may be wrong. So only the leader refuses a credentials file as expired.
+            // This server's clock may be wrong. So only the leader refuses a certificate as expired.
             refusal::unless_leading(&self.consensus)?;
         }
         if is_unknown(&why) && !who.vouched {

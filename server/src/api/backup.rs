@@ -88,7 +88,7 @@ impl Standing {
         let age = Millis(clock::wall().0.saturating_sub(self.latest.0));
         let overdue = age.0 > 2 * self.every.0.max(LOOK_EVERY.as_millis() as u64);
         let hangs = overdue
-            .then(|| "the server has no quorum, or its directory for backups hangs".to_owned());
+            .then(|| "the server has no quorum, or writes to its backup directory hang".to_owned());
         Some((age, self.error.clone().or(hangs)?))
     }
 }
@@ -120,7 +120,7 @@ impl Writer {
                 .err()
                 .map(|why| why.to_string());
             if let Some(why) = error.as_ref().filter(|_| error != standing.error) {
-                tracing::warn!(why, "cannot write a backup");
+                tracing::warn!(why, "the scheduled backup failed");
             }
             standing.error = error;
         }

@@ -123,7 +123,7 @@ pub(super) async fn commit(
     {
         let most = super::budget::BYTES_PER_S >> 20;
         return Err(refusal::overloaded(format!(
-            "{by} has written more than {most} MiB a second; slow down"
+            "{by} has exceeded the limit of {most} MiB of commands a second; send them more slowly"
         )));
     }
     let outcome = consensus.propose(Payload(payload)).await;

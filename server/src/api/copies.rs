@@ -100,14 +100,14 @@ fn bounded(items: usize) -> Result<(), Status> {
 /// Refuses an unknown service, and one that stores no copies.
 fn check_kind(state: &State, service: &ServiceName) -> Result<(), Status> {
     let Some(known) = state.services().get(service) else {
-        return Err(refusal::not_found(format!("service {service}")));
+        return Err(refusal::not_found(format!("there is no service {service}")));
     };
     let kind = known.kind();
     if kind == ServiceKind::Copies {
         return Ok(());
     }
     Err(refusal::invalid(format!(
-        "service: {service} is of kind {kind} and stores no copies of items"
+        "{service} is a service of kind {kind}, so it stores no copies of items"
     )))
 }
 
@@ -228,11 +228,16 @@ impl v1::copies_server::Copies for Service {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         let service = parse::service(&request.service)?;
         let (ask, now) = (Ask::Items(&service), crate::clock::wall());
-        refusal::unless_allowed(&self.consensus, &caller, ask, "to hold items")?;
+        refusal::unless_allowed(&self.consensus, &caller, ask, "to store items")?;
         let key = request.key[..].try_into().ok().map(Fingerprint);
         let (who, key) = Principal::parse(&request.principal)
             .zip(key)
-            .ok_or_else(|| refusal::invalid("principal or key: give those of a certificate"))?;
+            .ok_or_else(|| {
+                refusal::invalid(
+                    "principal and key must be the name and the key fingerprint from \
+             a Tenure certificate",
+                )
+            })?;
         let decision = self.consensus.reader().read(|state| {
             state.identify(&who, &key, now)?;
             state.may(&who, ask, now)

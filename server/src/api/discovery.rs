@@ -57,7 +57,8 @@ impl v1::discovery_server::Discovery for Service {
             .reads
             .read(request.consistency, |state| resolve(state, &name))
             .await?;
-        let found = found.ok_or_else(|| refusal::not_found(format!("service {name}")))?;
+        let found =
+            found.ok_or_else(|| refusal::not_found(format!("there is no service {name}")))?;
         Ok(Response::new(v1::ResolveResponse {
             header: Some(header),
             ..found
@@ -78,7 +79,8 @@ impl v1::discovery_server::Discovery for Service {
                 state.instance(&name, node.id).cloned()
             })
             .await?;
-        let missing = || refusal::not_found(format!("{name} on node {node}"));
+        let missing =
+            || refusal::not_found(format!("there is no instance of {name} on node {node}"));
         let instance = found.ok_or_else(missing)?;
         let instance = Some(instance.as_ref().into());
         Ok(Response::new(v1::GetInstanceResponse {
@@ -93,7 +95,12 @@ impl v1::discovery_server::Discovery for Service {
         let request = request.into_inner();
         let filter = parse_filter(&request.kinds, &request.services).map_err(refusal::invalid)?;
         let permit = self.lists.clone().try_acquire_owned();
-        let permit = permit.map_err(|_| refusal::overloaded("too many lists at a time"))?;
+        let permit = permit.map_err(|_| {
+            refusal::overloaded(
+                "this server is answering too many list requests; try again \
+         shortly",
+            )
+        })?;
         let all = |state: &State| filter.page(state, None, usize::MAX);
         let (header, records) = self.reads.read(request.consistency, all).await?;
         let answers = parts(records).map(move |records| {

@@ -55,7 +55,7 @@ impl tonic::codegen::Service<http::Request<Body>> for Service {
                 != "/envoy.service.endpoint.v3.EndpointDiscoveryService/StreamEndpoints"
             {
                 return Ok(Status::unimplemented(
-                    "only StreamEndpoints is served; set `api_type: GRPC`",
+                    "Tenure supports only StreamEndpoints; set `api_type: GRPC` in Envoy's configuration",
                 )
                 .into_http());
             }
@@ -118,7 +118,8 @@ impl Watcher {
                 Ok(()) = self.listings.changed() => {}
                 // A server that is cut off would hide failovers. Envoy keeps its endpoints and tries another server.
                 () = sleep(CHECK_EVERY) => if self.cache.is_stale() {
-                    return Err(Status::unavailable("this server has no quorum; ask another one"));
+                    return Err(Status::unavailable("this server has lost contact with the quorum, so its \
+                     endpoints may be out of date; use another server"));
                 },
             }
             if let Some(answer) = self.answer() {
@@ -134,7 +135,10 @@ impl Watcher {
             )));
         }
         if let Some(error) = request.error_detail {
-            self.warn("Envoy has rejected its endpoints", &error.message);
+            self.warn(
+                "Envoy rejected the endpoints that this server sent",
+                &error.message,
+            );
         }
         let names = BTreeSet::from_iter(request.resource_names);
         if names == self.names {
@@ -146,7 +150,7 @@ impl Watcher {
         let known: u64 = request.version_info.parse().unwrap_or(0);
         if !confirmed && self.listings.borrow().revision.0 < known {
             return Err(Status::unavailable(
-                "this server lags behind your version; ask another one",
+                "this server's endpoints are older than those that Envoy already has; use another server",
             ));
         }
         self.names = names;

@@ -36,7 +36,7 @@ pub trait Web: Send + Sync {
 pub struct HttpCaller {
     /// Where the API of this server listens.
     pub api: SocketAddr,
-    /// In a secure cluster: the user agent that limits the server's credentials file to this caller's rights. Without this user
+    /// In a secure cluster: the user agent that limits the server's own identity to this caller's rights. Without this user
     /// agent, the caller would get an admin's rights.
     pub user_agent: Option<String>,
     /// The caller's display name, such as "user ann". None for anonymous clients, and in an open cluster.
@@ -80,7 +80,7 @@ async fn refuse_browsers(request: Request, next: Next) -> Response {
     if request.version() == Version::HTTP_2 && !request.headers().contains_key(header::ORIGIN) {
         return next.run(request).await;
     }
-    let why = "gRPC needs HTTP/2, and is closed to browsers: use /v1\n";
+    let why = "The gRPC API needs HTTP/2 and is closed to browsers. Use the HTTP API under /v1.\n";
     (StatusCode::FORBIDDEN, why).into_response()
 }
 

@@ -99,7 +99,12 @@ impl Reads {
         };
         match tokio::time::timeout(READ_WITHIN, confirmed).await {
             Ok(result) => result?,
-            Err(_) => return Err(refusal::no_quorum("no confirmation within 2 s")),
+            Err(_) => {
+                return Err(refusal::no_quorum(
+                    "this server could not confirm with a quorum within 2 s \
+             that its state is current",
+                ));
+            }
         }
         self.freshness.confirm(began);
         Ok(())

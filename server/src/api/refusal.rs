@@ -5,7 +5,7 @@ use crate::control::ControlError;
 use crate::{caller::Caller, clock};
 use std::net::IpAddr;
 use tenure_core::{
-    Ask, Reject, Subject,
+    Ask, Millis, Reject, Subject,
     access::Denied,
     controller::{Blocker, BlockerKind},
 };
@@ -105,10 +105,15 @@ pub(super) fn no_quorum(why: impl ToString) -> Status {
 
 /// This server's state is older than the read allows.
 pub(super) fn too_stale(age_ms: u64, max_ms: u64, leader: Option<Peer>) -> Status {
+    let age = Millis(age_ms);
+    let max = Millis(max_ms);
     let detail = if age_ms == u64::MAX {
-        format!("this server does not know yet how old its state is; the read allows {max_ms} ms")
+        format!(
+            "this server has not yet confirmed with a quorum that its state is current, and the read \
+         accepts only state up to {max} old"
+        )
     } else {
-        format!("this server's state is {age_ms} ms old; the read allows {max_ms} ms")
+        format!("this server's state is {age} old, but the read accepts only state up to {max} old")
     };
     let details = v1::Refusal {
         age_ms,
@@ -190,15 +195,15 @@ pub(super) fn control(consensus: &Consensus, why: ControlError) -> Status {
             propose(ProposeError::NotLeader { leader })
         }
         ControlError::LostLead => unknown(
-            "this server lost leadership after it took the request: the receipts of the service say whether \
-             its primary was moved"
+            "this server lost leadership while it handled the request, so the primary may or may not have \
+             moved. Run `tenure receipts` to find out"
                 .to_owned(),
         ),
-        ControlError::Overloaded => overloaded("too many requests wait for the controller"),
+        ControlError::Overloaded => overloaded("the leader has too many requests waiting; try again shortly"),
         ControlError::TimedOut(within) => unknown(format!(
-            "the request took longer than {} ms and is still running: the receipts of the service will show its \
-             result",
-            within.as_millis()
+            "the request has not finished within {} and is still running. `tenure receipts` will show whether \
+             the primary moved",
+            Millis::from(within)
         )),
     }
 }

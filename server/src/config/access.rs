@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::ServerConfig;
 
-/// Something that an admin may open to callers without a credentials file.
+/// Something that an admin may open to anonymous clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Surface {

@@ -50,7 +50,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<ServerConfig> {
         return checker.wrong(
             "api.listen",
             format!("{:?}", file.api.listen),
-            "raft.listen is the same: use two different ports",
+            "raft.listen is the same address. Use two different ports",
         );
     }
     if let Some(it) = file
@@ -103,7 +103,7 @@ impl Checker<'_> {
             return self.wrong(
                 "data_dir",
                 "\"\"",
-                "name a directory that only this server uses",
+                "set it to a directory that only this server uses",
             );
         }
         Ok(())
@@ -114,8 +114,8 @@ impl Checker<'_> {
             return self.wrong(
                 "join",
                 true,
-                "there is a list of [[servers]] too: a server that forms the cluster has the list, \
-                 one that is added later has `join = true`",
+                "the file also has a list of [[servers]]. Keep the list if this server is one of the \
+                 cluster's first servers, or keep `join = true` if it joins an existing cluster",
             );
         }
         let mut ids = BTreeMap::new();
@@ -129,7 +129,7 @@ impl Checker<'_> {
                 return self.wrong(
                     &format!("{key}.id"),
                     server.id,
-                    format!("servers[{before}] has the same id: every server needs its own"),
+                    format!("servers[{before}] has the same id, but every server needs its own"),
                 );
             }
             for (what, text) in [("raft", &server.raft), ("api", &server.api)] {
@@ -148,8 +148,7 @@ impl Checker<'_> {
             return self.wrong(
                 "server",
                 file.server,
-                "it is not in the list of [[servers]]: add it there, or set `join = true` and leave \
-                 the list out",
+                "it is not in the list of [[servers]]. Add it there, or set `join = true` and remove the list",
             );
         }
         Ok(())
@@ -166,7 +165,7 @@ impl Checker<'_> {
             return self.wrong(
                 &key,
                 format!("{:?}", address.listen),
-                "it is not IP:PORT, like \"10.0.0.1:7401\" or \"0.0.0.0:7401\"",
+                "it must be IP:PORT, such as \"10.0.0.1:7401\" or \"0.0.0.0:7401\"",
             );
         };
         if let Some(advertise) = &address.advertise {
@@ -176,7 +175,7 @@ impl Checker<'_> {
                 return self.wrong(
                     &key,
                     format!("{advertise:?}"),
-                    format!("the list of [[servers]] says {listed:?}: use the same address in both places"),
+                    format!("the list of [[servers]] says {listed:?}. Use the same address in both places"),
                 );
             }
         }
@@ -189,7 +188,8 @@ impl Checker<'_> {
                 &key,
                 format!("{:?}", address.listen),
                 format!(
-                    "others cannot reach that address: set {what}.advertise to a reachable address"
+                    "other machines cannot connect to this address. Set {what}.advertise to one that they can \
+                     reach"
                 ),
             );
         }
@@ -212,10 +212,12 @@ impl Checker<'_> {
             time.between(least, most).or_else(why)
         };
         let late = format!(
-            ": with less than three times timing.heartbeat = \"{beat}\", one late heartbeat starts an election"
+            ". With less than three times timing.heartbeat = \"{beat}\", one late heartbeat would start an \
+             election"
         );
         let split = format!(
-            ": with less than 10ms more than timing.election_min = \"{min}\", two servers often call an election at once"
+            ". It must be at least 10ms above timing.election_min = \"{min}\", or two servers would often \
+             start an election at the same time"
         );
         Ok(Timing {
             heartbeat: between("timing.heartbeat", beat, 5, 10_000, "")?,

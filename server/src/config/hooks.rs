@@ -111,7 +111,8 @@ pub(super) fn check(
     for (at, table) in tables.into_iter().enumerate() {
         let hook = within(&format!("hooks[{at}]"), table)?;
         if hook.sends_traces() || hooks.iter().any(|it| it.name == hook.name) {
-            let why = "another hook or the export of traces has this name: choose another one";
+            let why = "this name is used by another hook, or is reserved for the export of traces. Choose \
+             another name";
             return wrong(&format!("hooks[{at}].name"), &hook.name.as_str(), why);
         }
         hooks.push(hook);
@@ -135,7 +136,7 @@ fn hook(table: HookTable) -> Result<Hook, Wrong> {
     let is_known = |kind: &String| kind == "*" || KINDS.contains(&kind.as_str());
     if table.events.is_empty() || !table.events.iter().all(is_known) {
         let why = format!(
-            "list \"*\" for all events, or some of: {}",
+            "use \"*\" for all events, or choose from {}",
             KINDS.join(", ")
         );
         return wrong("events", &table.events, why);
@@ -155,7 +156,8 @@ fn hook(table: HookTable) -> Result<Hook, Wrong> {
             ca_file: table.ca_file,
         }),
         (program, _) => {
-            let why = "give either a program, or a url with its headers_file and ca_file";
+            let why = "a hook needs either `program` or `url`, but not both. `headers_file` and `ca_file` \
+             apply only to a `url`";
             return wrong("program", &program.unwrap_or_default(), why);
         }
     };
@@ -184,7 +186,8 @@ fn url(text: &str) -> Result<Uri, Wrong> {
     match text.parse::<Uri>() {
         Ok(url) if matches!(url.scheme_str(), Some("http" | "https")) && is_plain(&url) => Ok(url),
         Ok(_) | Err(_) => {
-            let why = "write http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH, and put a password into headers_file";
+            let why = "it must be http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH. A password belongs in \
+             headers_file, not in the URL";
             wrong("url", &"(not shown)", why)
         }
     }

@@ -73,7 +73,7 @@ impl Sentinel {
             return Some((
                 "sentinel.addresses",
                 format!("{id:?}"),
-                "each key must be the number of a server",
+                "each key must be a server id",
             ));
         }
         if let (Some(name), None) = (&self.username, &self.password_file) {
@@ -89,10 +89,11 @@ impl Sentinel {
         }
         let is_local = self.listen.ip().is_loopback();
         if self.allow_failover && (secure || !is_local) {
-            let why = "any anonymous client could move a primary: set sentinel.password_file";
+            let why = "any anonymous client could move a primary. Set sentinel.password_file";
             return Some(("sentinel.allow_failover", true.to_string(), why));
         }
-        let why = "any anonymous client could list the instances: set sentinel.password_file, or sentinel.public = true";
+        let why = "any anonymous client could list the instances. Set sentinel.password_file, or \
+         sentinel.public = true";
         (secure && !is_local && !self.public)
             .then(|| ("sentinel.listen", format!("\"{}\"", self.listen), why))
     }
@@ -117,17 +118,18 @@ impl Dns {
         let domain = self.domain();
         if domain.len() > DOMAIN_BYTES_MAX || domain.split('.').any(|it| NodeName::new(it).is_err())
         {
-            let why = "use at most 100 of a-z, 0-9, '-' and '.', like \"tenure.example.com\"";
+            let why = "use at most 100 characters from a-z, 0-9, '-' and '.', such as \"tenure.example.com\"";
             return Some(("dns.domain", format!("{domain:?}"), why));
         }
         if !self.ttl.0.0.is_multiple_of(1_000) {
             return Some((
                 "dns.ttl",
                 format!("\"{}\"", self.ttl),
-                "use whole seconds: DNS has no smaller unit",
+                "use whole seconds, because DNS has no smaller unit",
             ));
         }
-        let why = "any anonymous client could list the instances: listen on loopback, or set dns.public = true";
+        let why = "any anonymous client could list the instances. Listen on a loopback address, or set \
+         dns.public = true";
         (secure && !self.listen.ip().is_loopback() && !self.public)
             .then(|| ("dns.listen", format!("\"{}\"", self.listen), why))
     }

@@ -14,7 +14,7 @@ pub(super) async fn write(consensus: &Consensus) -> Result<LogIndex, String> {
     let raft = consensus.raft();
     let applied = group::status(raft).applied;
     if applied == 0 {
-        return Err("nothing was applied yet".into());
+        return Err("this server has not applied any log entry yet".into());
     }
     raft.trigger()
         .snapshot()
@@ -35,7 +35,7 @@ pub(super) async fn write(consensus: &Consensus) -> Result<LogIndex, String> {
             let changed = tokio::time::timeout(AGAIN_AFTER, metrics.changed()).await;
             match changed {
                 Ok(Ok(())) => {}
-                Ok(Err(_)) => return Err("consensus has stopped on this server".to_owned()),
+                Ok(Err(_)) => return Err("Raft has stopped on this server".to_owned()),
                 Err(_) => raft
                     .trigger()
                     .snapshot()
@@ -48,8 +48,8 @@ pub(super) async fn write(consensus: &Consensus) -> Result<LogIndex, String> {
         .await
         .unwrap_or_else(|_| {
             Err(format!(
-                "the checkpoint took longer than {} s; it is still being written",
-                CHECKPOINT_TIMEOUT.as_secs()
+                "the checkpoint has not finished within {}, and is still being written",
+                tenure_core::Millis::from(CHECKPOINT_TIMEOUT)
             ))
         })
 }

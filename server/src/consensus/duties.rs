@@ -78,8 +78,8 @@ pub(crate) async fn run(consensus: Consensus) {
             has_logged_retirement = true;
             tracing::error!(
                 server = %consensus.id(),
-                "this server was removed from the cluster and its id is never used again: stop it, or add it \
-                 again with an empty data directory and a new id"
+                "this server was removed from the cluster, and its id is never used again. Stop it. To add \
+                 the machine again, give it an empty data directory and a new server id"
             );
         }
         tokio::select! {
@@ -210,7 +210,7 @@ async fn finish_changes(
             return Ok(());
         }
         membership::leave(consensus, id).await?;
-        tracing::info!(server = %id, "removed from the group");
+        tracing::info!(server = %id, "removed this server id from the Raft membership");
     }
     Ok(())
 }

@@ -27,7 +27,8 @@ impl Consensus {
         match self.reader().read(|state| self.common_level(state)) >= Some(*to) {
             true => Ok(()),
             false => Err(format!(
-                "not every server and agent is known to support feature level {to}; `tenure cluster versions` lists them"
+                "some servers or agents are not known to support feature level {to}. Run `tenure cluster \
+                 versions` to see which, and upgrade or start them"
             )),
         }
     }

@@ -67,8 +67,8 @@ pub(super) async fn add(
     let found = consensus.links().check_api(id, &peer.api).await.map(drop);
     found.map_err(|why| {
         MembershipError::Invalid(format!(
-            "server {id} was not found at {}, its API address: {why}. It stays a learner. Run `tenure raft move \
-             {id} --raft {} --api HOST:PORT` with the right address, then add it again",
+            "server {id} was not found at its API address {} ({why}), so it stays a learner, without a vote. \
+             Run `tenure raft move {id} --raft {} --api HOST:PORT` with the right address, then add it again",
             peer.api, peer.raft
         ))
     })?;
@@ -77,8 +77,9 @@ pub(super) async fn add(
 }
 
 pub(super) fn endpoint(what: &str, text: &str) -> Result<Endpoint, MembershipError> {
-    Endpoint::new(text)
-        .map_err(|error| MembershipError::Invalid(format!("the {what} address: {error}")))
+    Endpoint::new(text).map_err(|error| {
+        MembershipError::Invalid(format!("the {what} address is invalid: {error}"))
+    })
 }
 
 /// Refuses addresses that another server of the group uses. Also refuses new addresses for a server that is a
@@ -91,8 +92,8 @@ fn check_addresses(consensus: &Consensus, new: &Peer) -> Result<(), MembershipEr
     {
         let Peer { id, raft, api } = known;
         return Err(MembershipError::Invalid(format!(
-            "server {id} is a member already, with raft at {raft} and API at {api}. If it has moved, run \
-             `tenure raft move {id} --raft {} --api {}`",
+            "server {id} is a member already, with the Raft address {raft} and the API address {api}. If it \
+             has moved, run `tenure raft move {id} --raft {} --api {}`",
             new.raft, new.api
         )));
     }
@@ -108,7 +109,8 @@ pub(super) fn check_own_addresses(
     let mut others = others.filter(|known| known.id != new.id);
     match others.find(|known| known.raft == new.raft || known.api == new.api) {
         Some(known) => Err(MembershipError::Invalid(format!(
-            "server {} already uses raft {} and API {}: choose addresses that no other server uses",
+            "server {} already uses the Raft address {} and the API address {}. Choose addresses that no \
+             other server uses",
             known.id, known.raft, known.api
         ))),
         None => Ok(()),
@@ -154,8 +156,9 @@ async fn wait_caught_up(consensus: &Consensus, id: ServerId) -> Result<(), Membe
             Err(_) if Instant::now() < until => {}
             Err(_) => {
                 return Err(MembershipError::TimedOut(format!(
-                    "server {id} is not catching up: it has {} of {last} entries. It stays a learner. Check \
-                     that it runs and that its raft address is right, then try again",
+                    "server {id} is not catching up with the Raft log (it is at entry {} of {last}), so it \
+                     stays a learner, without a vote. Check that it is running and that its Raft address is \
+                     right, then try again",
                     best.unwrap_or(0)
                 )));
             }
@@ -170,7 +173,7 @@ pub(super) async fn remove(consensus: &Consensus, id: ServerId) -> Result<(), Me
     let others_vote = status.servers.iter().any(|s| s.voter && s.peer.id != id);
     if known.is_some_and(|known| known.voter) && !others_vote {
         return Err(MembershipError::Invalid(format!(
-            "server {id} is the only voter: add another one first"
+            "server {id} is the only voter, so it cannot be removed. Add another server first"
         )));
     }
     if known.is_some_and(|known| known.voter) {
@@ -216,8 +219,8 @@ async fn check_quorum_without(
         return Ok(());
     }
     Err(MembershipError::Invalid(format!(
-        "removing server {id} would end the quorum: {} of the {voters} other voters would answer. Server {} does not: \
-         start or remove that one first",
+        "removing server {id} would end the quorum, because only {} of the {voters} remaining voters can be \
+         reached. First start or remove the unreachable ones (server {})",
         voters - silent.len(),
         silent.join(", ")
     )))
@@ -267,7 +270,7 @@ pub(super) async fn change(consensus: &Consensus, what: Change) -> Result<(), Me
     let write = consensus.raft().change_membership(what, false);
     match timeout(2 * SHORT, write).await {
         Err(_) => {
-            let why = "no quorum stored the new membership in time";
+            let why = "a majority of the servers did not store the new membership in time";
             Err(ProposeError::Unknown(why.into()).into())
         }
         Ok(Ok(_)) => Ok(()),
@@ -296,7 +299,7 @@ fn change_error(
 }
 
 fn stopped() -> MembershipError {
-    ProposeError::Fatal("consensus was stopped".into()).into()
+    ProposeError::Fatal("Raft was shut down".into()).into()
 }
 
 pub(super) fn require_leader(consensus: &Consensus) -> Result<(), MembershipError> {
@@ -325,12 +328,12 @@ pub(super) async fn transfer(
     let servers = group::status(consensus.raft()).servers;
     if !servers.iter().any(|s| s.peer.id == to && s.voter) {
         return Err(MembershipError::Invalid(format!(
-            "server {to} is not a voter of this group: `tenure raft status` lists the voters"
+            "server {to} is not a voter, so it cannot become the leader. `tenure raft status` lists the voters"
         )));
     }
     if !consensus.links().comes_up(to.0).await {
         return Err(MembershipError::Invalid(format!(
-            "server {to} cannot be reached, so it cannot take over: start it, or choose another voter"
+            "server {to} cannot be reached, so it cannot take over as leader. Start it, or choose another voter"
         )));
     }
     let others = servers
@@ -346,7 +349,7 @@ pub(super) async fn transfer(
         Ok(Ok(result)) => result,
         Ok(Err(ended)) => Err(ProposeError::Unknown(ended.to_string()).into()),
         Err(_) => Err(MembershipError::TimedOut(format!(
-            "server {to} has not taken over yet, but still may: `tenure raft status` shows the leader"
+            "server {to} has not taken over as leader yet, but still may. `tenure raft status` shows the leader"
         ))),
     }
 }
@@ -367,7 +370,7 @@ async fn hand_over(
         }
     }
     Err(MembershipError::TimedOut(
-        "no other voter took over in time. The voters now hold an election, which this server may win: \
+        "no other voter took over as leader in time. An election follows, which this server may win again. \
          `tenure raft status` shows the leader"
             .into(),
     ))
@@ -415,6 +418,9 @@ fn most_complete(consensus: &Consensus) -> Result<ServerId, MembershipError> {
         .min_by_key(|s| s.lag.unwrap_or(u64::MAX))
         .map(|s| s.peer.id)
         .ok_or_else(|| {
-            MembershipError::Invalid("no other voter can be reached: start or add one first".into())
+            MembershipError::Invalid(
+                "no other voter can be reached to take over as leader. Start or add one first"
+                    .into(),
+            )
         })
 }

@@ -19,14 +19,14 @@ pub(super) async fn relocate(consensus: &Consensus, peer: Peer) -> Result<(), Me
     let (id, servers) = (peer.id, group::status(consensus.raft()).servers);
     let Some(known) = servers.iter().find(|known| known.peer.id == id) else {
         return Err(MembershipError::Invalid(format!(
-            "server {id} is not a member: add it with `tenure raft add`"
+            "server {id} is not a member of the cluster. Add it with `tenure raft add`"
         )));
     };
     check_own_addresses(&servers, &peer)?;
     // A wrong address would cut the server off from other servers or from clients. So check both addresses first.
     let missing = |what: &str, at: &str, why: LinkError| {
         MembershipError::Invalid(format!(
-            "server {id} was not found at {at}, its new {what} address: {why}. Start it there first, with its \
+            "server {id} was not found at its new {what} address {at} ({why}). Start it there first, with its \
              data directory"
         ))
     };

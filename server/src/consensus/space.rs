@@ -77,7 +77,8 @@ pub(crate) async fn keep(consensus: Consensus) {
         if bytes > (total / 4).clamp(LOG_BYTES.0, LOG_BYTES.1)
             && let Err(why) = shrink(&consensus).await
         {
-            tracing::warn!(server = %consensus.id(), bytes, why, "the log is over its budget, and was not purged");
+            tracing::warn!(server = %consensus.id(), bytes, why, "the Raft log has grown beyond its size limit, and could \
+             not be compacted");
         }
     }
 }
@@ -96,8 +97,16 @@ async fn make_way(consensus: &Consensus) {
         let Ok(Ok(said)) = asked else { continue };
         let (free, total, sync) = (said.free_bytes, said.total_bytes, Millis(said.sync_ms));
         if said.directory_lost.is_empty() && !(DiskUsage { free, total, sync }).is_full() {
-            let handed = consensus.transfer_leader(Some(other.peer.id)).await;
-            return tracing::warn!(server = %consensus.id(), ?handed, "the disk is full: handing leadership over");
+            let server = consensus.id();
+            match consensus.transfer_leader(Some(other.peer.id)).await {
+                Ok(to) => {
+                    tracing::warn!(%server, %to, "handed leadership over, because this server's disk is full");
+                }
+                Err(error) => {
+                    tracing::warn!(%server, %error, "this server's disk is full, but it could not hand leadership over");
+                }
+            }
+            return;
         }
     }
 }

@@ -87,7 +87,7 @@ async fn deliver(outcomes: Outcomes, answers: Vec<oneshot::Sender<Result<Outcome
             Some(Ok(Ok(done))) => Ok(done.response),
             Some(Ok(Err(error))) => Err(write_error(error)),
             Some(Err(error)) => Err(ProposeError::Unknown(fatal(&error))),
-            None => Err(ProposeError::Unknown("consensus stopped".into())),
+            None => Err(ProposeError::Unknown("Raft stopped".into())),
         };
         let _gone = answer.send(result);
     }

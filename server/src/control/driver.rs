@@ -363,7 +363,7 @@ impl ControlDriver {
                 meters.change(&receipt, timeline);
                 let ms = timeline.get(&Phase::Confirmed).map(|it| it.0);
                 spans::service(service, *epoch)
-                    .in_scope(|| tracing::info!(after_ms = ms, "the new primary serves"));
+                    .in_scope(|| tracing::info!(after_ms = ms, "the new primary takes writes"));
             }
         }
     }
@@ -373,7 +373,7 @@ impl ControlDriver {
         let Some(lead) = &self.leads else { return };
         let term = lead.term;
         self.count_change(&command);
-        let promotion = log_promotion(&command);
+        let promotion = log_promotion(&self.consensus, &command);
         let submitted = self.consensus.submit_own("controller", command);
         let server = self.consensus.id();
         self.pending.push(Box::pin(async move {
@@ -383,8 +383,13 @@ impl ControlDriver {
             };
             let _entered = promotion.as_ref().map(Span::enter);
             match &outcome {
-                Err(why) => tracing::info!(%server, why, "a proposal of the controller failed"),
-                Ok(Outcome::Done(_)) if promotion.is_some() => tracing::info!("committed"),
+                Err(why) => {
+                    tracing::info!(%server, why, "the leader could not confirm that one of its \
+                 decisions was committed")
+                }
+                Ok(Outcome::Done(_)) if promotion.is_some() => {
+                    tracing::info!("committed the change of primary")
+                }
                 // The controller answers a rejected promotion with a blocker, which has its own line.
                 Ok(_) => {}
             }
@@ -399,7 +404,7 @@ impl ControlDriver {
 }
 
 /// Logs a command that promotes, and returns the span of the new epoch. None for any other command.
-fn log_promotion(command: &Command) -> Option<Span> {
+fn log_promotion(consensus: &Consensus, command: &Command) -> Option<Span> {
     let Command::Promote {
         service,
         to,
@@ -411,8 +416,9 @@ fn log_promotion(command: &Command) -> Option<Span> {
         return None;
     };
     let span = spans::service(service, Epoch(succeeds.0.saturating_add(1)));
-    let (node, cause) = (to.node.0, account.cause.code());
-    span.in_scope(|| tracing::info!(node, cause, "proposing a new primary"));
+    let node = consensus.node_name(to.node);
+    let cause = account.cause.code();
+    span.in_scope(|| tracing::info!(%node, cause, "proposing a new primary"));
     Some(span)
 }
 

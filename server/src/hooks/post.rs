@@ -27,7 +27,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 pub(super) async fn send(target: &Post, body: String) -> Result<(), String> {
     let host = target.url.host().unwrap_or_default();
     let sent = exchange(target.clone(), host.trim_matches(['[', ']']), body).await;
-    sent.map_err(|why| format!("POST to {host}: {why}"))
+    sent.map_err(|why| format!("the POST to {host} failed ({why})"))
 }
 
 async fn exchange(target: Post, host: &str, body: String) -> Result<(), Failure> {
@@ -52,7 +52,7 @@ async fn exchange(target: Post, host: &str, body: String) -> Result<(), Failure>
     };
     match net::request(stream, request).await?.status {
         status if status.is_success() => Ok(()),
-        status => Err(format!("the answer is {status}").into()),
+        status => Err(format!("the response was {status}").into()),
     }
 }
 
@@ -92,7 +92,7 @@ fn connector(target: &Post) -> Result<TlsConnector, Failure> {
         .map(Path::new)
         .find(|it| it.exists());
     let path = target.ca_file.as_deref().or(system);
-    let path = path.ok_or("this system has no list of authorities: set ca_file")?;
+    let path = path.ok_or("this system has no bundle of CA certificates; set ca_file")?;
     let text = std::fs::read(path).map_err(|why| unreadable(path, &why))?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&text).flatten());

@@ -146,7 +146,7 @@ impl Sessions {
             waiting: watch::Sender::default(),
         });
         if let Some(earlier) = handles.insert(member, handle.clone()) {
-            earlier.end(Some(replaced(member)));
+            earlier.end(Some(replaced()));
         }
         Ok(handle)
     }
@@ -195,7 +195,7 @@ impl Sessions {
     }
 }
 
-fn replaced(member: Member) -> Status {
-    let why = format!("a newer session of {member} with this server has replaced this one");
+fn replaced() -> Status {
+    let why = "a newer session of the same node has replaced this one";
     status(Code::Aborted, because(Reason::Unspecified, why))
 }

@@ -188,7 +188,7 @@ async fn serve_raft(service: Service, listener: Listener, acceptor: Option<Accep
         ))
         .await;
     if let Err(error) = served {
-        tracing::error!(%error, "the port of consensus is closed");
+        tracing::error!(%error, "the Raft port has failed, so other servers cannot connect. Restart this server");
     }
 }
 
@@ -201,7 +201,10 @@ pub(super) async fn serve_api(
 ) {
     let listener = match adopt(listener) {
         Ok(listener) => listener,
-        Err(error) => return tracing::error!(%error, "the port of the API is closed"),
+        Err(error) => {
+            return tracing::error!(%error, "the API port has failed, so agents and clients cannot \
+         connect. Restart this server");
+        }
     };
     let served = tonic::transport::Server::builder()
         .accept_http1(true)
@@ -215,7 +218,8 @@ pub(super) async fn serve_api(
         )
         .await;
     if let Err(error) = served {
-        tracing::error!(%error, "the port of the API is closed");
+        tracing::error!(%error, "the API port has failed, so agents and clients cannot connect. Restart this \
+         server");
     }
 }
 
@@ -224,7 +228,7 @@ async fn watch_control(task: JoinHandle<()>, end: watch::Sender<Ended>) {
     if let Err(error) = task.await
         && error.is_panic()
     {
-        let failed = Err(format!("the controller has failed: {error}"));
+        let failed = Err(format!("the failover controller crashed: {error}"));
         end.send_modify(|ended| {
             ended.get_or_insert(failed);
         });
@@ -263,7 +267,7 @@ async fn watch_end(raft: Raft, end: watch::Sender<Ended>) {
             let result = match &error {
                 openraft::errors::Fatal::Stopped => Ok(()),
                 openraft::errors::Fatal::StorageError(_) | openraft::errors::Fatal::Panicked => {
-                    Err(format!("consensus has stopped: {error}"))
+                    Err(format!("Raft has stopped: {error}"))
                 }
             };
             end.send_if_modified(|ended| {

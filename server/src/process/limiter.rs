@@ -112,7 +112,7 @@ pub(super) fn limited(
                     }
                     // One connection failed, or no files are left. Keep the port open.
                     Err(error) => {
-                        limiter.log(&format!("a connection was not accepted: {error}"));
+                        limiter.log(&format!("cannot accept a connection: {error}"));
                         sleep(PAUSE).await;
                     }
                 }
@@ -163,14 +163,14 @@ impl ConnectionLimiter {
         } = self.limit;
         if most > 0 {
             self.log(&format!(
-                "{most} connections are open at {port}.listen, which is the limit: new ones are closed after {} s. \
-                 Close idle clients, or let the server open more files (`LimitNOFILE` of its unit)",
-                TEMPORARY_LASTS.as_secs()
+                "{port}.listen has reached its limit of {most} connections, so new ones are closed after {}. \
+                 Close idle clients, or raise `LimitNOFILE` in the server's systemd unit",
+                tenure_core::Millis::from(TEMPORARY_LASTS)
             ));
         } else if is_crowded {
             self.log(&format!(
-                "{temporary} connections at {port}.listen did not say which server they come from: the oldest was \
-                 closed. Let only servers reach this port"
+                "{temporary} connections to {port}.listen did not say which server they come from, so the \
+                 oldest was closed. Allow only Tenure's servers to reach this port"
             ));
         }
     }

@@ -25,15 +25,18 @@ pub(super) async fn access(
                 .map(Some);
         }
         (true, true) => {
-            "access.open = true, but this server has an identity or a CA: remove that line"
+            "the configuration has access.open = true, but this server has a certificate or a CA, so it \
+             belongs to a secure cluster. Remove access.open"
                 .to_owned()
         }
         (false, _) if was_secure => format!(
-            "the cluster is secure, and {file} is missing: put it back, or replace the server"
+            "the cluster is secure, but this server's credentials file {file} is missing. Put it back, or \
+             replace the server"
         ),
         (false, false) if config.is_exposed() => format!(
-            "other machines can reach this server, and it has no identity in {file}. Run `tenure init` or \
-             `tenure join`, or set access.ca_file. To let everybody do everything, set access.open = true"
+            "this server will not start without TLS, because other machines can reach it, and it has no \
+             credentials file at {file}. Run `tenure init` or `tenure join`, or set access.ca_file. To run \
+             without TLS and give every client full access, set access.open = true"
         ),
         (false, _) => return Ok(None),
     };

@@ -33,7 +33,7 @@ impl Threads {
                 handle: runtime.handle().clone(),
                 runtime: Some(runtime),
             })
-            .map_err(|error| StartError::Consensus(format!("no threads: {error}")))
+            .map_err(|error| StartError::Consensus(format!("cannot start its threads ({error})")))
     }
 
     pub(super) fn handle(&self) -> Handle {

@@ -33,7 +33,9 @@ async fn connect(peers: &Peers, target: u64, address: &str) -> Result<Channel, L
         .as_ref()
         .map(|it| it.to_server(ServerId(target)));
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| LinkError::Unreachable(format!("{address} is invalid: {error}")))?
+        .map_err(|error| {
+            LinkError::Unreachable(format!("{address} is not a valid address ({error})"))
+        })?
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
@@ -74,12 +76,17 @@ pub(super) async fn hello(
     };
     let answer = timeout(HELLO_TIMEOUT, client.hello(request))
         .await
-        .map_err(|_| LinkError::Unreachable(format!("{address} does not answer the hello")))?
+        .map_err(|_| {
+            LinkError::Unreachable(format!(
+                "{address} accepts connections, but does not answer the \
+         handshake"
+            ))
+        })?
         .map_err(|status| refused(address, &status))?
         .into_inner();
     let hello = peers
         .check_answerer(target, &answer)
-        .map_err(|refusal| LinkError::Refused(format!("at {address}: {refusal}")))?;
+        .map_err(|refusal| LinkError::Refused(format!("at {address}, {refusal}")))?;
     Ok((client, hello))
 }
 
@@ -110,11 +117,16 @@ pub(super) async fn api(
     let answer = timeout(HELLO_TIMEOUT, client.raft_status(v1::RaftStatusRequest {}))
         .await
         .map_err(|_| LinkError::Unreachable(format!("{address} does not report its status")))?
-        .map_err(|status| LinkError::Refused(format!("{address} reports no status: {status}")))?
+        .map_err(|status| {
+            LinkError::Refused(format!(
+                "{address} did not report its status ({})",
+                status.message()
+            ))
+        })?
         .into_inner();
     peers
         .check_found(target, &answer.cluster, answer.server)
-        .map_err(|refusal| LinkError::Refused(format!("at {address}: {refusal}")))?;
+        .map_err(|refusal| LinkError::Refused(format!("at {address}, {refusal}")))?;
     Ok(answer)
 }
 

@@ -78,8 +78,9 @@ impl Dismissal {
             .and_then(|it| *it)
             .unwrap_or_default();
         format!(
-            "server {by} was restored at {restored}, and has replaced this server. To use this machine again, remove its \
-             server.toml and its data directory, and join with a new join token"
+            "the cluster was restored on server {by} at {restored}, which has replaced this server. To use \
+             this machine again, remove its server.toml and its data directory, and join with a new join \
+             token"
         )
     }
 }

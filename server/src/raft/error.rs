@@ -9,16 +9,16 @@ use thiserror::Error;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum LinkError {
     /// There is no connection, or it broke.
-    #[error("not reached: {0}")]
+    #[error("cannot reach the other server ({0})")]
     Unreachable(String),
     /// One of the two servers refuses to talk to the other.
-    #[error("refused: {0}")]
+    #[error("the two servers refuse to work together: {0}")]
     Refused(String),
     /// No answer came in time.
-    #[error("no answer within {0:?}")]
+    #[error("the other server gave no answer within {}", tenure_core::Millis::from(*.0))]
     TimedOut(Duration),
     /// The other server answered with an error.
-    #[error("the server answered: {0}")]
+    #[error("the other server returned an error: {0}")]
     Failed(String),
 }
 

@@ -127,7 +127,7 @@ impl PeerClient {
         if request.leadership_transfer || !self.links.peers.is_quiet() {
             return Ok(());
         }
-        let why = "this server has just started and asks for no votes yet";
+        let why = "this server has just started and does not start an election yet";
         let error = LinkError::Unreachable(why.into());
         Err(self.error(error, RPCTypes::Vote))
     }

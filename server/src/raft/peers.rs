@@ -154,7 +154,7 @@ impl Peers {
     /// Refuses a pre-vote while the latest election may still succeed.
     pub(super) fn check_backoff(&self) -> Result<(), String> {
         match self.backoff.is_waiting(*lock(&self.led_at)) {
-            true => Err("it waits for the end of the latest election".to_owned()),
+            true => Err("it is waiting for the current election to finish".to_owned()),
             false => Ok(()),
         }
     }
@@ -394,7 +394,11 @@ impl Peers {
     /// Logs that a problem with a server is over.
     pub(crate) fn log_recovery(&self, peer: u64) {
         if lock(&self.logged).remove(&peer).is_some() {
-            tracing::info!(server = self.id, peer, "connected again");
+            tracing::info!(
+                server = self.id,
+                peer,
+                "the connection to the other server works again"
+            );
         }
     }
 }

@@ -39,7 +39,7 @@ pub(crate) async fn confirm(raft: &Raft) -> Result<u64, Unconfirmed> {
 pub(crate) fn fatal(error: &Fatal<TypeConfig>) -> String {
     match error {
         Fatal::StorageError(error) => error.to_string(),
-        Fatal::Panicked => "it panicked".into(),
-        Fatal::Stopped => "it was shut down".into(),
+        Fatal::Panicked => "Raft crashed".into(),
+        Fatal::Stopped => "Raft was shut down".into(),
     }
 }

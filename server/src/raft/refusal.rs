@@ -8,8 +8,8 @@ use thiserror::Error;
 pub(crate) enum PeerRefusal {
     /// The server belongs to another cluster.
     #[error(
-        "server {id} belongs to cluster {theirs:?}, this one to {ours:?}: correct the address or \
-         the cluster's name in one of the configurations"
+        "server {id} belongs to cluster {theirs:?}, but this server belongs to {ours:?}. Correct the address \
+         or the cluster's name in one of the configurations"
     )]
     Cluster {
         id: u64,
@@ -18,33 +18,33 @@ pub(crate) enum PeerRefusal {
     },
     /// The caller looked for another server.
     #[error(
-        "server {from} looked for server {wanted} here, but this is server {found}: correct the \
-         address of server {wanted}"
+        "server {from} looked for server {wanted} here, but this is server {found}. Correct the address of \
+         server {wanted}"
     )]
     WrongTarget { from: u64, wanted: u64, found: u64 },
     /// The caller has this server's own id.
-    #[error("another server uses this server's own id {0}: give each server its own id")]
+    #[error("another server uses this server's own id {0}. Give each server its own id")]
     SameId(u64),
     /// The server's id was removed from the cluster.
     #[error(
-        "server {0} was removed from the cluster and its id is never used again: stop it, or add it again \
-         with an empty data directory and a new id"
+        "server {0} was removed from the cluster, and its id is never used again. Stop it. To add the machine \
+         again, give it an empty data directory and a new server id"
     )]
     Retired(u64),
     /// The server comes with another data directory than the first time.
     #[error(
-        "server {0} came with another data directory than before, so it has forgotten its votes: put the right \
+        "server {0} has another data directory than before, so it has lost its Raft votes. Put the right \
          directory back, or remove server {0} and add it again with a new id"
     )]
     OtherDirectory(u64),
     /// The server does not understand commands that the cluster uses.
     #[error(
-        "server {id} supports feature level {theirs}, but the cluster uses level {ours}: run a newer version \
-         of the program there"
+        "server {id} supports feature level {theirs}, but the cluster uses level {ours}. Upgrade Tenure on \
+         server {id}"
     )]
     TooOld { id: u64, theirs: u32, ours: u32 },
     /// This server runs on an old copy of its data directory.
-    #[error("this server runs on an old copy of its data directory: {0}")]
+    #[error("this server runs on an old copy of its data directory ({0})")]
     Outdated(String),
     /// The server has restarted since it last identified itself.
     #[error("server {0} has restarted and must identify itself again")]

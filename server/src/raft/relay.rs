@@ -75,7 +75,10 @@ async fn hear(peers: &Peers, hub: &HeartbeatHub, from: ServerId, mut ups: Stream
                 Ok((member, heartbeat)) => hub.relayed(from, member, heartbeat),
                 Err(why) => {
                     complete = false;
-                    peers.log_error(from.0, &format!("it relayed an invalid heartbeat: {why}"));
+                    peers.log_error(
+                        from.0,
+                        &format!("the other server relayed an invalid heartbeat: {why}"),
+                    );
                 }
             }
         }
@@ -283,7 +286,10 @@ fn deliver(peers: &Peers, hub: &HeartbeatHub, leader: u64, down: pb::RelayDown) 
     for grant in down.grants {
         match granted(grant) {
             Ok((member, grant)) => hub.sessions.grant(member, grant),
-            Err(why) => peers.log_error(leader, &format!("it sent an invalid grant: {why}")),
+            Err(why) => peers.log_error(
+                leader,
+                &format!("the leader sent an invalid lease grant: {why}"),
+            ),
         }
     }
 }

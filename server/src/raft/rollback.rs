@@ -95,7 +95,8 @@ impl RollbackGuard {
             return Ok(());
         }
         let why = format!(
-            "server {by} has seen batch {} of this server's log, and this directory does not contain it",
+            "server {by} has seen batch {} of this server's Raft log, but this directory does not contain \
+             that batch",
             seen.batch
         );
         if !asked {
@@ -172,7 +173,8 @@ impl RollbackGuard {
         match kept {
             Ok(Ok(())) => *lock(&self.kept) = known,
             Ok(Err(error)) => {
-                tracing::warn!(%error, "the log positions of the other servers could not be written");
+                tracing::warn!(%error, "cannot save the other servers' log positions, which Tenure uses to \
+                 detect an outdated data directory");
             }
             // This server is ending.
             Err(_) => {}

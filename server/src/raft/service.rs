@@ -77,16 +77,18 @@ impl Service {
         if !caller.permit.is_some_and(|permit| permit.keep()) {
             self.peers.log_error(
                 from,
-                "its connection will be closed, because all slots for servers are in use: let this server open \
-                 more files (`LimitNOFILE` of its unit)",
+                "the other server's connection will be closed, because all connections reserved for servers \
+                 are in use. Raise `LimitNOFILE` in this server's systemd unit",
             );
         }
         Ok(from)
     }
 
     fn refuse(&self, from: u64, refusal: &PeerRefusal) -> Status {
-        self.peers
-            .log_error(from, &format!("refused a caller: {refusal}"));
+        self.peers.log_error(
+            from,
+            &format!("refused a connection to the Raft port: {refusal}"),
+        );
         Status::permission_denied(refusal.to_string())
     }
 }
@@ -178,7 +180,7 @@ impl Rpc for Service {
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {
-    Status::unavailable(format!("consensus has stopped on this server: {error}"))
+    Status::unavailable(format!("Raft has stopped on this server: {error}"))
 }
 
 type Answers = mpsc::Sender<Result<pb::LinkResponse, Status>>;

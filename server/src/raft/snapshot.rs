@@ -81,7 +81,7 @@ fn messages(
             Some(Body::Data(bytes))
         }
         Err(error) => {
-            tracing::warn!(%error, "a snapshot could not be sent");
+            tracing::warn!(%error, "cannot send a snapshot to another server");
             failed.store(true, Ordering::Relaxed);
             None
         }
@@ -137,6 +137,6 @@ pub(super) async fn receive(
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn unusable(error: tenure_storage::SnapshotError) -> Status {
-    tracing::warn!(%error, "a received snapshot could not be used");
+    tracing::warn!(%error, "cannot use the snapshot that the leader sent");
     Status::data_loss(error.to_string())
 }

@@ -17,7 +17,9 @@ use thiserror::Error;
 
 /// A message from another server that cannot be understood.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("a message from another server lacks {0}: that server runs an incompatible version")]
+#[error(
+    "a message from another server lacks {0}. That server seems to run an incompatible version of Tenure"
+)]
 pub(crate) struct Malformed(&'static str);
 
 type Parsed<T> = Result<T, Malformed>;

@@ -56,7 +56,7 @@ fn restrict_one(path: &Path) -> Result<(), OpenError> {
         Err(e) if e.kind() == io::ErrorKind::PermissionDenied => Err(OpenError::Exposed {
             path: path.to_owned(),
         }),
-        other => Ok(other.map_err(|e| DiskError::new("restrict the mode of", path, e))?),
+        other => Ok(other.map_err(|e| DiskError::new("restrict the permissions of", path, e))?),
     }
 }
 

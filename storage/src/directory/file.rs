@@ -124,12 +124,12 @@ impl FileKind {
         if found != expected {
             return Err(damaged(
                 14,
-                format!("wrong checksum: expected {expected:08x}, found {found:08x}"),
+                format!("the checksum is {found:08x} instead of {expected:08x}"),
             ));
         }
         let config = bincode::config::standard().with_limit::<MAX_BYTES>();
         let (decoded, read) = bincode::serde::decode_from_slice(body, config)
-            .map_err(|e| damaged(HEAD as u64, format!("the body cannot be decoded: {e}")))?;
+            .map_err(|e| damaged(HEAD as u64, format!("the body cannot be decoded ({e})")))?;
         if read != body.len() {
             return Err(damaged(
                 (HEAD + read) as u64,

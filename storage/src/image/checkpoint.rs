@@ -99,7 +99,7 @@ pub(super) fn recover(db: &Db) -> Result<Option<Meta>, ImageError> {
 pub(super) fn read_meta(db: &Db) -> Result<Option<Pending>, ImageError> {
     let decode = |bytes: sled::IVec| Pending::decode(&bytes);
     let stored = db.get(META)?.map(decode).transpose();
-    stored.map_err(|e| db.damaged("its meta", e.to_string()))
+    stored.map_err(|e| db.damaged("its metadata", e.to_string()))
 }
 
 /// Makes `meta` durable for rows that need no journal.

@@ -15,7 +15,7 @@ pub enum ImageError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The embedded database returned an error.
-    #[error("cannot {what} the image {}: {why}", path.display())]
+    #[error("cannot {what} the state image {}: {why}", path.display())]
     Database {
         /// What was tried, as a verb.
         what: &'static str,
@@ -25,7 +25,7 @@ pub enum ImageError {
         why: String,
     },
     /// Bytes in the image differ from what was written there.
-    #[error("the image {} is damaged: {subject}: {what}", path.display())]
+    #[error("the state image {} is damaged ({subject}: {what})", path.display())]
     Damaged {
         /// The image's directory.
         path: PathBuf,
@@ -36,8 +36,8 @@ pub enum ImageError {
     },
     /// The image was written in another data directory.
     #[error(
-        "the image {} belongs to another data directory (store {found:032x}, expected {expected:032x}). \
-         Put the right one back", path.display()
+        "the state image {} belongs to another data directory (id {found:032x} instead of {expected:032x}). \
+         Put this server's own image directory back", path.display()
     )]
     Foreign {
         /// The image's directory.
@@ -49,9 +49,9 @@ pub enum ImageError {
     },
     /// Entries are missing between the image and the log.
     #[error(
-        "the image {} is at {}, but the log starts after {purged}: the entries between them are \
-         gone. The log is unchanged. Remove this server from the cluster and add it again with an \
-         empty directory and a new server id", path.display(), at(applied)
+        "the state image {} is at {}, but the Raft log starts after {purged}, so the entries in between are \
+         missing. The log is unchanged. Remove this server from the cluster and add it again with an empty \
+         directory and a new server id", path.display(), at(applied)
     )]
     BehindLog {
         /// The image's directory.
@@ -63,8 +63,9 @@ pub enum ImageError {
     },
     /// The image is damaged, and the log does not have every entry to rebuild it.
     #[error(
-        "{damage}. It cannot be rebuilt here: the log starts after {purged}. The log is unchanged. \
-         Remove this server from the cluster and add it again with an empty directory and a new server id"
+        "{damage}. It cannot be rebuilt here, because the log starts after {purged} and lacks the earlier \
+         entries. The log is unchanged. Remove this server from the cluster and add it again with an empty \
+         directory and a new server id"
     )]
     CannotRebuild {
         /// What is wrong with the image.
@@ -73,7 +74,7 @@ pub enum ImageError {
         purged: LogId,
     },
     /// An earlier write failed. Whether its bytes are on the disk is unknown.
-    #[error("the image is closed after an earlier failure: {0}. Restart this server")]
+    #[error("the state image was closed after an earlier failure ({0}). Restart this server")]
     Poisoned(String),
     /// A newer snapshot replaced this one before it was read. Ask for the current one.
     #[error("the snapshot at checkpoint {asked} was replaced by that of checkpoint {current}")]

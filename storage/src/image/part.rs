@@ -83,7 +83,7 @@ pub fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<Opened<'a>, String> {
     let found = checksum(key, count, bytes);
     if stored != found {
         return Err(format!(
-            "its checksum is wrong: expected {stored:08x}, found {found:08x}"
+            "its checksum is wrong ({found:08x} instead of {stored:08x})"
         ));
     }
     Ok(Opened {

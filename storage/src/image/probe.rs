@@ -49,7 +49,10 @@ impl ImageProbe {
         Err(ImageError::Damaged {
             path: directory.to_owned(),
             subject: "a test process could not open it".to_owned(),
-            what: format!("the process ended with {}: {quoted}", output.status),
+            what: format!(
+                "the process ended with {} and printed \"{quoted}\"",
+                output.status
+            ),
         })
     }
 }

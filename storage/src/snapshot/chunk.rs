@@ -53,7 +53,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Chunk<'_>, String> {
     let found = crc32c::crc32c_append(crc32c::crc32c(&head[..6]), body);
     if stored != found {
         return Err(format!(
-            "its checksum is wrong: expected {stored:08x}, found {found:08x}"
+            "its checksum is wrong ({found:08x} instead of {stored:08x})"
         ));
     }
     let kind = match kind {

@@ -13,16 +13,16 @@ use crate::error::{Damage, DiskError};
 #[derive(Debug, Clone, Error)]
 pub enum LogError {
     /// The operating system returned an error; see [`DiskError::is_full`].
-    #[error("the log stopped, nothing more is acknowledged: {0}")]
+    #[error("the Raft log accepts no more writes after a disk error: {0}")]
     Disk(#[source] DiskError),
     /// The operating system could not read an entry back.
-    #[error("an entry cannot be read back: {0}")]
+    #[error("an entry of the Raft log cannot be read: {0}")]
     Read(#[source] DiskError),
     /// An entry read back is not what was written.
     #[error(transparent)]
     Damaged(Damage),
     /// The entries to append do not follow the last one.
-    #[error("entry {found} cannot be appended, the next one is {expected}")]
+    #[error("entry {found} cannot be appended, because the next one must be {expected}")]
     Gap {
         /// The index of the next entry.
         expected: u64,
@@ -31,7 +31,7 @@ pub enum LogError {
     },
     /// An entry is larger than the log accepts.
     #[error(
-        "entry {index} takes {length} bytes, the log takes {max} at most; send smaller commands"
+        "entry {index} has {length} bytes, but the log accepts at most {max}; send smaller commands"
     )]
     TooLong {
         /// The entry's index.

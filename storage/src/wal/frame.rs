@@ -38,6 +38,20 @@ pub struct SegmentHead {
     pub first_seq: u64,
 }
 
+impl std::fmt::Display for SegmentHead {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self {
+            store,
+            number,
+            first_seq,
+        } = self;
+        write!(
+            f,
+            "segment {number} of store {store:032x} with first batch {first_seq}"
+        )
+    }
+}
+
 impl SegmentHead {
     /// The header's bytes.
     pub fn encode(&self) -> [u8; SEGMENT_HEAD] {

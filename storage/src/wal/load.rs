@@ -103,7 +103,8 @@ impl Loaded {
                 file = %path.display(),
                 offset = end,
                 bytes = self.torn,
-                "the last batch of the log was torn by a crash before it was acknowledged; removed it"
+                "removed an incomplete write that a crash left at the end of the Raft log. This server had \
+                 not acknowledged it, so no committed change is lost"
             );
             file.set_size(end)
                 .map_err(|e| DiskError::new("truncate", &path, e))?;
@@ -220,7 +221,7 @@ impl Reader {
             },
         };
         if head != expected {
-            let what = format!("the file's header says {head:?}, expected {expected:?}");
+            let what = format!("the file's header says {head}, but should say {expected}");
             return Err(Damage::new(path, 16, what).into());
         }
         self.last.seq = head.first_seq.saturating_sub(1);
@@ -287,7 +288,10 @@ impl Reader {
             Some("a later segment was created after it".to_owned())
         };
         if let Some(proof) = proof {
-            let what = format!("batch {seq} is incomplete or corrupt, but was durable: {proof}");
+            let what = format!(
+                "batch {seq} is incomplete or corrupt, although it must have reached the disk, \
+             since {proof}"
+            );
             return Err(Damage::new(path, at as u64, what).into());
         }
         self.torn = rest.len() as u64;

@@ -65,6 +65,24 @@ pub struct Checkpoint {
     pub last: Option<LogId>,
 }
 
+impl std::fmt::Display for Checkpoint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "(vote {}, committed {}, purged {}, last {})",
+            or_none(self.vote),
+            or_none(self.committed),
+            or_none(self.purged),
+            or_none(self.last)
+        )
+    }
+}
+
+/// An optional value, for a message.
+pub(super) fn or_none(value: Option<impl std::fmt::Display>) -> String {
+    value.map_or_else(|| "none".to_owned(), |value| value.to_string())
+}
+
 /// Why a record cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RecordError {
@@ -77,7 +95,7 @@ pub enum RecordError {
         left: usize,
     },
     /// The checksum is wrong.
-    #[error("the record's checksum is wrong: expected {expected:08x}, found {found:08x}")]
+    #[error("the record's checksum is wrong ({found:08x} instead of {expected:08x})")]
     Checksum {
         /// The checksum in the head.
         expected: u32,
@@ -88,7 +106,7 @@ pub enum RecordError {
     #[error("records of kind {0} are not known to this version")]
     Kind(u8),
     /// The body does not fit the record's kind.
-    #[error("a record of kind {kind} has a body that cannot be decoded: {why}")]
+    #[error("a record of kind {kind} has a body that cannot be decoded ({why})")]
     Body {
         /// The record's kind.
         kind: u8,

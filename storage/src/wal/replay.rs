@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::index::RecordLocation;
-use super::record::{Checkpoint, WalRecord};
+use super::record::{Checkpoint, WalRecord, or_none};
 use crate::types::{LogId, log_id};
 
 /// The state after the records that were read so far.
@@ -41,7 +41,7 @@ impl Replay {
             WalRecord::Purge(upto) => self.purge(upto),
             WalRecord::Checkpoint(said) if said != self.state => {
                 return Err(format!(
-                    "the segment begins with {said:?}, but the earlier records result in {:?}",
+                    "the segment begins with {said}, but the earlier records result in {}",
                     self.state
                 ));
             }
@@ -119,8 +119,9 @@ impl Replay {
         };
         if last != self.state.last {
             return Err(format!(
-                "the last entry is {last:?}, not {:?}",
-                self.state.last
+                "the last entry is {}, not {}",
+                or_none(last),
+                or_none(self.state.last)
             ));
         }
         Ok(())

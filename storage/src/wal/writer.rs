@@ -193,13 +193,14 @@ impl WalWriter {
         if self.shared.check().is_ok()
             && let Err(e) = self.seal()
         {
-            tracing::warn!(error = %e, "the log was closed without its last seal");
+            tracing::warn!(error = %e, "could not write the end marker while closing the Raft log");
         }
     }
 
     fn poison(&self, error: DiskError) -> LogError {
         let error = self.shared.poison(LogError::Disk(error));
-        tracing::error!(%error, "the log failed; this server stops acknowledging");
+        tracing::error!(%error, "cannot write the Raft log, so this server accepts no more changes. Check its \
+         disk, then restart it");
         error
     }
 

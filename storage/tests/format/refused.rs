@@ -50,7 +50,10 @@ fn a_newer_kind_of_command_is_distinguished_from_damage() {
     );
     let refused = decode_command(&bytes).expect_err("unknown");
     assert!(matches!(refused, FormatError::UnknownKind(_)), "{refused}");
-    assert!(refused.to_string().contains("never skipped"), "{refused}");
+    assert!(
+        refused.to_string().contains("cannot be skipped"),
+        "{refused}"
+    );
 }
 
 #[test]

@@ -32,7 +32,9 @@ impl Service {
             UserName::new(it).map_err(refusal::invalid)
         })?;
         if !(1..=JOIN_TOKEN_LASTS_MAX.0).contains(&request.valid_ms) {
-            return Err(refusal::invalid("valid_ms: must be from 1 ms to a week"));
+            return Err(refusal::invalid(
+                "valid_ms: a join token must be valid for at least 1 ms and at most a week",
+            ));
         }
         let ca = self.signer().await?.fingerprint();
         let mut group = self.consensus.group().servers;
@@ -52,7 +54,7 @@ impl Service {
             by: author
                 .by
                 .clone()
-                .ok_or_else(|| failed("the join token has no author"))?,
+                .ok_or_else(|| failed("cannot create a join token for an anonymous client"))?,
         };
         self.commit(author, AccessCommand::Invite(invite)).await?;
         Ok(line.text())
@@ -96,7 +98,8 @@ impl Service {
             };
             if !has_it {
                 return Err(refusal::membership(MembershipError::Invalid(format!(
-                    "server {} does not have the new CA's key yet: start it, or remove it",
+                    "server {} does not have the new CA's key yet. Start that server, or remove it from the \
+                     cluster, and try again",
                     peer.id
                 ))));
             }
@@ -157,7 +160,7 @@ fn find<'a>(state: &'a State, target: &str) -> Option<&'a Identity> {
 }
 
 fn missing() -> Status {
-    refusal::not_found("there is no such node, user or join token: `tenure access who` lists them")
+    refusal::not_found("there is no such node, user or join token. `tenure access who` lists them")
 }
 
 fn role(text: &str) -> Result<AccessRole, Status> {

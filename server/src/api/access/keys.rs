@@ -41,7 +41,7 @@ impl Service {
         let inviter = reader
             .read(|state| inviter(state, &invite, &key))
             .map_err(refuse)?;
-        let actor = Note::truncated(&format!("invite {invite} of {inviter}, from {from}"));
+        let actor = Note::truncated(&format!("join token {invite} of {inviter}, from {from}"));
         let what = AccessCommand::Redeem {
             invite,
             key,
@@ -98,7 +98,9 @@ impl Service {
         // The leader's clock set the key's creation time. So only the leader can tell the key's age.
         refusal::unless_leading(&self.consensus)?;
         let (_, standing) = self.reads.read(None, look).await?;
-        standing.ok_or_else(|| refusal::not_found(&who.principal))
+        standing.ok_or_else(|| {
+            refusal::not_found(format!("the cluster does not know {}", who.principal))
+        })
     }
 
     pub(super) async fn add_key(
@@ -158,8 +160,9 @@ fn inviter(state: &State, id: &Fingerprint, key: &KeyEntry) -> Result<Subject, D
 }
 
 fn public_key(point: &[u8]) -> Result<PublicKey, Status> {
-    PublicKey::new(point)
-        .ok_or_else(|| refusal::invalid("public_key: is not a point on P-256 of 65 bytes"))
+    PublicKey::new(point).ok_or_else(|| {
+        refusal::invalid("public_key: must be an uncompressed P-256 point of 65 bytes")
+    })
 }
 
 fn entry(key: &PublicKey, signer: &Signer) -> KeyEntry {

@@ -26,9 +26,31 @@ const RECEIPTS_MAX: usize = 10_000;
 fn said(actor: &str, reason: String) -> String {
     match (actor.is_empty(), reason.is_empty()) {
         (true, _) => reason,
-        (false, true) => format!("asked for by {actor}"),
+        (false, true) => format!("requested by {actor}"),
         (false, false) => format!("{actor}: {reason}"),
     }
+}
+
+/// Describes a command that leaves no entry in the history, for the audit log. None for any other command.
+fn without_history(command: &Command) -> Option<String> {
+    if let Command::Acknowledge { service, epoch } = command {
+        return Some(format!(
+            "acknowledge the failover of {service} in epoch {epoch}"
+        ));
+    }
+    if let Command::SetInSync {
+        service,
+        epoch,
+        in_sync,
+        ..
+    } = command
+    {
+        let ids = tenure_core::wording::join(&Vec::from_iter(in_sync), ", ");
+        return Some(format!(
+            "set the in-sync nodes of {service} in epoch {epoch} to the node ids {ids}"
+        ));
+    }
+    None
 }
 
 impl Service {
@@ -50,13 +72,11 @@ impl Service {
         }
         let id = request.request.map(RequestId::try_from).transpose();
         let id = id.map_err(|error| refusal::invalid(error.within("request")))?;
-        let has_no_history = matches!(
-            command,
-            Command::Acknowledge { .. } | Command::SetInSync { .. }
-        );
-        if has_no_history && author.by.is_some() {
+        if let Some(request) = without_history(&command)
+            && author.by.is_some()
+        {
             command::permit(&self.consensus, &author, &command)?;
-            tracing::info!(target: "audit", ?command, "{} asks", author.actor);
+            tracing::info!(target: "audit", "{} asks to {request}", author.actor);
         }
         let outcome = command::commit(&self.consensus, "command", id, &author, command).await?;
         let done = outcome.into_result();
@@ -133,7 +153,7 @@ impl Service {
         let known = |state: &State| state.services().contains_key(&service);
         let (_, known) = self.reads.read(None, known).await?;
         if !known {
-            return Err(refusal::not_found(format!("service {service}")));
+            return Err(refusal::not_found(format!("there is no service {service}")));
         }
         let (revision, explanation) = self.answered(self.control.explain(service).await)?;
         Ok(v1::ExplainResponse {
@@ -150,7 +170,7 @@ impl Service {
         refusal::unless_leading(&self.consensus)?;
         let find = |state: &State| state.find_node(&lost).map(|node| node.id);
         let (_, found) = self.reads.read(None, find).await?;
-        let node = found.ok_or_else(|| refusal::not_found(format!("node {lost}")))?;
+        let node = found.ok_or_else(|| refusal::not_found(format!("there is no node {lost}")))?;
         let (revision, forecasts) = self.answered(self.control.what_if_lost(node).await)?;
         Ok(v1::WhatIfResponse {
             header: Some(self.reads.header(revision.0, Duration::ZERO)),
@@ -221,6 +241,6 @@ mod tests {
     fn a_reason_says_who_gave_it() {
         let all = [("", "why"), ("ada", ""), ("ada", "why"), ("", "")];
         let all = all.map(|(actor, reason)| said(actor, reason.to_owned()));
-        assert_eq!(all, ["why", "asked for by ada", "ada: why", ""]);
+        assert_eq!(all, ["why", "requested by ada", "ada: why", ""]);
     }
 }

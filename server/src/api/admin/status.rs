@@ -118,7 +118,8 @@ impl HealthRounds {
             .map_err(|why| refusal::control(&self.consensus, why))?
             .pop()
             .flatten();
-        let mut findings = found.ok_or_else(|| refusal::not_found(format!("service {name}")))?;
+        let mut findings =
+            found.ok_or_else(|| refusal::not_found(format!("there is no service {name}")))?;
         findings.sort_by_key(|it| Reverse(it.severity));
         let (header, primaries) = self.reads.now(self.reads.age(), |state| {
             primaries(state, [&name].into_iter(), Some(&findings))

@@ -105,5 +105,10 @@ impl Authorizer {
 }
 
 fn rule(path: &str) -> Result<Rule, Status> {
-    table::rule(path).ok_or_else(|| Status::unimplemented("this server has no such method"))
+    table::rule(path).ok_or_else(|| {
+        Status::unimplemented(
+            "this server has no such method. It may run an older version of \
+     Tenure than the client",
+        )
+    })
 }

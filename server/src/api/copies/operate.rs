@@ -130,7 +130,7 @@ impl Service {
             Ok::<_, Status>(state.find_node(&node).map(|node| node.id))
         };
         let (_, found) = self.reads.read(None, find).await?;
-        let node = found?.ok_or_else(|| refusal::not_found(format!("node {node}")))?;
+        let node = found?.ok_or_else(|| refusal::not_found(format!("there is no node {node}")))?;
         let accept_loss = request.accept_loss;
         let what = CopiesCommand::Empty { node, accept_loss };
         let _done = command::on_copies(&self.consensus, &author, service, what).await?;

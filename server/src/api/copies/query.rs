@@ -120,7 +120,7 @@ impl Service {
                 catalog.map(|catalog| locate(catalog, part, zone, &loads))
             };
             let located = self.consensus.reader().read(look);
-            let gone = || refusal::not_found(format!("service {service}"));
+            let gone = || refusal::not_found(format!("there is no service {service}"));
             for one in located.ok_or_else(gone)? {
                 if let Ok(located) = &one {
                     named.extend(located.fresh.iter().chain(&located.writable));
@@ -228,7 +228,8 @@ impl Service {
         let named = parse::limit(request.limit, NAMED_DEFAULT, NAMED_MAX);
         let look = |state: &State| {
             let found = state.find_node(&node);
-            let found = found.ok_or_else(|| refusal::not_found(format!("node {node}")))?;
+            let found =
+                found.ok_or_else(|| refusal::not_found(format!("there is no node {node}")))?;
             let services = state.services_on(found.id);
             let services = services.filter(|name| only.as_ref().is_none_or(|only| only == *name));
             let of = |name: &ServiceName| {

@@ -65,7 +65,10 @@ impl CredentialFiles {
             self.read_at = Instant::now();
             match SentinelLogin::read(&self.config) {
                 Ok(read) => self.current = read,
-                Err(why) => tracing::warn!("{why}; the port keeps its earlier credentials"),
+                Err(why) => tracing::warn!(
+                    "{why}; the Sentinel port keeps using the credentials that it read \
+                 before"
+                ),
             }
         }
         self.current.clone()

@@ -24,11 +24,12 @@ pub(super) async fn switch_over(
 ) -> Result<(), String> {
     if !port.config.allow_failover {
         return Err(
-            "NOPERM use `tenure switchover`, or set sentinel.allow_failover on the servers".into(),
+            "NOPERM SENTINEL FAILOVER is disabled; use `tenure switchover`, or set sentinel.allow_failover on \
+             the servers".into(),
         );
     }
     let leader = port.listings.consensus.leader();
-    let leader = leader.ok_or("NOQUORUM no server leads; try again shortly")?;
+    let leader = leader.ok_or("NOQUORUM Tenure's servers have no leader; try again shortly")?;
     let unreachable = |why| format!("ERR cannot reach {leader}: {why}");
     let endpoint = Endpoint::from_shared(format!("http://{}", leader.api)).map_err(unreachable)?;
     let access = port.listings.consensus.access();
@@ -43,7 +44,9 @@ pub(super) async fn switch_over(
         ..SwitchoverRequest::default()
     };
     let moved = timeout(MOVE_WITHIN, admin.switchover(request)).await;
-    let moved = moved.map_err(|_| "ERR the outcome is unknown; see `tenure receipts`")?;
+    let moved = moved.map_err(
+        |_| "ERR the switchover timed out and its outcome is unknown; see `tenure receipts`",
+    )?;
     moved
         .map(drop)
         .map_err(|status| format!("{} {}", code(&status), status.message()))

@@ -148,7 +148,8 @@ pub(super) async fn about(
 async fn quorum(port: &Port) -> Result<Reply, String> {
     if !port.listings.confirm(Instant::now() + QUORUM_WITHIN).await {
         return Err(
-            "NOQUORUM this server reaches no leader with a quorum; see `tenure status`".into(),
+            "NOQUORUM this server cannot reach a leader that has a quorum; see `tenure status`"
+                .into(),
         );
     }
     let Counts { others, quorum } = counts(port);

@@ -25,7 +25,8 @@ const WHILE_SUBSCRIBED: &str =
     "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
 
 /// An `OK` would let a tool believe that it has changed how Tenure fails over.
-const NO_SETTINGS: &str = "ERR Tenure has none of Sentinel's settings; use `tenure service set`";
+const NO_SETTINGS: &str =
+    "ERR Tenure does not support Sentinel's settings; use `tenure service set`";
 
 pub(super) struct Session {
     port: Arc<Port>,

@@ -142,7 +142,8 @@ pub(super) fn count() -> Reply {
 }
 
 pub(super) fn help() -> Reply {
-    let title = "This is Tenure. Change its services with the program `tenure`. This port knows:";
+    let title = "This is Tenure's Sentinel-compatible port. Use the `tenure` command to change services. \
+     Supported commands:";
     let names = VERBS
         .iter()
         .map(|row| row.0.replace('|', " ").to_ascii_uppercase());
