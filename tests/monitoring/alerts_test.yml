@@ -105,6 +105,8 @@ tests:
       - { series: 'tenure_service_status{service="new"}', values: 2x12 }
       - { series: 'tenure_service_epoch{service="new"}', values: 0x12 }
       - { series: 'tenure_service_blocked{service="new", code="no-primary"}', values: 1x12 }
+      - { series: 'tenure_service_blocked{service="slow", code="primary-starting"}', values: 1x12 }
+      - { series: 'tenure_service_blocked{service="quiet", code="primary-silent"}', values: 1x12 }
       - { series: 'tenure_service_blocked{service="db", code="replicas-missing"}', values: _ _ _ 1x8 }
       - *up
     promql_expr_test:

@@ -1,6 +1,7 @@
 //! The alert rules and the dashboard, as promtool reads them.
 
 use serde_json::{Value, json};
+use tenure_core::RunbookCode;
 use testkit::tools;
 
 use super::scrape::piped;
@@ -59,4 +60,51 @@ fn the_queries_of_the_dashboard_are_valid() {
         tools::command("promtool").args(["check", "rules", "/dev/stdin"]),
         &file.to_string(),
     );
+}
+
+/// The values that the expressions in `text` compare the label `code` with.
+fn codes_in(text: &str) -> Vec<&str> {
+    let mut codes = Vec::new();
+    for matcher in ["code=\"", "code!=\"", "code=~\"", "code!~\""] {
+        for after in text.split(matcher).skip(1) {
+            let (alternatives, _) = after.split_once('"').expect("a closing quote");
+            codes.extend(alternatives.split('|'));
+        }
+    }
+    codes
+}
+
+#[test]
+fn each_alert_links_to_a_page_that_exists() {
+    const CODE: &str = "{{ $labels.code }}";
+    for rule in RULES.split("- alert: ").skip(1) {
+        let alert = rule.lines().next().expect("a name");
+        let runbook = rule
+            .lines()
+            .find_map(|line| line.trim().strip_prefix("runbook: "))
+            .unwrap_or_else(|| panic!("{alert} has no annotation `runbook`"));
+        let mut pages = Vec::new();
+        if runbook.contains(CODE) {
+            assert!(rule.contains(", code) ("), "{alert} has no label `code`");
+            for code in RunbookCode::ALL {
+                pages.push(runbook.replace(CODE, code.as_str()));
+            }
+        } else {
+            pages.push(runbook.to_owned());
+        }
+        for page in pages {
+            let exists = tools::in_repository(&page).is_file();
+            assert!(exists, "{alert} links to {page}, which does not exist");
+        }
+    }
+}
+
+#[test]
+fn each_code_in_an_alert_is_a_runbook_code() {
+    let codes = codes_in(RULES);
+    assert!(!codes.is_empty());
+    for code in codes {
+        let is_known = RunbookCode::ALL.iter().any(|it| it.as_str() == code);
+        assert!(is_known, "{code} is not a runbook code");
+    }
 }
