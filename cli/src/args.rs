@@ -112,12 +112,24 @@ pub struct Values {
     pub values: Vec<Pair>,
 }
 
+/// Why an argument is not a usable duration.
+#[derive(Debug, thiserror::Error)]
+pub enum DurationError {
+    /// The text is not a duration.
+    #[error(transparent)]
+    Syntax(tenure_core::PeriodError),
+    /// The duration is 0.
+    #[error("it must be longer than 0")]
+    Zero,
+}
+
 /// A [`Period`] that is longer than 0.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let length = Duration::from(text.parse::<Period>().map_err(|why| why.to_string())?);
-    Some(length)
-        .filter(|it| !it.is_zero())
-        .ok_or_else(|| "it must be longer than 0".to_owned())
+pub fn duration(text: &str) -> Result<Duration, DurationError> {
+    let length = Duration::from(text.parse::<Period>().map_err(DurationError::Syntax)?);
+    if length.is_zero() {
+        return Err(DurationError::Zero);
+    }
+    Ok(length)
 }
 
 /// Parses an argument of the form `KEY=VALUE`.

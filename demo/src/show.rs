@@ -17,7 +17,7 @@ use tenure_client::{
     PrimaryWatcher, Resolved, ServiceName,
     records::{CopiesPolicy, NodeRef, Policy, PrimaryPolicy},
 };
-use tenure_core::{InstanceRole, Millis, Phase, controller::BlockerKind};
+use tenure_core::{InstanceRole, Millis, Phase, controller::BlockerKind, wording::counted};
 use tokio::{process::Command, time::timeout};
 
 /// How long each step may take on a busy machine.
@@ -73,7 +73,7 @@ impl Show<'_> {
         until("the servers to accept a service", async || {
             if self.resolve().await.is_err() {
                 let added = admin.add_service(service.clone(), policy).await;
-                added.map_err(|why| why.to_string())?;
+                added?;
             }
             Ok(())
         })
@@ -93,10 +93,7 @@ impl Show<'_> {
                     .await
                     .is_err()
                 {
-                    admin
-                        .add_service(name.clone(), policy)
-                        .await
-                        .map_err(|why| why.to_string())?;
+                    admin.add_service(name.clone(), policy).await?;
                 }
                 Ok(())
             })
@@ -107,7 +104,7 @@ impl Show<'_> {
                 let options = FailoverOptions::default()
                     .with_to(NodeName::new("db-1").ok().map(NodeRef::Name));
                 let named = admin.failover(service, options).await;
-                named.map_err(|why| why.to_string())?;
+                named?;
             }
             Ok(())
         })
@@ -128,19 +125,24 @@ impl Show<'_> {
         Ok(writer)
     }
 
-    async fn resolve(&self) -> Result<Resolved, String> {
+    async fn resolve(&self) -> Result<Resolved, NotYet> {
         let read = self.client.discovery();
         let resolved = read.resolve(&self.deployment.service, Consistency::Linearizable);
-        resolved.await.map_err(|why| why.to_string())
+        Ok(resolved.await?)
     }
 
     /// The service, if all its instances are healthy.
-    async fn healthy(&self) -> Result<Resolved, String> {
+    async fn healthy(&self) -> Result<Resolved, NotYet> {
         let now = self.resolve().await?;
         let mut reports = now.instances.iter().map(|it| &it.report);
         match reports.find(|it| it.health != Health::Healthy) {
-            Some(ill) => Err(format!("an instance is not healthy: {}", ill.note)),
-            None if now.instances.len() < THREE.len() => Err("an agent has not joined".to_owned()),
+            Some(ill) => Err(NotYet::State(format!(
+                "an instance is not healthy: {}",
+                ill.note
+            ))),
+            None if now.instances.len() < THREE.len() => {
+                Err(NotYet::State("an agent has not joined".to_owned()))
+            }
             None => Ok(now),
         }
     }
@@ -155,10 +157,10 @@ impl Show<'_> {
                     && it.in_sync.len() == THREE.len()
             });
             let explained = self.client.admin().explain(&self.deployment.service).await;
-            let decision = explained.map_err(|why| why.to_string())?.1.decision;
+            let decision = explained?.1.decision;
             match decision {
                 Err(blocker) if serves && blocker.kind() == BlockerKind::Nothing => Ok(()),
-                Err(_) | Ok(_) => Err(self.tenure(&["explain"]).await),
+                Err(_) | Ok(_) => Err(NotYet::State(self.tenure(&["explain"]).await)),
             }
         })
         .await
@@ -197,7 +199,7 @@ impl Show<'_> {
         self.settled().await?;
         say(&format!(
             "\n{node} is back as a replica. The demo has cleared the failover's warning with `tenure \
-                 service ack`."
+             service ack`."
         ));
         Ok(new)
     }
@@ -214,14 +216,17 @@ impl Show<'_> {
                     .discovery()
                     .resolve(&name, Consistency::Linearizable)
                     .await;
-                let now = now.map_err(|why| why.to_string())?.instances;
+                let now = now?.instances;
                 match now
                     .iter()
                     .filter(|it| it.report.health == Health::Healthy)
                     .count()
                 {
                     3 => Ok(()),
-                    some => Err(format!("{some} of {name} are healthy")),
+                    some => Err(NotYet::State(format!(
+                        "{name} has {}",
+                        counted(some, "healthy storage node")
+                    ))),
                 }
             })
             .await?;
@@ -281,12 +286,12 @@ impl Show<'_> {
         let complete = until("the receipt", async || {
             let read = self.client.admin();
             let read = read.receipts(Some(&self.deployment.service), 1).await;
-            let (_, latest) = read.map_err(|why| why.to_string())?;
+            let (_, latest) = read?;
             // A primary that a person named by hand has no receipt to wait for.
             let mut own = latest.iter().filter(|it| it.epoch == epoch);
             match own.all(|it| it.account.timeline.contains_key(&Phase::Confirmed)) {
                 true => Ok(()),
-                false => Err("its timeline is not complete".to_owned()),
+                false => Err(NotYet::State("its timeline is not complete".to_owned())),
             }
         });
         if let Err(late) = complete.await {
@@ -448,15 +453,26 @@ fn kill(pid: Option<u32>) -> io::Result<()> {
     Ok(kill_process(pid, Signal::KILL)?)
 }
 
+/// Why a check has not passed yet.
+#[derive(Debug, thiserror::Error)]
+enum NotYet {
+    /// A call to the servers failed.
+    #[error(transparent)]
+    Call(#[from] tenure_client::Error),
+    /// The cluster is not in the wanted state. The text says what the check has seen.
+    #[error("{0}")]
+    State(String),
+}
+
 /// Repeats a check until it passes. Its error says what it has seen.
 async fn until(
     what: &'static str,
-    mut check: impl AsyncFnMut() -> Result<(), String>,
+    mut check: impl AsyncFnMut() -> Result<(), NotYet>,
 ) -> Result<(), Error> {
     let began = Instant::now();
     while let Err(last) = check().await {
         if began.elapsed() > STEP_WITHIN {
-            return Err(late(what, last));
+            return Err(late(what, last.to_string()));
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

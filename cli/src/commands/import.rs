@@ -45,11 +45,11 @@ pub(super) async fn run(command: &ImportCommand, context: &Context) -> Result<Ex
         cluster,
     } = command;
     // Comments may be in any encoding.
-    let bytes = std::fs::read(file).map_err(|why| why.to_string());
-    let setup =
-        bytes.and_then(|it| sentinel::parse(&String::from_utf8_lossy(&it), host.as_deref()));
-    let mut setup =
-        setup.map_err(|why| CommandError::invalid(format!("{}: {why}", file.display())))?;
+    let name = file.display();
+    let bytes = std::fs::read(file)
+        .map_err(|why| CommandError::invalid(format!("cannot read {name}: {why}")))?;
+    let mut setup = sentinel::parse(&String::from_utf8_lossy(&bytes), host.as_deref())
+        .map_err(|why| CommandError::invalid(format!("cannot import {name}. {why}")))?;
     let notes = live::correct(&mut setup)
         .await
         .map_err(CommandError::fatal)?;

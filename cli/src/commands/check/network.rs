@@ -8,7 +8,7 @@ use std::{
     io::ErrorKind,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
-use tenure_client::{Client, RaftStatus, Target};
+use tenure_client::{Client, Error, RaftStatus, Target};
 use tenure_core::{
     Endpoint, RecordKind,
     Severity::{self, Critical, Unknown, Warning},
@@ -69,7 +69,7 @@ pub(super) async fn all(
     found.extend(client.as_ref().err().map(|why| unchecked(why)));
     if let Ok(client) = client {
         let first = join_all(ports.keys().map(|api| ask(&client, api))).await;
-        for known in first.iter().flatten().flat_map(|it| &it.0.servers) {
+        for known in first.iter().flatten().flat_map(|it| &it.status.servers) {
             ports.insert(known.api.clone(), format!("server {}", known.id));
             rafts.push((known.raft.clone(), known.id));
         }
@@ -116,36 +116,33 @@ async fn other_ports(
     checks.buffered(AT_ONCE).collect().await
 }
 
-/// A server's answer, and the least by which its clock differs from this machine's.
-async fn ask(client: &Client, api: &str) -> Result<(RaftStatus, Duration), String> {
+struct ServerAnswer {
+    status: RaftStatus,
+    /// The least by which the server's clock differs from this machine's.
+    skew: Duration,
+}
+
+/// Asks a server for its status, and compares the clocks.
+async fn ask(client: &Client, api: &str) -> Result<ServerAnswer, Error> {
     let now = || {
         SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default()
     };
-    let (at, before) = (Endpoint::new(api).map_err(|why| why.to_string())?, now());
-    let said = client
-        .admin()
-        .raft_status(Target::At(at))
-        .await
-        .map_err(|why| why.to_string())?;
-    let clock = Duration::from_millis(said.clock.0);
-    Ok((
-        said,
-        before
-            .saturating_sub(clock)
-            .max(clock.saturating_sub(now())),
-    ))
+    let at = Endpoint::new(api).map_err(|why| Error::Invalid(why.to_string()))?;
+    let before = now();
+    let status = client.admin().raft_status(Target::At(at)).await?;
+    let clock = Duration::from_millis(status.clock.0);
+    let skew = before
+        .saturating_sub(clock)
+        .max(clock.saturating_sub(now()));
+    Ok(ServerAnswer { status, skew })
 }
 
-async fn of_server(
-    subject: &str,
-    api: &str,
-    answer: Result<(RaftStatus, Duration), String>,
-) -> Vec<Checked> {
+async fn of_server(subject: &str, api: &str, answer: Result<ServerAnswer, Error>) -> Vec<Checked> {
     let mut way = port(subject.to_owned(), api).await;
     let more = match answer {
-        Ok((_, skew)) if skew > SKEW_MAX => Some(Checked::new(
+        Ok(ServerAnswer { skew, .. }) if skew > SKEW_MAX => Some(Checked::new(
             Warning,
             subject,
             format!(
@@ -153,8 +150,8 @@ async fn of_server(
                 tenure_core::Millis::from(skew)
             ),
         )),
-        Ok((said, _)) => {
-            way.what += &format!("; version {}, and the clocks agree", said.version);
+        Ok(ServerAnswer { status, .. }) => {
+            way.what += &format!("; version {}, and the clocks agree", status.version);
             None
         }
         Err(why) => (way.severity == Severity::Ok).then(|| {
@@ -181,7 +178,7 @@ async fn port(subject: String, address: &str) -> Checked {
             Ok(Err(why)) if why.kind() == ErrorKind::ConnectionRefused => (
                 Warning,
                 "nothing listens there yet, or a firewall rejects the connection. Start Tenure on that \
-                     machine, and check again"
+                 machine, and check again"
                     .to_owned(),
             ),
             Ok(Err(why)) => (
@@ -202,7 +199,7 @@ async fn port(subject: String, address: &str) -> Checked {
             subject,
             format!(
                 "{took}, which is too slow for the default timeouts. Keep all machines in one data centre, \
-                     or raise the timeouts as docs/guides/servers.md describes"
+                 or raise the timeouts as docs/guides/servers.md describes"
             ),
         ),
         false => Checked::new(Severity::Ok, subject, took),

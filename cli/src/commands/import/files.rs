@@ -271,12 +271,12 @@ impl Plan<'_> {
             (
                 true,
                 "Each agent needs a credentials file. Run `tenure invite node`, and then `tenure join` on \
-                     the node. docs/guides/sentinel.md has the steps.",
+                 the node. docs/guides/sentinel.md has the steps.",
             ),
             (
                 true,
                 "sentinel.conf does not contain replica-priority. Set preference = 0 for a replica that \
-                     must never be primary.",
+                 must never be primary.",
             ),
             (
                 setup.sentinels.iter().any(|it| host(it) == UNKNOWN_HOST),
@@ -285,7 +285,7 @@ impl Plan<'_> {
             (
                 setup.sentinels.len() < 3,
                 "sentinel.conf lists fewer than three Sentinels. Tenure needs three servers to survive the \
-                     loss of one.",
+                 loss of one.",
             ),
             (
                 setup.users.len() > 1 || setup.get("aclfile").is_some(),
@@ -294,17 +294,17 @@ impl Plan<'_> {
             (
                 setup.is_half_open(),
                 "Tenure's Sentinel port supports only one user. These files keep the one without a \
-                     password.",
+                 password.",
             ),
             (
                 setup.get("tls-key-file-pass").is_some(),
                 "Tenure cannot read an encrypted key (tls-key-file-pass). Give it a decrypted copy that \
-                     only it can read.",
+                 only it can read.",
             ),
             (
                 setup.monitored.iter().any(|it| !it.renamed.is_empty()),
                 "The new names from rename-command are secrets, so they are not printed. Put them into \
-                     `renamed` in each agent's file.",
+                 `renamed` in each agent's file.",
             ),
             (
                 setup.get("tls-port").and(setup.get("port")).is_some(),

@@ -4,8 +4,19 @@ use super::sentinel::Setup;
 use tenure_core::Endpoint;
 use tenure_redis::{SentinelView, ask_sentinel};
 
+/// The Sentinels do not agree that a primary works, so no import is possible now.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "not every Sentinel sees {primary} as the working primary of {name}. Repeat the import when they \
+             agree"
+)]
+pub(super) struct Disagreement {
+    name: String,
+    primary: Endpoint,
+}
+
 /// Asks every Sentinel about every primary. Returns notes, or why no import is possible now.
-pub(super) async fn correct(setup: &mut Setup) -> Result<Vec<String>, String> {
+pub(super) async fn correct(setup: &mut Setup) -> Result<Vec<String>, Disagreement> {
     let (mut notes, sentinels) = (Vec::new(), setup.sentinels.clone());
     let owned = |key| setup.get(key).map(str::to_owned);
     let (username, password) = (
@@ -32,19 +43,18 @@ pub(super) fn apply(
     setup: &mut Setup,
     index: usize,
     views: &[SentinelView],
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, Disagreement> {
     let monitored = &mut setup.monitored[index];
     let name = &monitored.name;
     let Some(primary) = views.first().map(|it| it.primary.0.clone()) else {
         return Ok(vec![format!(
             "No Sentinel has confirmed the instances of {name}. sentinel.conf may still list dead \
-                 instances, so remove those from the topology."
+             instances, so remove those from the topology."
         )]);
     };
     if views.iter().any(|it| it.primary != (primary.clone(), true)) {
-        return Err(format!(
-            "not every Sentinel sees {primary} as the working primary of {name}; repeat the import when they agree"
-        ));
+        let name = name.clone();
+        return Err(Disagreement { name, primary });
     }
     let (replicas, dead) = by_health(views.iter().flat_map(|it| &it.replicas));
     monitored.instances = [vec![primary], replicas].concat();

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
-use tenure_core::Endpoint;
+use tenure_core::{Endpoint, TextError};
 
 /// The arguments of each setting, by its name in lower case.
 pub(super) type Settings = BTreeMap<String, Vec<String>>;
@@ -31,14 +31,48 @@ pub(super) struct Setup {
     pub(super) open_users: Vec<String>,
 }
 
-/// `host` overrides the address of this Sentinel. No error repeats a line, because it may hold a password.
-pub(super) fn parse(text: &str, host: Option<&str>) -> Result<Setup, String> {
+/// Why a `sentinel.conf` cannot be imported, as a sentence. No error repeats a line, which may hold a password.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ParseError {
+    #[error("In line {number}, {why}")]
+    Line {
+        number: usize,
+        #[source]
+        why: LineError,
+    },
+    #[error(
+        "No line begins with `sentinel monitor`, so this is not the configuration of a Sentinel"
+    )]
+    NothingMonitored,
+    #[error("The Sentinel's own address is invalid: {0}")]
+    OwnAddress(#[source] TextError),
+}
+
+/// What is wrong with one line.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LineError {
+    #[error("a quote is not closed")]
+    OpenQuote,
+    #[error("the name {0:?} must be unique, in ASCII and without spaces")]
+    Name(String),
+    #[error("`sentinel {0}` has the wrong number of arguments")]
+    Arguments(String),
+    #[error("a setting refers to a primary that has no `sentinel monitor` line")]
+    NotMonitored,
+    #[error("the address is invalid: {0}")]
+    Address(#[from] TextError),
+}
+
+/// `host` overrides the address of this Sentinel.
+pub(super) fn parse(text: &str, host: Option<&str>) -> Result<Setup, ParseError> {
     let mut setup = Setup::default();
     let mut lines = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         if !line.trim_start().starts_with('#') {
-            let words =
-                words(line).ok_or_else(|| format!("line {number}: a quote is not closed"))?;
+            let words = words(line).ok_or(ParseError::Line {
+                number,
+                why: LineError::OpenQuote,
+            })?;
             lines.push((number, words));
         }
     }
@@ -46,23 +80,22 @@ pub(super) fn parse(text: &str, host: Option<&str>) -> Result<Setup, String> {
     lines.sort_by_key(|(_, words)| words.get(1).is_none_or(|it| it != "monitor"));
     for (number, words) in &lines {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        setup
-            .take(&words)
-            .map_err(|why| format!("line {number}: {why}"))?;
+        setup.take(&words).map_err(|why| ParseError::Line {
+            number: *number,
+            why,
+        })?;
     }
     if setup.monitored.is_empty() {
-        return Err(
-            "no line begins with `sentinel monitor`; name the configuration of a Sentinel".into(),
-        );
+        return Err(ParseError::NothingMonitored);
     }
-    let own = setup.own_endpoint(host)?;
+    let own = setup.own_endpoint(host).map_err(ParseError::OwnAddress)?;
     setup.sentinels.retain(|it| *it != own);
     setup.sentinels.insert(0, own);
     Ok(setup)
 }
 
 impl Setup {
-    fn take(&mut self, words: &[&str]) -> Result<(), String> {
+    fn take(&mut self, words: &[&str]) -> Result<(), LineError> {
         let owned = |words: &[&str]| words.iter().map(ToString::to_string).collect();
         match *words {
             ["sentinel", "monitor", name, host, port, _quorum] => {
@@ -70,9 +103,7 @@ impl Setup {
                     || !name.bytes().all(|it| it.is_ascii_graphic())
                     || self.find(name).is_ok()
                 {
-                    return Err(format!(
-                        "the name {name:?} must be unique, in ASCII and without spaces"
-                    ));
+                    return Err(LineError::Name(name.to_owned()));
                 }
                 self.monitored.push(Monitored {
                     name: name.to_owned(),
@@ -103,9 +134,7 @@ impl Setup {
                 key @ ("monitor" | "known-replica" | "known-slave" | "known-sentinel"),
                 ..,
             ] => {
-                return Err(format!(
-                    "`sentinel {key}` has the wrong number of arguments"
-                ));
+                return Err(LineError::Arguments(key.to_owned()));
             }
             ["sentinel", key, name, _, ..] => {
                 self.find(name)?
@@ -134,9 +163,9 @@ impl Setup {
         is_open && self.get("requirepass").is_none() && !self.users.is_empty()
     }
 
-    fn find(&mut self, name: &str) -> Result<&mut Monitored, String> {
+    fn find(&mut self, name: &str) -> Result<&mut Monitored, LineError> {
         let found = self.monitored.iter_mut().find(|it| it.name == name);
-        found.ok_or_else(|| "this line names a primary that has no `sentinel monitor`".to_owned())
+        found.ok_or(LineError::NotMonitored)
     }
 
     /// The first argument of a setting. An empty one, or 0, turns a setting off.
@@ -149,7 +178,7 @@ impl Setup {
         self.get("tls-port").or(self.get("port")).unwrap_or("26379")
     }
 
-    fn own_endpoint(&self, host: Option<&str>) -> Result<Endpoint, String> {
+    fn own_endpoint(&self, host: Option<&str>) -> Result<Endpoint, TextError> {
         let bound = self.settings.get("bind").into_iter().flatten();
         let bound = bound.filter_map(|it| it.trim_start_matches('-').parse::<IpAddr>().ok());
         let bound = bound
@@ -171,13 +200,13 @@ fn add(all: &mut Vec<Endpoint>, one: Endpoint) {
     }
 }
 
-fn endpoint(host: &str, port: &str) -> Result<Endpoint, String> {
+fn endpoint(host: &str, port: &str) -> Result<Endpoint, TextError> {
     let text = if host.contains(':') {
         format!("[{host}]:{port}")
     } else {
         format!("{host}:{port}")
     };
-    Endpoint::new(&text).map_err(|why| why.to_string())
+    Endpoint::new(&text)
 }
 
 /// Splits a line at spaces outside of quotes. The name of the setting becomes lower case.
