@@ -133,6 +133,7 @@ mod tests {
             detail: String::new(),
             leader: None,
             blocker: None,
+            denied: None,
         };
         let table = [
             (

@@ -13,7 +13,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (node, endpoint) = words
         .next()
         .zip(words.next())
-        .ok_or("usage: storage node NODE HOST:PORT")?;
+        .ok_or("usage: storage_node NODE HOST:PORT")?;
     let options =
         StorageNodeOptions::new(node.parse()?, "notes".parse()?, Endpoint::new(&endpoint)?);
     let options = options.with_directory(UNIX_EPOCH.elapsed()?.as_micros().try_into()?);
@@ -47,9 +47,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 /// Gets the version from `order.from`, checks it against `order.checksum`, and stores it durably.
-async fn fetch(order: &CopyOrder) -> Result<StoredCopy, String> {
-    Err(format!(
-        "this example cannot transfer {}: put your protocol here",
+async fn fetch(order: &CopyOrder) -> std::io::Result<StoredCopy> {
+    Err(std::io::Error::other(format!(
+        "this example cannot transfer {}. Put your own protocol here",
         order.item
-    ))
+    )))
 }

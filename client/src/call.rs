@@ -193,7 +193,7 @@ impl<'a> Run<'a> {
         let why = if is_cut_short && !self.last.is_empty() {
             self.last.clone()
         } else {
-            format!("server {} does not answer", server.api())
+            format!("the server at {} does not answer", server.api())
         };
         Classified::Broken { sent: true, why }
     }
@@ -342,6 +342,7 @@ impl<'a> Run<'a> {
                 detail: last,
                 leader: None,
                 blocker: None,
+                denied: None,
             },
             (Route::Leader | Route::Read | Route::Any, _) => Error::Deadline {
                 after: self.began.elapsed(),

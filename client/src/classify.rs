@@ -2,7 +2,7 @@
 
 use crate::{Error, Refusal, ServerAddress};
 use std::error::Error as _;
-use tenure_core::{Reject, RejectCode, ServerId, decision::Blocker};
+use tenure_core::{Detail, Reject, RejectCode, ServerId, access::Denied, decision::Blocker};
 use tenure_proto::{
     refusal::refusal,
     v1::{self, refusal::Reason},
@@ -54,12 +54,7 @@ fn classify_bare(status: &Status) -> Classified {
         | Code::FailedPrecondition
         | Code::OutOfRange
         | Code::Unimplemented
-        | Code::Unauthenticated => Classified::Final(Error::Refused {
-            reason: Refusal::Other,
-            detail: why,
-            leader: None,
-            blocker: None,
-        }),
+        | Code::Unauthenticated => Classified::Final(Error::refused(Refusal::Other, why)),
     }
 }
 
@@ -99,11 +94,13 @@ fn classify_refusal(refusal: v1::Refusal) -> Classified {
         api: hint.api,
     });
     let detail = refusal.detail;
+    let denied = denial(refusal.reject.clone());
     let refused = |reason| Error::Refused {
         reason,
         detail: detail.clone(),
         leader: leader.clone(),
         blocker: None,
+        denied: denied.clone().map(Box::new),
     };
     match Reason::try_from(refusal.reason).unwrap_or(Reason::Unspecified) {
         Reason::NotLeader => match leader {
@@ -133,6 +130,15 @@ fn classify_refusal(refusal: v1::Refusal) -> Classified {
     }
 }
 
+/// Why the caller is refused, if the refusal's `reject` says so.
+fn denial(wire: Option<v1::Reason>) -> Option<Denied> {
+    let reject = Reject::try_from(wire?).ok()?;
+    let Some(Detail::Denied(why)) = reject.values.detail else {
+        return None;
+    };
+    Some(why)
+}
+
 fn classify_blocker(
     blocker: Option<v1::Blocker>,
     detail: String,
@@ -150,6 +156,7 @@ fn classify_blocker(
         detail,
         leader,
         blocker: known.map(Box::new),
+        denied: None,
     })
 }
 
@@ -159,12 +166,9 @@ fn classify_reject(wire: Option<v1::Reason>, detail: String) -> Classified {
             Classified::NotNow(Error::Rejected(reject))
         }
         Some(Ok(reject)) => Classified::Final(Error::Rejected(reject)),
-        Some(Err(_)) | None => Classified::Final(Error::Refused {
-            reason: Refusal::RejectedForNewReason,
-            detail,
-            leader: None,
-            blocker: None,
-        }),
+        Some(Err(_)) | None => {
+            Classified::Final(Error::refused(Refusal::RejectedForNewReason, detail))
+        }
     }
 }
 
@@ -185,14 +189,25 @@ mod tests {
         let Classified::Final(error) = classify(&status(Code::FailedPrecondition, newer)) else {
             panic!("a reject is final");
         };
-        assert_eq!(error.to_string(), "refused: node a is on the moon");
+        assert_eq!(error.to_string(), "node a is on the moon");
         let mut unknown = because(Reason::Unspecified, "so it is");
         unknown.reason = 77;
         let Classified::Final(error) = classify(&status(Code::FailedPrecondition, unknown)) else {
             panic!("an unknown reason is final");
         };
-        assert_eq!(error.to_string(), "refused: so it is");
+        assert_eq!(error.to_string(), "so it is");
         assert!(!error.is_retryable() && !error.may_have_happened());
+    }
+
+    #[test]
+    fn a_refused_caller_gets_the_reason_as_a_value() {
+        let reject = Reject::denied(tenure_core::Subject::Caller, Denied::Removed);
+        let mut removed = tenure_proto::refusal::rejected(&reject);
+        removed.set_reason(Reason::UnknownCaller);
+        let Classified::Final(error) = classify(&status(Code::Unauthenticated, removed)) else {
+            panic!("a denial is final");
+        };
+        assert_eq!(error.denied(), Some(&Denied::Removed));
     }
 
     #[test]

@@ -38,7 +38,9 @@ impl Client {
         let has_credentials = std::env::var_os("TENURE_CREDENTIALS").is_some();
         if has_credentials && !cfg!(feature = "tls") {
             return Err(Error::Invalid(
-                "TENURE_CREDENTIALS is set: build tenure-client with its feature `tls`".to_owned(),
+                "TENURE_CREDENTIALS is set, but TLS is not built in. Build tenure-client with its \
+                 feature `tls`"
+                    .to_owned(),
             ));
         }
         let servers = match std::env::var("TENURE_SERVERS") {
@@ -85,7 +87,7 @@ impl Client {
             .map_or(parsed, crate::Credentials::servers);
         if parsed.is_empty() {
             return Err(Error::Invalid(
-                "name at least one endpoint, HOST:PORT".to_owned(),
+                "no server address was given. Specify at least one, as HOST:PORT".to_owned(),
             ));
         }
         let shared = Arc::new(Shared::new(&parsed, options)?);
@@ -222,7 +224,8 @@ impl Client {
 fn parse(text: String) -> Result<Endpoint, Error> {
     let bare = text.strip_prefix("http://").unwrap_or(&text);
     let bare = bare.strip_suffix('/').unwrap_or(bare);
-    Endpoint::new(bare).map_err(|why| Error::Invalid(format!("endpoint: {why}")))
+    Endpoint::new(bare)
+        .map_err(|why| Error::Invalid(format!("a server address is invalid ({why})")))
 }
 
 /// Succeeds as soon as one server gives any answer. Even without a leader, the cluster can still be read.

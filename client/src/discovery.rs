@@ -59,7 +59,7 @@ pub struct Header {
 
 impl Header {
     pub(crate) fn from_wire(wire: Option<v1::Header>) -> Result<Self, Error> {
-        let wire = wire.ok_or_else(|| Error::unreadable("it has no header"))?;
+        let wire = wire.ok_or_else(|| Error::unreadable("the header is missing"))?;
         Ok(Self {
             revision: Revision(wire.revision),
             age: Millis(wire.age_ms),
@@ -237,7 +237,7 @@ fn list_at(
     Box::pin(async move {
         let silent = |_| {
             server.avoid(true);
-            Status::deadline_exceeded(format!("server {} does not answer", server.api()))
+            Status::deadline_exceeded(format!("the server at {} does not answer", server.api()))
         };
         let mut client = server.discovery();
         let answer = tokio::time::timeout(time_limit, client.list(request)).await;

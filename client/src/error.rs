@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 use tenure_core::{
-    Reject, RejectCode, ServerId,
+    Millis, Reject, RejectCode, ServerId,
+    access::Denied,
     decision::{Blocker, BlockerKind},
 };
 
@@ -46,7 +47,7 @@ pub enum Refusal {
     UnknownCaller,
     /// The leader has lost its quorum.
     NoQuorum,
-    /// The leader decided not to act. [`Error::held`] gives the reason.
+    /// The leader decided not to act. [`Error::blocked`] gives the reason.
     Blocked {
         /// The numeric code of the blocker.
         code: u32,
@@ -79,10 +80,10 @@ pub struct Blocked<'a> {
 #[non_exhaustive]
 pub enum Error {
     /// The cluster rejected the command. Nothing changed.
-    #[error("rejected: {0}")]
+    #[error("{0}")]
     Rejected(Reject),
     /// A server refused the call. The call had no effect.
-    #[error("refused: {detail}")]
+    #[error("{detail}")]
     Refused {
         /// The kind of reason.
         reason: Refusal,
@@ -92,9 +93,12 @@ pub enum Error {
         leader: Option<ServerAddress>,
         /// With [`Refusal::Blocked`]: the blocker and its values, if this build knows its kind.
         blocker: Option<Box<Blocker>>,
+        /// With [`Refusal::NotAllowed`] or [`Refusal::UnknownCaller`]: why the caller is refused, if this build knows
+        /// the reason.
+        denied: Option<Box<Denied>>,
     },
     /// No server was reachable. The call had no effect.
-    #[error("no server could be reached, tried {}: {last}", tried.join(", "))]
+    #[error("no server could be reached at {} ({last})", tried.join(", "))]
     Unreachable {
         /// The endpoints of the servers.
         tried: Vec<String>,
@@ -102,7 +106,7 @@ pub enum Error {
         last: String,
     },
     /// The call did not succeed before its deadline. It had no effect.
-    #[error("gave up after {} ms: {last}", after.as_millis())]
+    #[error("timed out after {} ({last})", Millis::from(*after))]
     Deadline {
         /// How long the client tried.
         after: Duration,
@@ -112,13 +116,15 @@ pub enum Error {
         leader: Option<ServerAddress>,
     },
     /// The change may have taken effect, or may still do so. Check the state before you repeat it.
-    #[error("the outcome is unknown, check the state before you repeat the change: {last}")]
+    #[error(
+        "the outcome is unknown, so check whether the change was made before you repeat it: {last}"
+    )]
     OutcomeUnknown {
         /// The last problem.
         last: String,
     },
     /// The call is invalid. The client did not send it, or the server refused it. It had no effect.
-    #[error("invalid: {0}")]
+    #[error("{0}")]
     Invalid(String),
 }
 
@@ -196,12 +202,30 @@ impl Error {
         }
     }
 
-    pub(crate) fn unreadable(why: impl std::fmt::Display) -> Self {
+    /// Why the server refused the caller's identity or rights, if it did.
+    #[must_use]
+    pub fn denied(&self) -> Option<&Denied> {
+        let Self::Refused { denied, .. } = self else {
+            return None;
+        };
+        denied.as_deref()
+    }
+
+    /// A refusal with no values beside its sentence.
+    pub(crate) fn refused(reason: Refusal, detail: String) -> Self {
         Self::Refused {
-            reason: Refusal::Unreadable,
-            detail: format!("cannot read the server's answer: {why}"),
+            reason,
+            detail,
             leader: None,
             blocker: None,
+            denied: None,
         }
+    }
+
+    pub(crate) fn unreadable(why: impl std::fmt::Display) -> Self {
+        Self::refused(
+            Refusal::Unreadable,
+            format!("cannot read the server's answer ({why})"),
+        )
     }
 }

@@ -125,7 +125,10 @@ async fn serve_through(
             .serve_with_incoming(incoming)
             .await;
         if let Err(error) = served {
-            tracing::error!(%error, "other agents can no longer ask for pledges");
+            tracing::error!(
+                %error,
+                "stopped listening for pledge requests, so a primary cannot rely on this node while the servers are down"
+            );
         }
     });
     Ok(PledgeListener {
@@ -176,11 +179,13 @@ impl Pledge for PledgeHandler {
         if remote
             .is_some_and(|it| it.presented().and_then(node_of) != Some(request.leaseholder.node))
         {
-            return Err(Status::permission_denied("a node may only ask for itself"));
+            return Err(Status::permission_denied(
+                "a node may request a pledge only for itself",
+            ));
         }
         let (answer, answered) = oneshot::channel();
         let asked = self.ask.try_send(IncomingPledge { request, answer });
-        asked.map_err(|_| Status::resource_exhausted("too many agents ask at once"))?;
+        asked.map_err(|_| Status::resource_exhausted("too many pledge requests are waiting"))?;
         match tokio::time::timeout(ANSWER_WITHIN, answered).await {
             Ok(pledged) => {
                 let pledged = pledged.unwrap_or(false);
@@ -284,7 +289,7 @@ impl PledgeSender {
             let is_it = node_of(other) == Some(node);
             is_it
                 .then_some(())
-                .ok_or_else(|| format!("the agent that answers is not node {node}"))
+                .ok_or_else(|| format!("the agent at this address is not node {node}"))
         });
         let security = self
             .credentials

@@ -151,7 +151,11 @@ impl Shared {
         };
         let leader = match tokio::time::timeout(within, asked).await {
             Ok(leader) => leader?,
-            Err(_) => return Err(Status::deadline_exceeded("no answer in time")),
+            Err(_) => {
+                return Err(Status::deadline_exceeded(
+                    "the server did not answer in time",
+                ));
+            }
         };
         server.trust();
         if self.servers.leader().is_none()

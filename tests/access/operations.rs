@@ -112,7 +112,7 @@ async fn a_running_redis_is_checked_and_adopted_and_its_writer_notices_nothing()
         "tenure adopt --port 6379 --password-file ~/other",
     )
     .await;
-    says(said, "the same login at its primary");
+    says(said, "the same login on the primary");
     deployment
         .paste(
             [2],
@@ -171,7 +171,7 @@ async fn a_check_names_a_taken_port_and_a_missing_right_with_its_statement() {
         .await;
     says(
         exits(&mut deployment, 2, 1, "tenure check").await,
-        "the user default differs",
+        "the ACL user default differs",
     );
     deployment
         .paste([2], "redis-cli -h 10.0.0.2 ACL SETUSER default +@all")
@@ -217,8 +217,8 @@ async fn a_rehearsal_measures_a_move_and_waits_while_anything_is_in_doubt() {
     let said = exits(&mut deployment, 1, 0, "tenure rehearse cache").await;
     for part in [
         "switched over from db-1",
-        "the prober's longest wait",
-        "the forecast",
+        "The longest wait between two test writes",
+        "The forecast",
         "has passed",
     ] {
         says(&said, part);
@@ -265,7 +265,7 @@ async fn a_rehearsal_measures_a_move_and_waits_while_anything_is_in_doubt() {
     deployment.paste([3], "kill $SERVER; wait $SERVER").await;
     says(
         exits(&mut deployment, 1, 1, "tenure rehearse cache").await,
-        "nothing has moved: Tenure's server 3",
+        "nothing has moved. It needs a healthy cluster. Tenure's server 3",
     );
     deployment
         .paste([1], "tenure primary cache | diff - ~/before")

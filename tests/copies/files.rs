@@ -142,15 +142,15 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
         .says(&["what-if", "node", "lost", "store-1"], 0)
         .await;
     assert!(
-        said.contains("2 storage nodes serve (store-2, store-3)")
-            && said.contains("1 lack copies, 0 cannot be read"),
+        said.contains("2 storage nodes are available (store-2, store-3)")
+            && said.contains("1 has too few copies, 0 cannot be read"),
         "{said}"
     );
     assert!(
         deployment
             .says(&["explain", FILES], 0)
             .await
-            .contains("all 1 items have their copies")
+            .contains("has 1 item, and no copy is missing")
     );
     deployment.stop().await;
 }

@@ -39,7 +39,7 @@ impl Guard {
         let host = host.or_else(|| header("host")).unwrap_or_default();
         if !self.is_own(host) {
             return Err(format!(
-                "the host {host:?} is unknown here: use an IP address, or add the name to the server's `ui_hosts`"
+                "the host name {host:?} is not allowed. Use an IP address, or add the name to `ui_hosts` in server.toml"
             ));
         }
         if is_file {
@@ -49,7 +49,10 @@ impl Guard {
         let is_embedded = matches!(header("sec-fetch-site"), Some("cross-site" | "same-site"))
             && header("sec-fetch-dest") != Some("document");
         if is_embedded || header("origin").is_some_and(is_foreign) {
-            return Err("another web site made this request: open the web UI itself".to_owned());
+            return Err(
+                "requests from other web sites are not allowed. Open the web UI directly"
+                    .to_owned(),
+            );
         }
         // A form of another site cannot send this type.
         let kind = header("content-type").and_then(|it| it.split(';').next());
@@ -59,7 +62,7 @@ impl Guard {
         let given = header("authorization").and_then(|it| it.strip_prefix("Bearer "));
         match &self.key {
             Some(key) if !is_equal(key, given.unwrap_or_default()) => Err(
-                "the key is missing or old: open the address that `tenure ui` printed".to_owned(),
+                "the access key is missing or out of date. Open the full address that `tenure ui` printed".to_owned(),
             ),
             Some(_) | None => Ok(()),
         }

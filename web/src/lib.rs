@@ -152,7 +152,8 @@ impl HttpHandler {
         let Ok(Ok(body)) = tokio::time::timeout(BODY_WITHIN, to_bytes(body, bytes_max)).await
         else {
             return Err(invalid(format!(
-                "the body must have at most {bytes_max} bytes, and arrive within {BODY_WITHIN:?}"
+                "the request body must be at most {bytes_max} bytes long, and must arrive within {}",
+                tenure_core::Millis::from(BODY_WITHIN)
             )));
         };
         // The server's router has left its own extensions in the request. They would be taken for ours.
@@ -164,7 +165,12 @@ impl HttpHandler {
             let (Ok(answer), _place) = (routes.call(request).await, place);
             answer
         });
-        let ended = |_| OpsError::new(OpsErrorKind::OutcomeUnknown, "the request got no answer");
+        let ended = |_| {
+            OpsError::new(
+                OpsErrorKind::OutcomeUnknown,
+                "the request was interrupted before it had a result",
+            )
+        };
         answered.await.map_err(ended)
     }
 }
@@ -214,7 +220,10 @@ fn invalid(why: impl ToString) -> OpsError {
 }
 
 fn busy() -> OpsError {
-    OpsError::new(OpsErrorKind::Deadline, "too many HTTP requests are waiting")
+    OpsError::new(
+        OpsErrorKind::Deadline,
+        "too many HTTP requests are waiting. Try again in a moment",
+    )
 }
 
 /// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.

@@ -9,9 +9,9 @@ use axum::{
 };
 
 const PAGE: &str = include_str!("../ui/login.html");
-/// The server would refuse a second request for the style, so the web UI contains it.
+/// The server would refuse a second request for the style, so the page contains it.
 const STYLE: &str = include_str!("../ui/style.css");
-/// The web UI runs no script, and loads nothing.
+/// The page runs no script, and loads nothing.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -24,11 +24,11 @@ pub(super) fn is_wanted(request: &Request) -> bool {
         && accepted.is_some_and(|it| it.contains("text/html"))
 }
 
-/// Replaces the JSON of a refusal with the web UI. The status stays.
+/// Replaces the JSON of a refusal with the page. The status stays.
 pub(super) fn page(refusal: Response, why: &str, for_now: bool) -> Response {
     let title = match for_now {
-        true => "This server cannot check your login now",
-        false => "You need a login to see this page",
+        true => "This server cannot verify your credentials right now",
+        false => "You need credentials to see this page",
     };
     // The reason may quote a certificate, and anybody can make one. So the reason goes in last, and without markup.
     let why = why.replace('&', "&amp;").replace('<', "&lt;");

@@ -218,7 +218,7 @@ fn query(in_path: InPath, uri: &Uri) -> Result<Uri, OpsError> {
 fn object(in_path: InPath, uri: &Uri, body: &[u8]) -> Result<Vec<u8>, OpsError> {
     if uri.query().is_some() {
         return Err(invalid(
-            "a POST takes its parameters as a JSON object, not in the address",
+            "a POST takes its parameters as a JSON object, not in the query string",
         ));
     }
     let fields = serde_json::from_slice(if body.is_empty() { b"{}" } else { body });
@@ -226,7 +226,9 @@ fn object(in_path: InPath, uri: &Uri, body: &[u8]) -> Result<Vec<u8>, OpsError> 
         fields.map_err(|why| invalid(format!("the body must be a JSON object: {why}")))?;
     for (name, value) in &in_path.map_err(invalid)? {
         if fields.insert(name.to_owned(), value.into()).is_some() {
-            return Err(invalid(format!("{name:?} belongs in the path only")));
+            return Err(invalid(format!(
+                "{name:?} is part of the path, so it must not be in the body too"
+            )));
         }
     }
     serde_json::to_vec(&fields).map_err(invalid)

@@ -20,7 +20,10 @@ use serde::{Deserialize, Deserializer};
 use std::{collections::BTreeSet, fmt::Display, num::NonZeroU32, str::FromStr};
 use tenure_client::{
     Error,
-    ops::{End, Ops, OpsError, OpsErrorKind, Scoped, Selection, topology},
+    ops::{
+        End, NodeView, Ops, OpsError, OpsErrorKind, RehearsalKind, RehearsalView, Scoped,
+        Selection, Unlisted, WhichNodes, topology,
+    },
 };
 use tenure_core::{
     Epoch, NodeRef, Note, Period, Revision, ServiceName, Timestamp, Zone, copies::ItemName,
@@ -133,18 +136,18 @@ fn limit(given: Option<NonZeroU32>, default: u32) -> u32 {
 #[rustfmt::skip]
 fn operations(api: &mut Api) {
     use Lane::{Change, Read};
-    api.add(Read, "status", "The health: each primary, the servers and every problem", |ops, Nothing {}| async move { ops.status().await });
+    api.add(Read, "status", "The health of the cluster, with each primary, the servers and every problem", |ops, Nothing {}| async move { ops.status().await });
     api.add(Read, "primary/{service}", "The primary of a service", |ops, it: OfService| async move { ops.primary(&it.service).await });
-    api.add(Read, "explain/{service}", "What the leader does about a service, or why it does nothing", |ops, it: OfService| async move { ops.explain(&it.service).await });
+    api.add(Read, "explain/{service}", "What Tenure is doing about a service, or why it is not failing over", |ops, it: OfService| async move { ops.explain(&it.service).await });
     api.add(Read, "what-if/node/lost/{node}", "What the leader would decide if a node were lost now", |ops, it: OfNode| async move { ops.what_if_lost(&it.node.0).await });
     api.add(Read, "receipts", "The latest changes of primary, newest first", |ops, it: Receipts| async move { ops.receipts(it.service.as_ref(), limit(it.limit, 10).min(1_000)).await });
     api.add(Read, "history", "The latest changes, newest first", |ops, it: History| async move { ops.history(limit(it.limit, 50)).await });
     api.add(Read, "services", "All services", |ops, Nothing {}| async move { ops.services().await });
     api.add(Read, "services/{service}", "One service with its instances", |ops, it: OfService| async move { ops.service(&it.service).await });
-    api.add(Read, "nodes", "All nodes", |ops, it: Nodes| async move { ops.nodes(it.removed).await });
+    api.add(Read, "nodes", "All nodes", nodes);
     api.add(Read, "nodes/{node}", "One node with its instances", |ops, it: OfNode| async move { ops.node(&it.node.0).await });
     api.add(Read, "cluster", "The settings of the cluster, and all pauses", |ops, Nothing {}| async move { ops.cluster().await });
-    api.add(Read, "balance", "Where primaries crowd, and the switchovers that would spread them",
+    api.add(Read, "balance", "How many primaries each node has, and the switchovers that would balance them",
         |ops, Nothing {}| async move { ops.balance().await });
     api.add(Read, "versions", "The version of each server and agent",
         |ops, Nothing {}| async move { ops.versions().await });
@@ -157,15 +160,32 @@ fn operations(api: &mut Api) {
     api.add(Read, "copies/rebalance", "What a rebalance would move", |ops, it: OfAnyService| async move { ops.rebalance_dry_run(it.service).await });
     api.add(Lane::Plan, "plan", "The steps that bring the cluster to a topology; this changes nothing", plan);
     api.add(Change, "switchover/{service}", "Move a working primary, without losing a write", |ops, it: Switchover| async move { ops.switchover(&it.service, it.to.map(|to| to.0), it.reason.unwrap_or_default()).await });
-    api.add(Change, "rehearse/{service}", "Move a primary on purpose while all is well, and measure the outage",
-        |ops, it: Rehearse| async move { ops.rehearse(&it.service, it.failover).await });
+    api.add(Change, "rehearse/{service}", "Move a primary on purpose while all is well, and measure the outage", rehearse);
     api.add(Change, "balance/step", "Carry out the next switchover that spreads the primaries; null if none is left",
         |ops, Nothing {}| async move { ops.balance_step().await });
-    api.add(Change, "finalize", "End an upgrade, and with it the way back; null if there is nothing to finalize",
+    api.add(Change, "finalize", "Finalize an upgrade, after which it cannot be rolled back; null if there is nothing to finalize",
         |ops, Nothing {}| async move { ops.finalize().await });
     api.add(Change, "ack/{service}", "Acknowledge a failover, which allows the next automatic one", |ops, it: Ack| async move { ops.acknowledge(&it.service, it.epoch).await });
-    api.add(Change, "pause", "Pause automation for a service, a node or the cluster", pause);
+    api.add(Change, "pause", "Pause automatic failover and repair for a service, a node or the cluster", pause);
     api.add(Change, "resume", "End a pause", |ops, it: Resume| async move { ops.resume(&scope(it.service, it.node, it.cluster)?, it.expected).await });
+}
+
+async fn nodes(ops: Ops, it: Nodes) -> Result<Vec<NodeView>, Error> {
+    let which = if it.removed {
+        WhichNodes::PresentAndRemoved
+    } else {
+        WhichNodes::Present
+    };
+    ops.nodes(which).await
+}
+
+async fn rehearse(ops: Ops, it: Rehearse) -> Result<RehearsalView, Error> {
+    let kind = if it.failover {
+        RehearsalKind::Failover
+    } else {
+        RehearsalKind::Switchover
+    };
+    ops.rehearse(&it.service, kind).await
 }
 
 async fn items(ops: Ops, it: Items) -> Result<tenure_client::ops::ItemsView, Error> {
@@ -179,7 +199,7 @@ async fn items(ops: Ops, it: Items) -> Result<tenure_client::ops::ItemsView, Err
         },
         _ => {
             return Err(Error::Invalid(
-                "give at most one of item, under_replicated and after".to_owned(),
+                "specify at most one of `item`, `under_replicated` and `after`".to_owned(),
             ));
         }
     };
@@ -192,7 +212,12 @@ async fn plan(ops: Ops, it: Plan) -> Result<tenure_client::ops::PlanView, Error>
     let parsed = parsed
         .await
         .map_err(|why| Error::Invalid(why.to_string()))?;
-    ops.plan(&parsed?, it.remove).await
+    let unlisted = if it.remove {
+        Unlisted::Remove
+    } else {
+        Unlisted::Keep
+    };
+    ops.plan(&parsed?, unlisted).await
 }
 
 async fn pause(ops: Ops, it: Pause) -> Result<tenure_client::ops::DoneView, Error> {
@@ -237,12 +262,12 @@ pub(crate) fn router() -> Router {
         .method_not_allowed_fallback(async |method: Method, uri: Uri| {
             refused(
                 StatusCode::METHOD_NOT_ALLOWED,
-                format!("{} takes no {method}", uri.path()),
+                format!("{} does not support the method {method}", uri.path()),
             )
         })
         .fallback(async |uri: Uri| {
             let why = format!(
-                "there is no route {}; /v1/openapi.json lists all routes",
+                "there is no route {}. See /v1/openapi.json for all routes",
                 uri.path()
             );
             failed(OpsError::new(OpsErrorKind::NotFound, why))
@@ -259,8 +284,18 @@ async fn watch(caller: Caller, uri: Uri, headers: HeaderMap) -> Result<Response,
         let wrong = |why: &dyn Display| invalid(format!("{name}={value}: {why}"));
         match name.as_str() {
             "service" => drop(services.insert(ServiceName::new(&value).map_err(|it| wrong(&it))?)),
-            "after" => after = Some(value.parse().map_err(|_| wrong(&"a revision is needed"))?),
-            _ => return Err(wrong(&"this route takes [service, after]")),
+            "after" => {
+                after = Some(
+                    value
+                        .parse()
+                        .map_err(|_| wrong(&"the value must be a revision number"))?,
+                )
+            }
+            _ => {
+                return Err(wrong(
+                    &"this route has only the parameters `service` and `after`",
+                ));
+            }
         }
     }
     caller

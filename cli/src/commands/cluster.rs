@@ -13,6 +13,7 @@ use std::{
     io::{self, IsTerminal},
     path::PathBuf,
 };
+use tenure_client::ops::Unlisted;
 use tenure_client::ops::{OpsErrorKind, PlanView, topology, values};
 use tenure_core::wording::counted;
 
@@ -184,7 +185,12 @@ async fn plan(wanted: &TopologyArgs, context: &Context) -> Result<PlanView, Comm
         CommandError::invalid(format!("cannot read the topology file {file}: {why}"))
     })?;
     let topology = topology::parse(&file, &text)?;
-    Ok(context.ops().await?.plan(&topology, wanted.remove).await?)
+    let unlisted = if wanted.remove {
+        Unlisted::Remove
+    } else {
+        Unlisted::Keep
+    };
+    Ok(context.ops().await?.plan(&topology, unlisted).await?)
 }
 
 fn describe(plan: &PlanView) -> String {
@@ -240,7 +246,7 @@ pub(super) fn agreed(what: &str) -> Result<bool, CommandError> {
     if !io::stdin().is_terminal() {
         return Err(CommandError::invalid(format!(
             "cannot ask for confirmation of {what}, because stdin is not a terminal. To go ahead, repeat \
-                 the command with --yes"
+             the command with --yes"
         )));
     }
     output::remark(&format!("Carry out {what}? Type yes to continue:"));

@@ -10,6 +10,7 @@ use crate::{
     output::{Out, dash, lines},
 };
 use clap::{Subcommand, builder::PossibleValuesParser};
+use tenure_client::ops::WhichNodes;
 use tenure_client::ops::{NodeDetail, NodeView, OpsErrorKind, find_node, values};
 use tenure_core::{
     Command, NodeName, NodeRecord, NodeRef, PinKind, RecordKind, Revision, TopologyNode, wording,
@@ -130,7 +131,12 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
     let out = context.out;
     match command {
         NodeCommand::List { removed } => {
-            let all = context.ops().await?.nodes(removed).await?;
+            let which = if removed {
+                WhichNodes::PresentAndRemoved
+            } else {
+                WhichNodes::Present
+            };
+            let all = context.ops().await?.nodes(which).await?;
             out.show(&all, || table(out, &all)).map(|()| Exit::Ok)
         }
         NodeCommand::Show(of) => {

@@ -12,6 +12,7 @@ use tenure_agent::{
     Launch,
     driver::{Driver, millis},
 };
+use tenure_client::ops::RehearsalKind;
 use tenure_client::{
     PrimaryWatcher,
     ops::{Ops, OpsErrorKind, find_service},
@@ -67,13 +68,18 @@ struct Prober {
 
 pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
-    let rehearse = async || ops.rehearse(&args.service, args.failover).await;
+    let kind = if args.failover {
+        RehearsalKind::Failover
+    } else {
+        RehearsalKind::Switchover
+    };
+    let rehearse = async || ops.rehearse(&args.service, kind).await;
     let view = match Prober::start(&ops, &args.service).await? {
         None => {
             let mut view = rehearse().await?;
             view.summary.push(
                 "No test writes were made, because this machine has no readable agent.toml with the \
-                     service's Redis or MySQL."
+                 service's Redis or MySQL."
                     .to_owned(),
             );
             view

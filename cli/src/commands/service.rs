@@ -7,6 +7,7 @@ use crate::{
     output::{Out, dash, escape, lines, remark},
 };
 use clap::Subcommand;
+use tenure_client::ops::DataLoss;
 use tenure_client::ops::{ListedService, ServiceDetail, find_service, values};
 use tenure_core::{
     Command, CopiesPolicy, Epoch, NodeRef, PeersPolicy, Policy, PrimaryPolicy, ServiceName,
@@ -100,7 +101,8 @@ Example:
 fn help(example: &str) -> String {
     format!(
         "Keys of kind=primary, with their defaults:\n{}\n  loss is never, bounded or available. loss=bounded needs \
-         loss_bound=N,\n  which is how far the new primary's replication position may be behind the old one's.\n\nKeys of kind=peers:\n{}\n\nKeys of kind=copies:\n{}\n\n\
+         loss_bound=N,\n  which is how far the new primary's replication position may be behind the old one's.\n\n\
+         Keys of kind=peers:\n{}\n\nKeys of kind=copies:\n{}\n\n\
          Example:\n  tenure service {example}",
         keys(&PrimaryPolicy::default()),
         keys(&PeersPolicy::default()),
@@ -133,12 +135,7 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
             policy,
         } => {
             let policy = values::new_policy(&policy.values)?;
-            let mut what = format!("Added service {name} (kind={}).", policy.kind());
-            if matches!(policy, Policy::Primary(it) if !it.stateless) {
-                what += &format!(
-                    " Next, choose its first primary with `tenure service start {name} --on NODE`."
-                );
-            }
+            let what = added(&name, policy);
             context
                 .execute(what, Command::AddService { name, policy })
                 .await
@@ -179,6 +176,17 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
         ServiceCommand::Instance(command) => instance::run(command, context).await,
         ServiceCommand::Manual(command) => manual::run(command, context).await,
     }
+}
+
+/// The message for a new service, with the next step.
+fn added(name: &ServiceName, policy: Policy) -> String {
+    let added = format!("Added service {name} (kind={}).", policy.kind());
+    if matches!(policy, Policy::Primary(it) if !it.stateless) {
+        return format!(
+            "{added} Next, choose its first primary with `tenure service start {name} --on NODE`."
+        );
+    }
+    added
 }
 
 fn table(out: Out, all: &[ListedService]) -> String {
@@ -251,10 +259,15 @@ async fn start(
         }
         printed = why;
     };
+    let loss = if accept_loss {
+        DataLoss::Accept
+    } else {
+        DataLoss::Refuse
+    };
     let started = context
         .ops()
         .await?
-        .start(service, on, accept_loss, waiting)
+        .start(service, on, loss, waiting)
         .await?;
     let heading = escape(&format!(
         "{} is now the primary of {service} (epoch {}).",
@@ -288,7 +301,7 @@ async fn objective(service: &ServiceName, context: &Context) -> Result<Exit, Com
     // The change is committed, so a leader that cannot answer must not make it look failed.
     remark(&format!(
         "The policy is changed, but it is not known yet whether the outage objective is met. Run `tenure \
-             explain {service}` to find out."
+         explain {service}` to find out."
     ));
     Ok(Exit::Ok)
 }

@@ -18,6 +18,7 @@ use std::{
     process::Stdio,
     time::Duration,
 };
+use tenure_client::ops::WhichNodes;
 use tenure_client::{Error, ops::Ops};
 use tokio::time::timeout;
 
@@ -127,7 +128,7 @@ async fn of_cluster(context: &Context) -> Vec<Part> {
     let ops: &Ops = &if leads { ops } else { ops.stale() };
     let status = ("status.json".to_owned(), text(status));
     let (nodes, services, cluster, history, versions) = tokio::join!(
-        part("nodes", ops.nodes(true)),
+        part("nodes", ops.nodes(WhichNodes::PresentAndRemoved)),
         timeout(PART_WITHIN, ops.services()),
         part("cluster", ops.cluster()),
         part("history", ops.history(1_000)),

@@ -11,7 +11,7 @@ fn message(output: &Output) -> String {
 fn an_unreachable_cluster_gives_exit_code_3() {
     let output = run(&["--server", "127.0.0.1:1", "--deadline", "1s", "status"]);
     assert_eq!(output.status.code(), Some(3), "{}", message(&output));
-    assert!(message(&output).starts_with("error: no server could be reached, tried 127.0.0.1:1"));
+    assert!(message(&output).starts_with("error: no server could be reached at 127.0.0.1:1"));
     assert!(output.stdout.is_empty());
 }
 
@@ -59,7 +59,7 @@ fn an_invalid_topology_file_is_reported_before_any_request() {
     let output = run(&["--server", "127.0.0.1:1", "cluster", "plan", path]);
     assert_eq!(output.status.code(), Some(3));
     let sentence = format!(
-        "error: {path}: services.s: kind=primry: a service needs the kind primary, peers or copies\n"
+        "error: {path}: in [services.s], kind=primry is invalid. A service needs the kind primary, peers or copies\n"
     );
     assert_eq!(message(&output), sentence);
 }
@@ -162,7 +162,7 @@ fn an_end_time_in_the_past_is_reported_before_any_request() {
     ];
     let output = run(&line);
     assert_eq!(output.status.code(), Some(3));
-    let sentence = "error: the end 2000-02-29T00:00:00Z has passed: it is ";
+    let sentence = "error: the end time 2000-02-29T00:00:00Z is in the past. It is now ";
     assert!(
         message(&output).starts_with(sentence),
         "{}",

@@ -39,7 +39,7 @@ impl Access {
             let mut pause = ASK_EVERY;
             while self.shared.options.credentials.is_some() {
                 match self.renew_and_pace(false, &mut pause).await {
-                    Ok(true) => tracing::info!("replaced the key of the credentials file"),
+                    Ok(true) => tracing::info!("renewed the key in the credentials file"),
                     Ok(false) => {}
                     Err(Error::Invalid(why)) => {
                         tracing::warn!(
@@ -68,8 +68,8 @@ impl Access {
     async fn renew_and_pace(&self, now: bool, pause: &mut Duration) -> Result<bool, Error> {
         let credentials = self.shared.options.credentials.as_ref();
         let credentials = credentials.filter(|it| !matches!(it.principal(), Principal::Server(_)));
-        let credentials =
-            credentials.ok_or_else(|| local("only nodes and users have a key to renew"))?;
+        let credentials = credentials
+            .ok_or_else(|| local("only the credentials file of a node or a user can be renewed"))?;
         let standing = self.ask(Repeat::Harmless, v1::StandingRequest {}).await?;
         *pause = ASK_EVERY.max(Duration::from_millis(standing.ask_again_ms));
         let trusting = with_new_trust(credentials, &standing);
@@ -149,7 +149,9 @@ fn lock_file(file: &Path) -> io::Result<FileLock> {
     let error = |why: &str| io::Error::other(format!("{} {why}", file.display()));
     let found = fs::symlink_metadata(file)?;
     if found.permissions().readonly() || found.is_symlink() {
-        return Err(error("is read-only or a link, so its key is not renewed"));
+        return Err(error(
+            "is read-only or a symbolic link, so its key cannot be renewed",
+        ));
     }
     // The file is replaced during the renewal, so a lock on it would not last.
     let lock = tenure_proto::secret::beside(file, "lock");

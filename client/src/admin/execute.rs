@@ -87,7 +87,7 @@ impl Admin {
         match done.created {
             Some(Created::Node(id)) => Ok(id),
             Some(Created::Client(_) | Created::Epoch(_)) | None => {
-                Err(Error::unreadable("it names no node"))
+                Err(Error::unreadable("the id of the new node is missing"))
             }
         }
     }
@@ -184,7 +184,7 @@ impl Admin {
         match self.execute(command).await?.created {
             Some(Created::Epoch(epoch)) => Ok(epoch),
             Some(Created::Client(_) | Created::Node(_)) | None => {
-                Err(Error::unreadable("it names no epoch"))
+                Err(Error::unreadable("the new epoch is missing"))
             }
         }
     }
@@ -236,9 +236,7 @@ fn after(shared: &Shared, ticket: &Ticket, failure: Failure) -> Option<Error> {
     }
     if is_forgotten || code == Some(RejectCode::RequestSettled) {
         return Some(Error::OutcomeUnknown {
-            last: format!(
-                "the cluster dropped the client's registration after the request: {error}"
-            ),
+            last: format!("the cluster forgot this client after the request was sent ({error})"),
         });
     }
     Some(error)
@@ -268,7 +266,12 @@ async fn register(
     deadline: Instant,
 ) -> Result<Arc<Registration>, Error> {
     let turn = tokio::time::timeout_at(deadline, shared.requests.opening.lock()).await;
-    let _turn = turn.map_err(|_| too_late(began.elapsed(), "the client is not registered yet"))?;
+    let _turn = turn.map_err(|_| {
+        too_late(
+            began.elapsed(),
+            "this client is still registering with the cluster",
+        )
+    })?;
     if let Some(registration) = shared.requests.present() {
         return Ok(registration);
     }
@@ -279,7 +282,7 @@ async fn register(
     match done.map_err(|failure| failure.error)?.created {
         Some(Created::Client(id)) => Ok(shared.requests.registered(id)),
         Some(Created::Node(_) | Created::Epoch(_)) | None => {
-            Err(Error::unreadable("it names no registration"))
+            Err(Error::unreadable("the id of this client is missing"))
         }
     }
 }

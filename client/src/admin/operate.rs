@@ -254,8 +254,8 @@ impl Admin {
         let to = to.map_or(0, |id| id.0);
         let request = v1::TransferLeaderRequest { to };
         let wire = call::ask(&self.shared, &self.change(), request).await?;
-        let leader =
-            some_server(wire.leader).ok_or_else(|| Error::unreadable("it names no leader"))?;
+        let leader = some_server(wire.leader)
+            .ok_or_else(|| Error::unreadable("the new leader is missing"))?;
         match self.shared.servers.by_id(leader) {
             Some(server) => self.shared.leads(&server),
             None => self.shared.servers_may_have_changed(),

@@ -170,13 +170,14 @@ impl Admin {
         (plan.attempt, plan.deadline) = (within, self.shared.until(within));
         let passphrase = passphrase.unwrap_or_default().to_owned();
         let mut chunks = call::ask(&self.shared, &plan, v1::BackupRequest { passphrase }).await?;
-        let ended = |why: &str| Error::unreadable(format!("the backup has ended early: {why}"));
+        let ended =
+            |why: &str| Error::unreadable(format!("the download of the backup ended early: {why}"));
         loop {
             match tokio::time::timeout(within, chunks.message()).await {
                 Ok(Ok(Some(chunk))) => write(&chunk.data)?,
                 Ok(Ok(None)) => return Ok(()),
                 Ok(Err(status)) => return Err(ended(status.message()).into()),
-                Err(_) => return Err(ended("the server is silent").into()),
+                Err(_) => return Err(ended("the server stopped sending").into()),
             }
         }
     }
@@ -211,11 +212,11 @@ impl Admin {
                 break;
             }
         }
-        servers.by_id(id).ok_or_else(|| Error::Refused {
-            reason: Refusal::NotFound,
-            detail: format!("server {id} is unknown"),
-            leader: None,
-            blocker: None,
+        servers.by_id(id).ok_or_else(|| {
+            Error::refused(
+                Refusal::NotFound,
+                format!("there is no server {id}. Run `tenure raft status` to see the servers"),
+            )
         })
     }
 

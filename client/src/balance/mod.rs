@@ -124,7 +124,7 @@ impl Balance {
         options: BalanceOptions,
     ) -> Result<Self, Error> {
         if options.failures == 0 || options.eject.is_zero() {
-            let why = "the options failures and eject must not be 0";
+            let why = "the options `failures` and `eject` must not be 0";
             return Err(Error::Invalid(why.to_owned()));
         }
         let filter = Filter {
@@ -137,7 +137,7 @@ impl Balance {
         let shown = peers.clone();
         let task = tokio::spawn(async move {
             let error = follow(pair, &shown).await;
-            tracing::warn!(%error, "the watch of a service's peers ended");
+            tracing::warn!(%error, "stopped watching the service's peers, so their list is no longer updated");
         });
         Ok(Self {
             shared,

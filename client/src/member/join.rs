@@ -46,10 +46,12 @@ pub struct Joined {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
     /// The servers belong to another cluster. The value is its name.
-    #[error("the servers belong to cluster {0:?}: name the right servers")]
+    #[error("the servers belong to another cluster, {0:?}. Check the server addresses")]
     OtherCluster(String),
     /// The node of [`NodeSpec::id`] is unknown, was removed, or has another name.
-    #[error("node {id} is no longer this node: join without an id")]
+    #[error(
+        "the saved node id {id} was removed, is unknown, or belongs to another node. Join again without it"
+    )]
     NotThisNode {
         /// The id from the earlier join.
         id: NodeId,
@@ -130,7 +132,7 @@ async fn join_unless(
             Err(Failure::Again(why)) => why,
         };
         if why != logged {
-            tracing::warn!(%why, "cannot join yet");
+            tracing::warn!(%why, "cannot join the cluster yet; retrying");
             logged = why;
         }
         tokio::time::sleep(pause).await;
@@ -153,7 +155,7 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
             .execute(Command::ReturnNode { member, name })
             .await?;
         return Err(Failure::Again(
-            "the cluster was restored without this node".to_owned(),
+            "the cluster was restored from a backup that does not have this node".to_owned(),
         ));
     }
     let known = find(spec, nodes)?;
@@ -222,9 +224,9 @@ async fn add(client: &Client, spec: &NodeSpec) -> Result<NodeId, Failure> {
     };
     match client.admin().execute(add).await?.created {
         Some(Created::Node(id)) => Ok(id),
-        Some(Created::Client(_) | Created::Epoch(_)) | None => {
-            Err(Failure::Again("the answer names no node".to_owned()))
-        }
+        Some(Created::Client(_) | Created::Epoch(_)) | None => Err(Failure::Again(
+            "the server's answer has no id for the new node".to_owned(),
+        )),
     }
 }
 

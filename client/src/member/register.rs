@@ -36,8 +36,8 @@ pub enum RegistrationProblem {
     Removed(Arc<NodeRecord>),
     /// Another process has joined as the same node.
     #[error(
-        "another agent has joined as node {} (incarnation {}, this one is {own}): two agents have the same \
-         node name, give each its own", node.name, node.incarnation
+        "another agent has joined as node {} (incarnation {}, this one is {own}). Two agents have the same \
+         node name, so give each its own", node.name, node.incarnation
     )]
     Displaced {
         /// The cluster's record of the node.
@@ -46,13 +46,17 @@ pub enum RegistrationProblem {
         own: Incarnation,
     },
     /// The cluster has no such service.
-    #[error("service {0} does not exist (yet): add it to the cluster")]
+    #[error(
+        "service {0} does not exist in the cluster. Check the name, or add it with `tenure service add`"
+    )]
     NoService(ServiceName),
     /// The command that registers an instance has failed.
-    #[error("the instance of {0} is not registered: {1}")]
+    #[error("this node's instance of {0} is not registered: {1}")]
     Command(ServiceName, Error),
     /// The cluster was restored without this member, and has not taken it back.
-    #[error("the restored cluster has not taken this node back: {0}")]
+    #[error(
+        "the cluster was restored from a backup without this node, and adding the node back failed: {0}"
+    )]
     Forgotten(Error),
     /// The watch of the records has failed.
     #[error("cannot watch the node's records: {0}")]

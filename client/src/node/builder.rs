@@ -132,7 +132,9 @@ impl NodeBuilder {
                 live(&client, config, joined, left, &end);
                 drop(alive);
             });
-        thread.map_err(|why| NodeError::Stopped(format!("cannot start its thread: {why}")))?;
+        thread.map_err(|why| {
+            NodeError::Stopped(format!("its thread could not be started ({why})"))
+        })?;
         match has_joined.await {
             Ok(()) => Ok(Node {
                 slots,
@@ -150,7 +152,9 @@ fn checked(named: Vec<Named>) -> Result<BTreeMap<ServiceName, Wanted>, NodeError
     for (service, endpoint, store) in named {
         let service = ServiceName::new(&service).map_err(invalid("service name", &service))?;
         if instances.contains_key(&service) {
-            let why = format!("a node runs one instance of {service}: name it once");
+            let why = format!(
+                "{service} was added twice, but a node can run only one instance of a service"
+            );
             return Err(NodeError::Invalid(why));
         }
         let endpoint = endpoint
@@ -169,7 +173,7 @@ fn checked(named: Vec<Named>) -> Result<BTreeMap<ServiceName, Wanted>, NodeError
         );
     }
     if instances.is_empty() {
-        let why = "the node has no instance: call `instance` or `store` before `join`";
+        let why = "the node has no instance, so call `instance` or `store` before `join`";
         return Err(NodeError::Invalid(why.to_owned()));
     }
     Ok(instances)

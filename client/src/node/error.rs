@@ -13,13 +13,13 @@ pub enum NodeError {
     Invalid(String),
     /// The cluster has no such service.
     #[error(
-        "the cluster has no service {0}: check the name, or add it with `tenure service add {0} kind=primary \
-         stateless=true`; leave stateless out if it has data"
+        "the cluster has no service {0}. Check the name, or add it with `tenure service add {0} kind=primary \
+         stateless=true` (omit stateless=true if the service has data)"
     )]
     NoService(ServiceName),
     /// Another process runs as this node.
     #[error(
-        "another process runs as node {0}: stop that one, or give each process a node name of its own"
+        "another process is already running as node {0}. Stop that process, or give each process a node name of its own"
     )]
     Taken(NodeName),
     /// The credentials file is not that of this node, or may not run the service.
@@ -27,7 +27,7 @@ pub enum NodeError {
     NotAllowed(String),
     /// An operator has removed the node.
     #[error(
-        "node {node} was removed from the cluster ({reason}): join again to be a new node of that name"
+        "node {node} was removed from the cluster ({reason}). Joining again creates a new node with that name"
     )]
     #[non_exhaustive]
     Removed {
@@ -40,7 +40,7 @@ pub enum NodeError {
     #[error("the cluster refuses this node: {0}")]
     Refused(Error),
     /// Something in this process has failed.
-    #[error("the node has stopped: {0}")]
+    #[error("the node has stopped, because {0}")]
     Stopped(String),
 }
 
@@ -59,7 +59,8 @@ impl NodeError {
     ) -> Self {
         let services: Vec<&str> = services.iter().map(ServiceName::as_str).collect();
         Self::NotAllowed(format!(
-            "{why}. Each node needs a credentials file of its own: an admin runs `tenure invite node {node} --services {}`, and you \
+            "{why}. Each node needs a credentials file of its own. An admin runs \
+             `tenure invite node {node} --services {}`, and you \
              run `tenure join TOKEN --out FILE` and set TENURE_CREDENTIALS=FILE",
             services.join(",")
         ))
@@ -93,12 +94,10 @@ impl NodeError {
                 reason: it.reason.clone(),
             }),
             // The removal also ends the node's right to watch, and that may come before the record that says so.
-            RegistrationProblem::Watch(Error::Refused { detail, .. })
-                if detail.ends_with(&Denied::Removed.to_string()) =>
-            {
+            RegistrationProblem::Watch(error) if error.denied() == Some(&Denied::Removed) => {
                 Some(Self::Removed {
                     node: node.clone(),
-                    reason: Note::truncated("`tenure history` has the reason"),
+                    reason: Note::truncated("see `tenure history` for the reason"),
                 })
             }
             RegistrationProblem::Displaced { .. } => Some(Self::Taken(node.clone())),
@@ -111,7 +110,8 @@ impl NodeError {
                     ..
                 },
             ) => Some(Self::NotAllowed(format!(
-                "node {node} may not run {service}: an admin allows it with `tenure access set node {node} allow={service}`"
+                "node {node} is not allowed to run {service}. An admin can allow it with \
+                 `tenure access set node {node} allow={service}`"
             ))),
             // The node's first heartbeat changes the record too. The registrar then tries again.
             RegistrationProblem::Command(_, Error::Rejected(it))

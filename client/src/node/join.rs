@@ -53,7 +53,7 @@ pub(super) fn live(
             runtime.shutdown_background();
         }
         Err(why) => fail(NodeError::Stopped(format!(
-            "cannot start its runtime: {why}"
+            "its Tokio runtime could not be started ({why})"
         ))),
     }
 }
@@ -128,7 +128,9 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Runner, Registrar
             .inspect(|it| it.send_modify(RoleSlot::make_peer));
         let begun = Instance::begin(service.clone(), wanted.store, is_peer, tell.clone()).await;
         instances.push(begun.map_err(|why| {
-            NodeError::Stopped(format!("its store of {service} is not idle: {why}"))
+            NodeError::Stopped(format!(
+                "its store of {service} could not be made idle ({why})"
+            ))
         })?);
         let endpoint = wanted
             .endpoint
@@ -182,7 +184,7 @@ async fn read(client: &Client) -> Result<Vec<Record>, Error> {
         {
             Ok(listed) => return Ok(listed.records),
             Err(error) if member::is_denied(&error) => return Err(error),
-            Err(why) => tracing::warn!(%why, "cannot join yet"),
+            Err(why) => tracing::warn!(%why, "cannot join the cluster yet; retrying"),
         }
         tokio::time::sleep(AGAIN_AFTER).await;
     }
@@ -224,8 +226,8 @@ fn check_name(client: &Client, config: &NodeConfig, records: &[Record]) -> Resul
         {
             let service = &it.service;
             return Err(NodeError::Invalid(format!(
-                "node {name} also runs {service}: give this process a node name of its own, or run \
-                 `tenure service instance remove {service} {name}`"
+                "node {name} also runs {service}, which this process does not. Give this process a node name of \
+                 its own, or run `tenure service instance remove {service} {name}`"
             )));
         }
     }
@@ -245,15 +247,15 @@ fn is_peer(service: &ServiceName, wanted: &Wanted, records: &[Record]) -> Result
         Policy::Primary(it) if it.stateless != has_store => return Ok(false),
         Policy::Peers(_) if !has_store && wanted.endpoint.is_some() => return Ok(true),
         Policy::Primary(_) if has_store => {
-            "is stateless, so Tenure would not protect its data: add it without stateless"
+            "is stateless, so Tenure would not protect its data. Add the service without stateless=true"
         }
         Policy::Primary(_) => {
-            "has data, and this instance has none: add the service with stateless=true, or join with a `Store`"
+            "has data, and this instance has no store. Add the service with stateless=true, or join with a `Store`"
         }
         Policy::Peers(_) => {
-            "is of the kind peers: join it with `instance_at`, or add it with kind=primary"
+            "is of kind peers. Join it with `instance_at`, or add it with kind=primary"
         }
-        Policy::Copies(_) => "is of the kind copies: join it as a `StorageNode`",
+        Policy::Copies(_) => "is of kind copies. Join it as a `StorageNode`",
     };
     Err(NodeError::Invalid(format!("service {service} {why}")))
 }
@@ -285,8 +287,11 @@ async fn own_address(client: &Client) -> Result<IpAddr, NodeError> {
 
 async fn listen(client: &Client, address: SocketAddr) -> Result<PledgeListener, NodeError> {
     let listener = pledge::serve_for(address, client).await;
-    listener
-        .map_err(|why| NodeError::Invalid(format!("cannot listen for pledges at {address}: {why}")))
+    listener.map_err(|why| {
+        NodeError::Invalid(format!(
+            "cannot listen at {address} for pledge requests from other nodes: {why}"
+        ))
+    })
 }
 
 /// The endpoint of a listener for other machines. They cannot connect to an address such as `0.0.0.0`.
@@ -299,5 +304,5 @@ fn reachable(mut address: SocketAddr, own: IpAddr) -> Result<Endpoint, NodeError
 
 fn endpoint(address: SocketAddr) -> Result<Endpoint, NodeError> {
     Endpoint::new(&address.to_string())
-        .map_err(|why| NodeError::Invalid(format!("{address} is no endpoint: {why}")))
+        .map_err(|why| NodeError::Invalid(format!("{address} is not a valid endpoint: {why}")))
 }

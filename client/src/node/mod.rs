@@ -107,7 +107,7 @@ impl Node {
         let found = self.slots.iter().find(|(name, _)| name.as_str() == service);
         found.map(|(_, slot)| slot).ok_or_else(|| {
             NodeError::Invalid(format!(
-                "this node has no instance of {service:?} without a store: add it before `join`"
+                "this node has no stateless instance of {service:?}. Add one with `instance` before `join`"
             ))
         })
     }

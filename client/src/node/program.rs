@@ -200,8 +200,8 @@ impl Store for Program {
                 Mode::Gone
             }
             (Offer::Primary(_), _) => {
-                error =
-                    error.or((!slot.is_taken).then_some("the program does not ask for its lease"));
+                error = error.or((!slot.is_taken)
+                    .then_some("the program was made primary, but does not ask for its lease"));
                 Mode::Primary { confirms: true }
             }
             (Offer::Replica(_), _) => Mode::Replica { linked: true },

@@ -44,7 +44,7 @@ pub struct MoveView {
 }
 
 /// Whether a finding is a reason not to move a service's primary by choice.
-fn keeps_still(finding: &FindingView, service: &ServiceName) -> bool {
+fn forbids_move(finding: &FindingView, service: &ServiceName) -> bool {
     let subject = &finding.subject.reason;
     let is_shared = matches!(subject, Subject::Servers | Subject::Server(_));
     // A store's advice can last for months, and a switchover does not depend on it.
@@ -59,44 +59,55 @@ impl Ops {
     pub async fn balance(&self) -> Result<BalanceView, Error> {
         let kinds = [OF_SERVICES, &[RecordKind::Pin, RecordKind::Pause]].concat();
         let (status, state) = tokio::try_join!(self.status(), self.state(&kinds, &[]))?;
-        let mut primaries = BTreeMap::<NodeId, Vec<ServiceName>>::new();
-        let all = Vec::from_iter(
-            state
-                .services()
-                .keys()
-                .filter_map(|it| state.assignment(it)),
-        );
-        for now in &all {
-            for instance in state.instances(&now.service) {
-                let is_primary = now.primary.is_some_and(|it| it.node == instance.node);
-                primaries
-                    .entry(instance.node)
-                    .or_default()
-                    .extend(is_primary.then(|| now.service.clone()));
+        let names = state.services().keys();
+        let assignments: Vec<_> = names.filter_map(|name| state.assignment(name)).collect();
+
+        let mut primaries_by_node = BTreeMap::<NodeId, Vec<ServiceName>>::new();
+        for assignment in &assignments {
+            for instance in state.instances(&assignment.service) {
+                let primaries = primaries_by_node.entry(instance.node).or_default();
+                if assignment
+                    .primary
+                    .is_some_and(|it| it.node == instance.node)
+                {
+                    primaries.push(assignment.service.clone());
+                }
             }
         }
-        let load = |(node, primaries)| LoadView {
-            node: node_name(&state, node),
-            weight: state.nodes().get(&node).map_or(0, |it| it.weight),
-            primaries,
-        };
-        let plan = tenure_core::balance(&state, |name| {
-            !status.findings.iter().any(|it| keeps_still(it, name))
-        });
-        let named = |it: tenure_core::Move| MoveView {
-            service: it.service,
-            from: node_name(&state, it.from),
-            to: node_name(&state, it.to),
-            to_id: it.to,
-        };
-        let blocked = status
-            .findings
-            .iter()
-            .filter(|it| all.iter().any(|now| keeps_still(it, &now.service)));
+        let mut nodes = Vec::new();
+        for (node, primaries) in primaries_by_node {
+            nodes.push(LoadView {
+                node: node_name(&state, node),
+                weight: state.nodes().get(&node).map_or(0, |it| it.weight),
+                primaries,
+            });
+        }
+
+        let may_move =
+            |service: &ServiceName| !status.findings.iter().any(|it| forbids_move(it, service));
+        let mut moves = Vec::new();
+        for planned in tenure_core::balance(&state, may_move) {
+            moves.push(MoveView {
+                service: planned.service,
+                from: node_name(&state, planned.from),
+                to: node_name(&state, planned.to),
+                to_id: planned.to,
+            });
+        }
+
+        let mut blocked = Vec::new();
+        for finding in &status.findings {
+            if assignments
+                .iter()
+                .any(|it| forbids_move(finding, &it.service))
+            {
+                blocked.push(finding.what.to_string());
+            }
+        }
         Ok(BalanceView {
-            nodes: primaries.into_iter().map(load).collect(),
-            moves: plan.into_iter().map(named).collect(),
-            blocked: blocked.map(|it| it.what.to_string()).collect(),
+            nodes,
+            moves,
+            blocked,
         })
     }
 
@@ -106,19 +117,21 @@ impl Ops {
         let Some(next) = self.balance().await?.moves.into_iter().next() else {
             return Ok(None);
         };
-        let (to, reason) = (NodeRef::Id(next.to_id), Note::truncated("balance"));
+        let to = NodeRef::Id(next.to_id);
+        let reason = Note::truncated("balance");
         let moved = self.switchover(&next.service, Some(to), reason).await?;
-        match self.recovered(&next.service).await? {
+        match self.wait_for_recovery(&next.service).await? {
             None => Ok(Some(moved)),
-            Some(left) => Err(declined(format!(
-                "{} has moved to {}, but has not recovered, so nothing else moves: {}",
-                next.service, next.to, left.what
+            Some(finding) => Err(declined(format!(
+                "the primary of {} has moved to {}, but the service has not recovered, so no other primary was \
+                 moved after it. {}",
+                next.service, next.to, finding.what
             ))),
         }
     }
 
     /// Waits until a service is well after a move. Returns the worst finding that is left at the client's deadline.
-    pub(super) async fn recovered(
+    pub(super) async fn wait_for_recovery(
         &self,
         service: &ServiceName,
     ) -> Result<Option<FindingView>, Error> {
@@ -127,11 +140,11 @@ impl Ops {
             let findings = self.client.admin().findings(service).await?.into_iter();
             // Only an operator ends that finding, so waiting would not help.
             let open = findings.filter(|it| !matches!(it.what, Problem::FailedOver { .. }));
-            let left = open
+            let remaining = open
                 .map(FindingView::from)
-                .find(|it| keeps_still(it, service));
-            if left.is_none() || Instant::now() >= until {
-                return Ok(left);
+                .find(|it| forbids_move(it, service));
+            if remaining.is_none() || Instant::now() >= until {
+                return Ok(remaining);
             }
             sleep(LOOK_EVERY).await;
         }

@@ -38,17 +38,18 @@ pub struct DoneView {
 impl DoneView {
     /// The answer of the cluster, with `what` in words.
     pub fn new(what: impl ToString, done: Done) -> Self {
-        let (node, epoch) = match done.created {
-            Some(Created::Node(id)) => (Some(id), None),
-            Some(Created::Epoch(epoch)) => (None, Some(epoch)),
-            Some(Created::Client(_)) | None => (None, None),
-        };
-        Self {
+        let mut view = Self {
             what: what.to_string(),
             revision: done.revision,
-            node,
-            epoch,
+            node: None,
+            epoch: None,
+        };
+        match done.created {
+            Some(Created::Node(id)) => view.node = Some(id),
+            Some(Created::Epoch(epoch)) => view.epoch = Some(epoch),
+            Some(Created::Client(_)) | None => {}
         }
+        view
     }
 }
 
@@ -89,6 +90,33 @@ pub struct PlanView {
     plan: TopologyPlan,
 }
 
+/// What [`Ops::start`] does if the chosen instance has no writes while another instance has some.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
+pub enum DataLoss {
+    /// The leader refuses to make it primary.
+    Refuse,
+    /// It becomes primary, and the writes that only other instances have are lost.
+    Accept,
+}
+
+/// What [`Ops::plan`] does with the nodes, services and instances that the topology does not list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
+pub enum Unlisted {
+    Keep,
+    Remove,
+}
+
+/// A scope, as it was found in the cluster's records.
+struct PauseTarget {
+    scope: Scope,
+    /// The scope by its name.
+    subject: Subject,
+    /// The revision of the scope's pause. None if it is not paused.
+    paused_at: Option<Revision>,
+}
+
 /// What a pause covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
@@ -123,7 +151,7 @@ impl Scoped {
             (None, Some(node), false) => Ok(Self::Node(node)),
             (None, None, true) => Ok(Self::Cluster),
             _ => Err(Error::Invalid(
-                "name exactly one of service, node and cluster".to_owned(),
+                "specify exactly one of a service, a node, or the whole cluster".to_owned(),
             )),
         }
     }
@@ -139,7 +167,10 @@ impl End {
             (None, None) => Ok(Self::Never),
             (Some(period), None) => Ok(Self::After(period)),
             (None, Some(end)) => Ok(Self::At(end)),
-            (Some(_), Some(_)) => Err(Error::Invalid("give either for or until".to_owned())),
+            (Some(_), Some(_)) => Err(Error::Invalid(
+                "specify either a duration (`for`) or an end time (`until`), but not both"
+                    .to_owned(),
+            )),
         }
     }
 
@@ -154,15 +185,15 @@ impl End {
         let now = Timestamp(u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
         let end = match self {
             Self::Never => return Ok(None),
-            Self::After(period) => Timestamp(now.0.saturating_add(period.0.0)),
+            Self::After(Period(length)) => Timestamp(now.0.saturating_add(length.0)),
             Self::At(end) => end,
         };
-        match end > now {
-            true => Ok(Some(end)),
-            false => Err(Error::Invalid(format!(
-                "the end {end} has passed: it is {now}"
-            ))),
+        if end <= now {
+            return Err(Error::Invalid(format!(
+                "the end time {end} is in the past. It is now {now}"
+            )));
         }
+        Ok(Some(end))
     }
 }
 
@@ -180,28 +211,27 @@ impl Ops {
 
     /// Makes the instance on `node` the first primary of a service. Waits for that instance to run, and then until a
     /// failover would work, for at most the client's `change_deadline`. `waiting` hears what is still missing.
-    /// The leader holds an instance without writes while another has some, unless `accept_loss` is set.
     /// Repeating the call is safe. [`Error::Invalid`] when another node is primary already.
     pub async fn start(
         &self,
         service: &ServiceName,
         node: &NodeRef,
-        accept_loss: bool,
+        loss: DataLoss,
         mut waiting: impl FnMut(String),
     ) -> Result<StartView, Error> {
         let until = Instant::now() + self.client.shared().options.change_deadline;
         loop {
-            let now = self.assignment(service).await?;
-            let Some(primary) = now.primary else {
+            let assignment = self.assignment(service).await?;
+            let Some(primary) = assignment.primary else {
                 let options = FailoverOptions {
                     to: Some(node.clone()),
-                    accept_loss,
+                    accept_loss: loss == DataLoss::Accept,
                     ..FailoverOptions::default()
                 };
                 match self.client.admin().failover(service, options).await {
                     Ok(_) => {}
-                    Err(why) if may_pass(&why) && Instant::now() < until => {
-                        waiting(awaited_before_start(&why, service, node))
+                    Err(why) if is_too_early(&why) && Instant::now() < until => {
+                        waiting(awaited_before_start(&why, service, node));
                     }
                     Err(why) => return Err(why),
                 }
@@ -210,41 +240,45 @@ impl Ops {
             };
             if *node != NodeRef::Id(primary.node_id) && node.to_string() != primary.node {
                 return Err(Error::Invalid(format!(
-                    "{} is primary of {service} already; `tenure switchover {service} --to {node}` moves it",
+                    "{} is already the primary of {service}. To move the primary, run \
+             `tenure switchover {service} --to {node}`",
                     primary.node
                 )));
             }
-            let mut pending = self.status().await?.findings;
-            // An operator reports the health of a primary that will never have an agent.
-            let state = self.service_state(service).await?;
-            let instance = state.instance(service, primary.node_id);
-            let is_reported = instance.is_some_and(|it| it.report.health != Health::Unknown);
-            let is_manual = |it: &Problem| is_reported && matches!(it, Problem::Unwatched { .. });
-            pending.retain(|it| prevents_failover(it, service) && !is_manual(&it.what.reason));
-            // Only an operator ends a pause, adds a spare replica, or checks replaced data. Waiting would not help.
-            match pending.iter().find(|it| {
-                !matches!(
-                    it.what.reason,
-                    Problem::Paused { .. }
-                        | Problem::Unguarded(Blocker::TooFewLeft { .. })
-                        | Problem::DataReplaced { .. }
-                )
-            }) {
-                Some(first) if Instant::now() < until => {
-                    waiting(awaited_after_start(&first.what.reason))
+            let pending = self.pending_findings(service, primary.node_id).await?;
+            let awaited = pending.iter().find(|it| !needs_operator(&it.what.reason));
+            match awaited {
+                Some(finding) if Instant::now() < until => {
+                    waiting(awaited_after_start(&finding.what.reason));
                 }
                 Some(_) | None => {
-                    let (service, primary, epoch) = (service.clone(), primary.node, now.epoch);
                     return Ok(StartView {
-                        service,
-                        primary,
-                        epoch,
+                        service: service.clone(),
+                        primary: primary.node,
+                        epoch: assignment.epoch,
                         pending,
                     });
                 }
             }
             sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// The findings that would keep a service from failing over.
+    async fn pending_findings(
+        &self,
+        service: &ServiceName,
+        primary: NodeId,
+    ) -> Result<Vec<FindingView>, Error> {
+        let mut findings = self.status().await?.findings;
+        findings.retain(|it| prevents_failover(it, service));
+        // An operator reports the health of a primary that will never have an agent.
+        let state = self.service_state(service).await?;
+        let instance = state.instance(service, primary);
+        if instance.is_some_and(|it| it.report.health != Health::Unknown) {
+            findings.retain(|it| !matches!(it.what.reason, Problem::Unwatched { .. }));
+        }
+        Ok(findings)
     }
 
     /// Moves a working primary, as [`Admin::switchover`](crate::Admin::switchover) does.
@@ -254,15 +288,12 @@ impl Ops {
         to: Option<NodeRef>,
         reason: Note,
     ) -> Result<MovedView, Error> {
-        let state = self.names(Some(service)).await?;
-        to.as_ref()
-            .map(|node| find_node(&state, node))
-            .transpose()?;
-        moved(
-            &state,
-            service,
-            self.client.admin().switchover(service, to, reason).await,
-        )
+        let state = self.node_records(Some(service)).await?;
+        if let Some(node) = &to {
+            find_node(&state, node)?;
+        }
+        let result = self.client.admin().switchover(service, to, reason).await;
+        moved_view(&state, service, result)
     }
 
     /// Replaces a failed primary, as [`Admin::failover`](crate::Admin::failover) does. [`Error::Invalid`] when the
@@ -273,23 +304,19 @@ impl Ops {
         options: FailoverOptions,
     ) -> Result<MovedView, Error> {
         // After a restore the servers name no primary until the roll call has ended.
-        let now = self.assignment(service).await?;
-        if now.primary.is_none() && now.epoch == Epoch(0) && !options.fenced {
+        let assignment = self.assignment(service).await?;
+        if assignment.primary.is_none() && assignment.epoch == Epoch(0) && !options.fenced {
             return Err(Error::Invalid(format!(
-                "{service} has no primary to replace; `tenure service start {service} --on NODE` names the first"
+                "{service} has no primary to replace. To choose its first primary, run \
+         `tenure service start {service} --on NODE`"
             )));
         }
-        let state = self.names(Some(service)).await?;
-        options
-            .to
-            .as_ref()
-            .map(|node| find_node(&state, node))
-            .transpose()?;
-        moved(
-            &state,
-            service,
-            self.client.admin().failover(service, options).await,
-        )
+        let state = self.node_records(Some(service)).await?;
+        if let Some(node) = &options.to {
+            find_node(&state, node)?;
+        }
+        let result = self.client.admin().failover(service, options).await;
+        moved_view(&state, service, result)
     }
 
     /// Acknowledges the failovers of a service up to an epoch, or all. Repeating the call is safe.
@@ -301,13 +328,14 @@ impl Ops {
         let receipts = self
             .receipts(Some(service), RECEIPTS_PER_SERVICE_MAX as u32)
             .await?;
-        let open = receipts.iter().rev().filter(|it| it.record.is_open());
-        let epochs: Vec<Epoch> = open
-            .map(|it| it.epoch)
-            .filter(|it| up_to.is_none_or(|last| *it <= last))
-            .collect();
+        let mut epochs = Vec::new();
+        for receipt in receipts.iter().rev() {
+            if receipt.record.is_open() && up_to.is_none_or(|last| receipt.epoch <= last) {
+                epochs.push(receipt.epoch);
+            }
+        }
         if epochs.is_empty() {
-            let what = format!("{service}: there is no unacknowledged failover");
+            let what = format!("{service} has no failover to acknowledge.");
             return Ok(AckView {
                 what,
                 epochs,
@@ -315,15 +343,17 @@ impl Ops {
             });
         }
         let what = format!(
-            "{service}: failover to epoch {} acknowledged",
-            wording::join(&epochs, ", ")
+            "Acknowledged the {} of {service} ({} {}).",
+            wording::agreeing(epochs.len(), "failover", "failovers"),
+            wording::agreeing(epochs.len(), "epoch", "epochs"),
+            wording::listed(&epochs)
         );
-        let one = |epoch: &Epoch| Command::Acknowledge {
+        let commands = epochs.iter().map(|epoch| Command::Acknowledge {
             service: service.clone(),
             epoch: *epoch,
-        };
+        });
         let done = self
-            .execute(what, Command::Batch(epochs.iter().map(one).collect()))
+            .execute(what, Command::Batch(commands.collect()))
             .await?;
         Ok(AckView {
             what: done.what,
@@ -341,36 +371,39 @@ impl Ops {
         expected: Option<Revision>,
     ) -> Result<DoneView, Error> {
         let until = end.timestamp()?;
-        let (scope, name, known) = self.pause_of(of).await?;
-        let what = format!("automation is paused for {name} {}", wording::until(until));
-        let expected = expected.or(known);
-        self.execute(
-            what,
-            Command::SetPause {
-                scope,
-                expected,
-                until,
-                reason,
-            },
-        )
-        .await
+        let target = self.pause_target(of).await?;
+        let what = format!(
+            "Automatic failover and repair are paused for {} {}.",
+            target.subject,
+            wording::until(until)
+        );
+        let command = Command::SetPause {
+            scope: target.scope,
+            expected: expected.or(target.paused_at),
+            until,
+            reason,
+        };
+        self.execute(what, command).await
     }
 
     /// Ends a pause.
     pub async fn resume(&self, of: &Scoped, expected: Option<Revision>) -> Result<DoneView, Error> {
-        let (scope, name, known) = self.pause_of(of).await?;
-        let known =
-            known.ok_or_else(|| not_found(format!("automation is not paused for {name}")))?;
-        let command = Command::RemovePause {
-            scope,
-            expected: expected.unwrap_or(known),
+        let target = self.pause_target(of).await?;
+        let subject = target.subject;
+        let Some(paused_at) = target.paused_at else {
+            return Err(not_found(format!(
+                "{subject} has no pause to end. Run `tenure cluster show` to see all pauses"
+            )));
         };
-        self.execute(format!("automation is resumed for {name}"), command)
-            .await
+        let command = Command::RemovePause {
+            scope: target.scope,
+            expected: expected.unwrap_or(paused_at),
+        };
+        let what = format!("The pause of automatic failover and repair for {subject} has ended.");
+        self.execute(what, command).await
     }
 
-    /// A scope, its name, and the revision of its pause.
-    async fn pause_of(&self, of: &Scoped) -> Result<(Scope, Subject, Option<Revision>), Error> {
+    async fn pause_target(&self, of: &Scoped) -> Result<PauseTarget, Error> {
         let state = self
             .state(
                 &[RecordKind::Node, RecordKind::Service, RecordKind::Pause],
@@ -382,11 +415,11 @@ impl Ops {
             Scoped::Service(name) => Scope::Service(find_service(&state, name)?.name.clone()),
             Scoped::Node(node) => Scope::Node(find_node(&state, node)?.id),
         };
-        let (name, known) = (
-            Subject::of_scope(&state, &scope),
-            state.pauses().get(&scope),
-        );
-        Ok((scope, name, known.map(|it| it.modified)))
+        Ok(PauseTarget {
+            subject: Subject::of_scope(&state, &scope),
+            paused_at: state.pauses().get(&scope).map(|pause| pause.modified),
+            scope,
+        })
     }
 
     /// Changes keys of a service's policy.
@@ -397,13 +430,13 @@ impl Ops {
         expected: Option<Revision>,
     ) -> Result<DoneView, Error> {
         let state = self.service_state(name).await?;
-        let now = find_service(&state, name)?;
+        let service = find_service(&state, name)?;
         let command = Command::UpdateService {
             name: name.clone(),
-            expected: expected.unwrap_or(now.modified),
-            policy: values::changed_policy(now.policy, given)?,
+            expected: expected.unwrap_or(service.modified),
+            policy: values::changed_policy(service.policy, given)?,
         };
-        self.execute(format!("service {name} changed"), command)
+        self.execute(format!("Changed the policy of {name}."), command)
             .await
     }
 
@@ -413,23 +446,25 @@ impl Ops {
         given: &[Pair],
         expected: Option<Revision>,
     ) -> Result<DoneView, Error> {
-        let now = self.cluster().await?;
-        let of_settings = values::pairs(&now.settings);
-        let known = [values::pairs(&now.automation), of_settings.clone()].concat();
+        let current = self.cluster().await?;
+        let of_settings = values::pairs(&current.settings);
+        let known = [values::pairs(&current.automation), of_settings.clone()].concat();
         values::check_keys(given, &known, "the cluster")?;
-        let is_setting = |given: &Pair| of_settings.iter().any(|it| it.0 == given.0);
+        let is_setting = |(key, _): &Pair| of_settings.iter().any(|(known, _)| known == key);
         let (settings, automation): (Vec<Pair>, Vec<Pair>) =
             given.iter().cloned().partition(is_setting);
-        if expected.is_some() && !settings.is_empty() && !automation.is_empty() {
-            let why = format!(
-                "{} and {} have different revisions: change them one by one",
-                settings[0].0, automation[0].0
-            );
-            return Err(Error::Invalid(why));
+        if expected.is_some()
+            && let Some((settings_key, _)) = settings.first()
+            && let Some((automation_key, _)) = automation.first()
+        {
+            return Err(Error::Invalid(format!(
+                "{settings_key} and {automation_key} are stored with separate revisions, so one expected revision \
+         cannot cover both. Change them one at a time"
+            )));
         }
         let mut commands = Vec::new();
         if !settings.is_empty() {
-            let wanted = values::assign(now.settings, &settings, "the cluster")?;
+            let wanted = values::assign(current.settings, &settings, "the cluster")?;
             commands.push(Command::SetSettings {
                 expected: expected.unwrap_or(wanted.modified),
                 history_max: wanted.history_max,
@@ -437,7 +472,7 @@ impl Ops {
             });
         }
         if !automation.is_empty() {
-            let automation = values::assign(now.automation, &automation, "the cluster")?;
+            let automation = values::assign(current.automation, &automation, "the cluster")?;
             automation
                 .validate()
                 .map_err(|why| Error::Invalid(why.to_string()))?;
@@ -447,20 +482,20 @@ impl Ops {
                 automation,
             });
         }
-        self.execute("settings changed", Command::Batch(commands))
-            .await
+        self.execute(
+            "Changed the settings of the cluster.",
+            Command::Batch(commands),
+        )
+        .await
     }
 
-    /// The steps that bring the cluster to a topology. `remove` also removes what the topology does not name. This
-    /// changes nothing.
-    pub async fn plan(&self, topology: &Topology, remove: bool) -> Result<PlanView, Error> {
+    /// The steps that bring the cluster to a topology. This changes nothing.
+    pub async fn plan(&self, topology: &Topology, unlisted: Unlisted) -> Result<PlanView, Error> {
+        let remove = unlisted == Unlisted::Remove;
         let plan = self.client.admin().plan(topology, remove).await?;
+        let steps = plan.steps.iter().map(|step| Worded::new(step.what.clone()));
         Ok(PlanView {
-            steps: plan
-                .steps
-                .iter()
-                .map(|it| Worded::new(it.what.clone()))
-                .collect(),
+            steps: steps.collect(),
             blockers: plan.blockers.iter().cloned().map(Worded::new).collect(),
             applied: false,
             revision: None,
@@ -481,7 +516,7 @@ impl Ops {
 }
 
 /// Whether the first primary was refused only because its agent or the leader is not there yet.
-fn may_pass(why: &Error) -> bool {
+fn is_too_early(why: &Error) -> bool {
     let is_early = |blocker: &Blocker| {
         matches!(
             blocker,
@@ -490,7 +525,7 @@ fn may_pass(why: &Error) -> bool {
                 | Blocker::NotRunning { .. }
                 | Blocker::FirstHasNonMembers { .. }
                 | Blocker::FirstIsUnhealthy {
-                    health: tenure_core::Health::Starting,
+                    health: Health::Starting,
                     ..
                 }
                 | Blocker::Busy { .. }
@@ -498,15 +533,23 @@ fn may_pass(why: &Error) -> bool {
                 | Blocker::NotLeading
         )
     };
-    why.is_retryable()
-        || why
-            .blocked()
-            .and_then(|it| it.blocker)
-            .is_some_and(is_early)
+    let blocker = why.blocked().and_then(|blocked| blocked.blocker);
+    why.is_retryable() || blocker.is_some_and(is_early)
+}
+
+/// Only an operator ends a pause, adds a spare replica, or checks replaced data. Waiting would not help.
+fn needs_operator(problem: &Problem) -> bool {
+    matches!(
+        problem,
+        Problem::Paused { .. }
+            | Problem::Unguarded(Blocker::TooFewLeft { .. })
+            | Problem::DataReplaced { .. }
+    )
 }
 
 fn prevents_failover(finding: &FindingView, service: &ServiceName) -> bool {
-    let (what, subject) = (&finding.what.reason, &finding.subject.reason);
+    let what = &finding.what.reason;
+    let subject = &finding.subject.reason;
     let is_own = *subject == service.into()
         && !matches!(
             what,
@@ -541,19 +584,19 @@ fn awaited_after_start(problem: &Problem) -> String {
     awaited.to_owned()
 }
 
-fn moved(
+fn moved_view(
     state: &State,
     service: &ServiceName,
-    moved: Result<MovedPrimary, Error>,
+    result: Result<MovedPrimary, Error>,
 ) -> Result<MovedView, Error> {
     // When the deadline passes first, the leader goes on.
-    if let Err(Error::OutcomeUnknown { last }) = moved {
+    if let Err(Error::OutcomeUnknown { last }) = result {
         let last = format!(
-            "{last}. The leader may still move the primary: `tenure receipts {service}` shows whether it did"
+            "{last}. The leader may still move the primary. Run `tenure receipts {service}` to see whether it did"
         );
         return Err(Error::OutcomeUnknown { last });
     }
-    let moved = moved?;
+    let moved = result?;
     Ok(MovedView {
         service: service.clone(),
         primary: node_name(state, moved.node),

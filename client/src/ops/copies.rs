@@ -4,7 +4,7 @@
     reason = "a field has a comment where its name does not say all"
 )]
 
-use super::{Ops, find_node, not_found};
+use super::{OF_SERVICES, Ops, find_node, node_name, not_found};
 use crate::copies::{
     Balanced, CopyOf, ItemCopies, Items, ObstacleReport, RebalanceAction, RebalanceStatus,
     RepairStatus, StorageNodeSummary, VerifyStatus,
@@ -12,10 +12,11 @@ use crate::copies::{
 use crate::{Consistency, Copies, Error};
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use tenure_core::{
     Endpoint, NodeId, NodeRef, RecordKind, ServiceKind, ServiceName, Severity, Zone,
     copies::{CopyState, ITEMS_PER_REQUEST_MAX, ItemName, Summary},
-    wording::join,
+    wording::listed,
 };
 
 /// The items of one service, and the progress of their repair.
@@ -29,7 +30,7 @@ pub struct CopiesView {
     pub summary: Summary,
     pub storage_nodes: Vec<StorageNodeSummary>,
     /// What storage nodes say about themselves, by node: why one fails, or that it has data that the catalog lacks.
-    pub notes: std::collections::BTreeMap<String, String>,
+    pub notes: BTreeMap<String, String>,
     pub repair: Option<RepairStatus>,
     pub rebalance: Option<RebalanceStatus>,
     pub verify: Option<VerifyStatus>,
@@ -119,12 +120,11 @@ impl Ops {
         match self.keeping_copies(service).await?.as_slice() {
             [one] => Ok(self.client.copies(one.clone())),
             [] => Err(not_found(
-                "no service keeps copies of items; `tenure service add NAME kind=copies` adds one"
+                "the cluster has no service of kind copies. To add one, run `tenure service add NAME kind=copies`"
                     .to_owned(),
             )),
             several => Err(Error::Invalid(format!(
-                "several services keep copies of items; name one as the service: {}",
-                join(several, ", ")
+                "the cluster has several services of kind copies ({}). Specify which service you mean", listed(several)
             ))),
         }
     }
@@ -155,43 +155,41 @@ impl Ops {
 
     /// The status of one service that keeps copies.
     pub async fn copies(&self, service: ServiceName) -> Result<CopiesView, Error> {
-        let now = self
-            .client
-            .copies(service.clone())
-            .status(Consistency::Linearizable)
-            .await?;
-        let unreadable = now
+        let copies = self.client.copies(service.clone());
+        let current = copies.status(Consistency::Linearizable).await?;
+        let has_unreadable = current
             .summary
             .by_usable
             .get(&0)
             .is_some_and(|items| *items > 0);
-        let lost = now.storage_nodes.iter().any(|it| it.lost);
-        let differ = now.verify.as_ref().is_some_and(|it| it.differ > 0);
+        let has_lost_node = current.storage_nodes.iter().any(|it| it.lost);
+        let copies_differ = current.verify.as_ref().is_some_and(|it| it.differ > 0);
+        let status = if has_unreadable {
+            Severity::Critical
+        } else if current.summary.under_replicated > 0 || has_lost_node || copies_differ {
+            Severity::Warning
+        } else {
+            Severity::Ok
+        };
         let state = self
-            .state(super::OF_SERVICES, std::slice::from_ref(&service))
+            .state(OF_SERVICES, std::slice::from_ref(&service))
             .await?;
-        let noted = state
-            .instances(&service)
-            .filter(|it| !it.report.note.as_str().is_empty());
+        let mut notes = BTreeMap::new();
+        for instance in state.instances(&service) {
+            let note = &instance.report.note;
+            if !note.as_str().is_empty() {
+                notes.insert(node_name(&state, instance.node), note.to_string());
+            }
+        }
         Ok(CopiesView {
-            notes: noted
-                .map(|it| {
-                    (
-                        super::node_name(&state, it.node),
-                        it.report.note.to_string(),
-                    )
-                })
-                .collect(),
             service,
-            status: severity(
-                unreadable,
-                now.summary.under_replicated > 0 || lost || differ,
-            ),
-            summary: now.summary,
-            storage_nodes: now.storage_nodes,
-            repair: now.repair,
-            rebalance: now.rebalance,
-            verify: now.verify,
+            status,
+            summary: current.summary,
+            storage_nodes: current.storage_nodes,
+            notes,
+            repair: current.repair,
+            rebalance: current.rebalance,
+            verify: current.verify,
         })
     }
 
@@ -201,38 +199,42 @@ impl Ops {
         service: Option<ServiceName>,
         which: Selection,
     ) -> Result<ItemsView, Error> {
-        let (copies, now) = (self.copies_of(service).await?, Consistency::Linearizable);
-        let (found, named) = match which {
+        let copies = self.copies_of(service).await?;
+        let consistency = Consistency::Linearizable;
+        let found = match &which {
             Selection::All { after, limit } => {
-                (copies.list(after.as_ref(), limit, now).await?, vec![])
+                copies.list(after.as_ref(), *limit, consistency).await?
             }
             Selection::UnderReplicated { limit } => {
-                (copies.under_replicated(limit, now).await?, vec![])
+                copies.under_replicated(*limit, consistency).await?
             }
             Selection::Named(names) if names.len() > ITEMS_PER_REQUEST_MAX => {
-                let why = format!(
-                    "{} items are too many: name at most {ITEMS_PER_REQUEST_MAX} at a time",
+                return Err(Error::Invalid(format!(
+                    "one request can name at most {ITEMS_PER_REQUEST_MAX} items, but this one names {}",
                     names.len()
-                );
-                return Err(Error::Invalid(why));
+                )));
             }
-            Selection::Named(names) => (copies.items(&names, now).await?, names),
+            Selection::Named(names) => copies.items(names, consistency).await?,
         };
-        let missing = named
-            .iter()
-            .filter(|name| found.items.iter().all(|it| it.name != **name));
-        let missing: Vec<String> = missing.map(ToString::to_string).collect();
-        let written = || found.items.iter().filter(|it| it.checksum.is_some());
-        let readable = |copy: &CopyOf| {
-            matches!(copy.state, CopyState::InSync | CopyState::Leaving) && !copy.lost
+        let mut missing = Vec::new();
+        if let Selection::Named(names) = &which {
+            for name in names {
+                if found.items.iter().all(|item| item.name != *name) {
+                    missing.push(name.to_string());
+                }
+            }
+        }
+        let mut status = if missing.is_empty() {
+            Severity::Ok
+        } else {
+            Severity::Warning
         };
-        let unreadable = written().any(|it| !it.copies.iter().any(readable));
+        for item in &found.items {
+            status = status.max(item_severity(item));
+        }
         Ok(ItemsView {
-            status: severity(
-                unreadable,
-                !missing.is_empty() || written().any(|it| it.counted < it.wanted),
-            ),
-            items: found.items.iter().map(|it| item(it, &found)).collect(),
+            status,
+            items: found.items.iter().map(|it| item_view(it, &found)).collect(),
             missing,
             more: found.more,
         })
@@ -245,7 +247,8 @@ impl Ops {
         item: ItemName,
         zone: Option<Zone>,
     ) -> Result<LocationView, Error> {
-        let (copies, items) = (self.copies_of(service).await?, [item]);
+        let copies = self.copies_of(service).await?;
+        let items = [item];
         let found = copies
             .locate(&items, zone.as_ref(), Consistency::Linearizable)
             .await?;
@@ -271,7 +274,7 @@ impl Ops {
         node: &NodeRef,
         limit: u32,
     ) -> Result<Vec<ObstacleReport>, Error> {
-        let node = find_node(&self.names(None).await?, node)?.id;
+        let node = find_node(&self.node_records(None).await?, node)?.id;
         self.client.admin().obstacles(&node.into(), limit).await
     }
 
@@ -289,15 +292,22 @@ impl Ops {
     }
 }
 
-fn severity(is_critical: bool, is_warning: bool) -> Severity {
-    match (is_critical, is_warning) {
-        (true, _) => Severity::Critical,
-        (false, true) => Severity::Warning,
-        (false, false) => Severity::Ok,
+fn item_severity(item: &ItemCopies) -> Severity {
+    let is_written = item.checksum.is_some();
+    let is_readable =
+        |copy: &CopyOf| matches!(copy.state, CopyState::InSync | CopyState::Leaving) && !copy.lost;
+    if !is_written {
+        Severity::Ok
+    } else if !item.copies.iter().any(is_readable) {
+        Severity::Critical
+    } else if item.counted < item.wanted {
+        Severity::Warning
+    } else {
+        Severity::Ok
     }
 }
 
-fn item(item: &ItemCopies, found: &Items) -> ItemView {
+fn item_view(item: &ItemCopies, found: &Items) -> ItemView {
     let copy = |copy: &CopyOf| {
         let name = found
             .storage_nodes

@@ -36,22 +36,24 @@ pub enum OpsErrorKind {
 impl OpsErrorKind {
     fn advice(self) -> &'static str {
         match self {
-            Self::Invalid => "Nothing happened. Correct the request.",
+            Self::Invalid => "Nothing was changed. Correct the request and try again.",
             Self::Denied => {
-                "Use a credentials file that has the right. For a browser, run `tenure ui`."
+                "Use the credentials of a user who has this permission. To use them in a browser, run `tenure ui`."
             }
-            Self::NotFound => "Nothing happened. Check the name.",
+            Self::NotFound => "Nothing was changed. Check the name.",
             Self::Rejected => {
-                "Nothing changed. Read the state again before you repeat the request."
+                "Nothing was changed. Check the current state before you repeat the request."
             }
-            Self::Refused | Self::Blocked => "Nothing changed. Remove the cause, then try again.",
+            Self::Refused | Self::Blocked => "Nothing was changed. Fix the cause, then try again.",
             Self::Unreachable | Self::Deadline => {
-                "Nothing happened. Try again; `tenure status` shows which servers answer."
+                "Nothing was changed. Try again, or run `tenure status` to see which servers answer."
             }
             Self::OutcomeUnknown => {
-                "The change may have happened. Check `tenure history` before you repeat it."
+                "The change may or may not have been made. Check `tenure history` before you repeat it."
             }
-            Self::Local => "Remove the cause on that machine, then try again.",
+            Self::Local => {
+                "The problem is on the machine that ran the command. Fix it there, then try again."
+            }
         }
     }
 
@@ -95,11 +97,10 @@ pub struct OpsError {
 impl OpsError {
     /// A failure without a reason of the cluster.
     pub fn new(kind: OpsErrorKind, message: impl ToString) -> Self {
-        let (message, advice) = (message.to_string(), kind.advice());
         Self {
             kind,
-            message,
-            advice,
+            message: message.to_string(),
+            advice: kind.advice(),
             reason: None,
         }
     }
@@ -123,12 +124,7 @@ impl From<Error> for OpsError {
             Error::Rejected(reject) => {
                 Self::new(OpsErrorKind::Rejected, &error).because(Some(reject))
             }
-            Error::Refused { reason, detail, .. } => match OpsErrorKind::of(*reason) {
-                kind if kind == OpsErrorKind::NotFound || kind == OpsErrorKind::Denied => {
-                    Self::new(kind, detail)
-                }
-                kind => Self::new(kind, &error),
-            },
+            Error::Refused { reason, detail, .. } => Self::new(OpsErrorKind::of(*reason), detail),
             Error::Unreachable { .. } => Self::new(OpsErrorKind::Unreachable, &error),
             Error::Deadline { .. } => Self::new(OpsErrorKind::Deadline, &error),
             Error::OutcomeUnknown { .. } => Self::new(OpsErrorKind::OutcomeUnknown, &error),
@@ -143,7 +139,7 @@ mod tests {
     use tenure_core::decision::Blocker;
 
     #[test]
-    fn a_held_command_has_the_code_and_values_of_its_hold() {
+    fn a_blocked_command_has_the_code_and_values_of_its_blocker() {
         let blocker = Blocker::NoPrimary {
             service: "db".parse().unwrap(),
         };
@@ -154,6 +150,7 @@ mod tests {
             detail: "choose one".to_owned(),
             leader: None,
             blocker: Some(Box::new(blocker)),
+            denied: None,
         });
         assert_eq!(blocked.kind, OpsErrorKind::Blocked);
         assert_eq!(blocked.message, "choose one [no-primary]");

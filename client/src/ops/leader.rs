@@ -4,7 +4,7 @@
     reason = "a field has a comment where its name does not say all"
 )]
 
-use super::{node_name, node_names};
+use super::{SpreadView, node_name, node_names};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tenure_core::{
@@ -47,33 +47,42 @@ pub struct ExplanationView {
     pub blocker: Option<BlockerView>,
     pub facts: Vec<Worded<Fact>>,
     /// Only a service without a primary has this. It has nothing of the above.
-    pub spread: Option<super::SpreadView>,
+    pub spread: Option<SpreadView>,
 }
 
 impl ExplanationView {
     /// The explanation, with the name of its service.
     #[must_use]
     pub fn new(service: &ServiceName, explained: Explanation) -> Self {
-        Self {
+        let mut view = Self {
             service: service.clone(),
-            decision: explained.decision.clone().ok().map(Worded::new),
-            blocker: explained.decision.err().map(|blocker| {
-                let sentence = blocker.about(service);
-                BlockerView::new(blocker, sentence)
-            }),
+            decision: None,
+            blocker: None,
             facts: explained.facts.into_iter().map(Worded::new).collect(),
             spread: None,
+        };
+        match explained.decision {
+            Ok(activity) => view.decision = Some(Worded::new(activity)),
+            Err(blocker) => {
+                let sentence = blocker.about(service);
+                view.blocker = Some(BlockerView::new(blocker, sentence));
+            }
         }
+        view
     }
 
     /// The decision or the blocker, in whole sentences.
     #[must_use]
     pub fn sentence(&self) -> String {
-        let blocked = self.blocker.as_ref().map(|it| it.blocker.to_string());
-        blocked
-            .or(self.decision.as_ref().map(ToString::to_string))
-            .or(self.spread.as_ref().map(ToString::to_string))
-            .unwrap_or_default()
+        if let Some(blocked) = &self.blocker {
+            blocked.blocker.to_string()
+        } else if let Some(decision) = &self.decision {
+            decision.to_string()
+        } else if let Some(spread) = &self.spread {
+            spread.to_string()
+        } else {
+            String::new()
+        }
     }
 }
 
@@ -90,11 +99,11 @@ pub struct ForecastView {
     pub outage_most_ms: Option<u64>,
     pub facts: Vec<Worded<Fact>>,
     /// Only a service without a primary has this. It has nothing of the above.
-    pub spread: Option<super::SpreadView>,
+    pub spread: Option<SpreadView>,
 }
 
 impl ForecastView {
-    pub(super) fn of_spread((service, spread): (ServiceName, super::SpreadView)) -> Self {
+    pub(super) fn of_spread(service: ServiceName, spread: SpreadView) -> Self {
         Self {
             service,
             takes_over: None,
@@ -110,11 +119,11 @@ impl ForecastView {
     /// The forecast, with the name of the new primary's node from the state.
     #[must_use]
     pub fn new(state: &State, forecast: Forecast) -> Self {
-        let to = forecast.decision.as_ref().ok().copied();
+        let successor = forecast.decision.as_ref().ok().copied();
         Self {
             service: forecast.service,
-            takes_over: to.map(|node| node_name(state, node)),
-            takes_over_id: to,
+            takes_over: successor.map(|node| node_name(state, node)),
+            takes_over_id: successor,
             blocker: forecast.decision.err().map(|blocker| {
                 let sentence = blocker.forecast();
                 BlockerView::new(blocker, sentence)
@@ -186,7 +195,7 @@ pub struct FenceView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct CompletenessView {
-    /// Whether no write that replicas had confirmed can be missing.
+    /// Whether no write that replicas had acknowledged can be missing.
     pub lossless: bool,
     /// first, equal, proven, bounded or unknown.
     pub proof: &'static str,
@@ -233,11 +242,11 @@ impl ReceiptView {
     #[must_use]
     pub fn new(state: &State, record: Receipt) -> Self {
         let account = &record.account;
-        let considered = account.considered.iter().map(|one| CandidateView {
-            node: node_name(state, one.node),
-            node_id: one.node,
-            position: one.position.clone(),
-            passed_over: one.passed_over.clone().map(Worded::new),
+        let considered = account.considered.iter().map(|candidate| CandidateView {
+            node: node_name(state, candidate.node),
+            node_id: candidate.node,
+            position: candidate.position.clone(),
+            passed_over: candidate.passed_over.clone().map(Worded::new),
         });
         let at = |phase| account.timeline.get(&phase).copied();
         Self {
@@ -248,8 +257,8 @@ impl ReceiptView {
             to: node_name(state, record.to.node),
             to_id: record.to.node,
             cause: account.cause.code(),
-            fence: fence(account.fence),
-            completeness: completeness(state, &account.completeness),
+            fence: fence_view(account.fence),
+            completeness: completeness_view(state, &account.completeness),
             evidence: account.evidence.iter().cloned().map(Worded::new).collect(),
             considered: considered.collect(),
             timeline: TimelineView {
@@ -262,7 +271,7 @@ impl ReceiptView {
             stamp_ms: record.stamp,
             acknowledged: record.acknowledged && !record.amended,
             other_writes: record.other_writes(),
-            returned: (record.returned.clone()).map(|returned| ReturnedView {
+            returned: record.returned.clone().map(|returned| ReturnedView {
                 sentence: returned.to_string(),
                 returned,
             }),
@@ -271,30 +280,42 @@ impl ReceiptView {
     }
 }
 
-fn fence(fence: FenceProof) -> FenceView {
-    let (proof, silent_ms) = match fence {
-        FenceProof::Nobody => ("nobody", None),
-        FenceProof::Confirmed => ("confirmed", None),
-        FenceProof::Exited => ("exited", None),
-        FenceProof::LeaseOver { silent } => ("lease_over", Some(silent)),
-        FenceProof::Operator => ("operator", None),
+fn fence_view(fence: FenceProof) -> FenceView {
+    let plain = |proof| FenceView {
+        proof,
+        silent_ms: None,
     };
-    FenceView { proof, silent_ms }
+    match fence {
+        FenceProof::Nobody => plain("nobody"),
+        FenceProof::Confirmed => plain("confirmed"),
+        FenceProof::Exited => plain("exited"),
+        FenceProof::LeaseOver { silent } => FenceView {
+            proof: "lease_over",
+            silent_ms: Some(silent),
+        },
+        FenceProof::Operator => plain("operator"),
+    }
 }
 
-fn completeness(state: &State, known: &Completeness) -> CompletenessView {
-    let (proof, heard, lacks) = match known {
-        Completeness::First => ("first", None, None),
-        Completeness::Equal => ("equal", None, None),
-        Completeness::Stateless => ("stateless", None, None),
-        Completeness::Proven { heard } => ("proven", Some(node_names(state, heard)), None),
-        Completeness::Bounded { lacks } => ("bounded", None, Some(*lacks)),
-        Completeness::Unknown => ("unknown", None, None),
-    };
-    CompletenessView {
-        lossless: known.is_lossless(),
+fn completeness_view(state: &State, completeness: &Completeness) -> CompletenessView {
+    let plain = |proof| CompletenessView {
+        lossless: completeness.is_lossless(),
         proof,
-        heard,
-        lacks,
+        heard: None,
+        lacks: None,
+    };
+    match completeness {
+        Completeness::First => plain("first"),
+        Completeness::Equal => plain("equal"),
+        Completeness::Stateless => plain("stateless"),
+        Completeness::Proven { heard } => CompletenessView {
+            heard: Some(node_names(state, heard)),
+            ..plain("proven")
+        },
+        Completeness::Bounded { lacks } => CompletenessView {
+            lacks: Some(*lacks),
+            ..plain("bounded")
+        },
+        Completeness::Unknown => plain("unknown"),
     }
 }

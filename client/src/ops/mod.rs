@@ -29,22 +29,24 @@ mod upgrade;
 pub mod values;
 
 pub use balance::{BalanceView, LoadView, MoveView};
-pub use changes::{AckView, DoneView, End, PlanView, Scoped, StartView};
+pub use changes::{AckView, DataLoss, DoneView, End, PlanView, Scoped, StartView, Unlisted};
 pub use copies::{CopiesView, CopyView, DryRunView, ItemView, ItemsView, LocationView, Selection};
 pub use failure::{OpsError, OpsErrorKind};
 pub use leader::*;
 pub use records::*;
-pub use rehearsal::RehearsalView;
+pub use rehearsal::{RehearsalKind, RehearsalView};
 pub use spread::{ItemsAtRisk, SpreadView};
 pub use status::{DigestView, FindingView, ServerView, StatusView, WithHealth};
 pub use stopping::StopView;
 pub use upgrade::{VersionView, VersionsView};
 
 use crate::{Client, Consistency, Error, Refusal, Target, access::Entry, admin::HEALTH_WITHIN};
+use status::DigestError;
 use std::time::Duration;
 use tenure_core::{
     Endpoint, Epoch, Filter, HistoryEntry, NodeRecord, NodeRef, Phase, Problem, Record, RecordKind,
-    Service, ServiceName, Severity, State, limits::RECEIPTS_PER_SERVICE_MAX,
+    Service, ServiceName, Severity, State, controller::Hearing, limits::RECEIPTS_PER_SERVICE_MAX,
+    wording,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -62,6 +64,16 @@ const OF_SERVICES: &[RecordKind] = &[
     RecordKind::Assignment,
     RecordKind::Instance,
 ];
+
+/// Which nodes [`Ops::nodes`] lists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
+pub enum WhichNodes {
+    /// The nodes that are in the cluster now.
+    Present,
+    /// Those, and the nodes that were removed.
+    PresentAndRemoved,
+}
 
 /// Answers an operator's questions. [`Client::ops`] returns it.
 ///
@@ -83,7 +95,7 @@ impl Ops {
     }
 
     /// Reads records and the history from any server, also without a quorum. They may be of any age. The leader's
-    /// evidence is left out, so no health of a primary is OK.
+    /// evidence is left out, so the health of every primary is unknown.
     #[must_use]
     pub fn stale(self) -> Self {
         let consistency = Consistency::ANY_AGE;
@@ -115,7 +127,9 @@ impl Ops {
             .list(&filter, self.consistency)
             .await?;
         let mut state = State::default();
-        listed.records.into_iter().for_each(|it| state.put(it));
+        for record in listed.records {
+            state.put(record);
+        }
         Ok(state)
     }
 
@@ -139,22 +153,26 @@ impl Ops {
             | Error::Invalid(_)) => other,
         })?;
         let mut state = State::default();
-        let nodes = found.nodes.into_iter().map(|it| Record::Node(it.into()));
-        let instances = found.instances.into_iter();
-        nodes
-            .chain([Record::Service(found.service.into())])
-            .chain(found.assignment.map(|it| Record::Assignment(it.into())))
-            .chain(instances.map(|it| Record::Instance(it.into())))
-            .for_each(|record| state.put(record));
+        for node in found.nodes {
+            state.put(Record::Node(node.into()));
+        }
+        state.put(Record::Service(found.service.into()));
+        if let Some(assignment) = found.assignment {
+            state.put(Record::Assignment(assignment.into()));
+        }
+        for instance in found.instances {
+            state.put(Record::Instance(instance.into()));
+        }
         Ok(state)
     }
 
-    /// The leader's health of the cluster. If no leader answers, another server does, and a finding says so.
+    /// The health of the cluster, as the leader sees it. If no leader answers, another server does, and a finding
+    /// says so.
     pub async fn status(&self) -> Result<StatusView, Error> {
         let admin = self.client.admin();
         // A server that is cut off would report a lost quorum while the others have one. So look for a leader first.
-        let confirmed = timeout(LEADER_WITHIN, self.state(&[RecordKind::Settings], &[])).await;
-        if matches!(confirmed, Ok(Ok(_)))
+        let leader_read = timeout(LEADER_WITHIN, self.state(&[RecordKind::Settings], &[])).await;
+        if matches!(leader_read, Ok(Ok(_)))
             && let Ok(Ok(status)) =
                 timeout(HEALTH_WITHIN, admin.status(Consistency::Linearizable)).await
         {
@@ -169,8 +187,8 @@ impl Ops {
         let ask = async |api: String| {
             let at = Target::At(Endpoint::new(&api).map_err(Error::unreadable)?);
             let digest = match timeout(DIGEST_WITHIN, admin.digest(at)).await {
-                Ok(digest) => digest.map_err(|why| why.to_string()),
-                Err(_) => Err(format!("no answer within {DIGEST_WITHIN:?}")),
+                Ok(digest) => digest.map_err(DigestError::Failed),
+                Err(_) => Err(DigestError::TimedOut(DIGEST_WITHIN.into())),
             };
             Ok(DigestView::new(api, digest))
         };
@@ -183,16 +201,16 @@ impl Ops {
         &self,
         service: &ServiceName,
     ) -> Result<WithHealth<AssignmentView>, Error> {
-        let now = self.assignment(service).await?;
+        let before = self.assignment(service).await?;
+        let health_unknown = Problem::Incomplete.of(service.into(), Severity::Unknown);
         if self.consistency != Consistency::Linearizable {
-            let blind = Problem::Incomplete.of(service.into(), Severity::Unknown);
-            return Ok(WithHealth::new(now, vec![blind]));
+            return Ok(WithHealth::new(before, vec![health_unknown]));
         }
         let mut findings = self.client.admin().findings(service).await?;
         // Otherwise a failover between the two reads would give a dead primary the health of its successor.
         let after = self.assignment(service).await?;
-        if after.epoch != now.epoch {
-            findings.insert(0, Problem::Incomplete.of(service.into(), Severity::Unknown));
+        if after.epoch != before.epoch {
+            findings.insert(0, health_unknown);
         }
         Ok(WithHealth::new(after, findings))
     }
@@ -200,10 +218,12 @@ impl Ops {
     async fn assignment(&self, service: &ServiceName) -> Result<AssignmentView, Error> {
         let state = self.service_state(service).await?;
         let kind = find_service(&state, service)?.kind();
-        let now = state.assignment(service);
-        let now = now
-            .ok_or_else(|| not_found(format!("{service} is of kind {kind}: it has no primary")))?;
-        Ok(AssignmentView::new(&state, now))
+        let Some(assignment) = state.assignment(service) else {
+            return Err(not_found(format!(
+                "{service} has no primary, because it is a service of kind {kind}"
+            )));
+        };
+        Ok(AssignmentView::new(&state, assignment))
     }
 
     /// What the leader does about a service, or why it does nothing.
@@ -216,8 +236,9 @@ impl Ops {
         let ((_, explained), findings) =
             tokio::try_join!(admin.explain(service), admin.findings(service))?;
         let mut view = ExplanationView::new(service, explained);
-        if let Some((_, spread)) = spread::spreads(self, Some(service), None).await?.pop() {
-            (view.blocker, view.spread) = (None, Some(spread));
+        if let Some(found) = spread::spreads(self, Some(service), None).await?.pop() {
+            view.blocker = None;
+            view.spread = Some(found.spread);
         }
         Ok(WithHealth::new(view, findings))
     }
@@ -228,13 +249,14 @@ impl Ops {
         let state = self.state(&[RecordKind::Node], &[]).await?;
         let node = find_node(&state, node)?.id;
         let (_, forecasts) = self.client.admin().what_if_lost(&node.into()).await?;
-        let forecasts = forecasts
-            .into_iter()
-            .map(|it| ForecastView::new(&state, it));
-        let spreads = spread::spreads(self, None, Some(node)).await?.into_iter();
-        Ok(forecasts
-            .chain(spreads.map(ForecastView::of_spread))
-            .collect())
+        let mut views = Vec::new();
+        for forecast in forecasts {
+            views.push(ForecastView::new(&state, forecast));
+        }
+        for found in spread::spreads(self, None, Some(node)).await? {
+            views.push(ForecastView::of_spread(found.service, found.spread));
+        }
+        Ok(views)
     }
 
     /// At most `limit` receipts of one service or of all, newest first.
@@ -243,7 +265,7 @@ impl Ops {
         service: Option<&ServiceName>,
         limit: u32,
     ) -> Result<Vec<ReceiptView>, Error> {
-        let state = self.names(service).await?;
+        let state = self.node_records(service).await?;
         let (_, receipts) = self.client.admin().receipts(service, limit).await?;
         Ok(receipts
             .into_iter()
@@ -260,14 +282,20 @@ impl Ops {
                 .receipts(Some(service), RECEIPTS_PER_SERVICE_MAX as u32)
                 .await?;
             let found = all.into_iter().find(|it| it.record.epoch == epoch);
-            let is_confirmed =
-                |it: &ReceiptView| it.record.account.timeline.contains_key(&Phase::Confirmed);
-            if found.as_ref().is_some_and(is_confirmed) || Instant::now() >= until {
+            let is_confirmed = found.as_ref().is_some_and(|receipt| {
+                receipt
+                    .record
+                    .account
+                    .timeline
+                    .contains_key(&Phase::Confirmed)
+            });
+            if is_confirmed || Instant::now() >= until {
                 return found.ok_or_else(|| {
-                    not_found(format!(
-                        "{service} has no receipt of epoch {epoch}; `tenure explain {service}` says why"
-                    ))
-                });
+        not_found(format!(
+            "{service} has no receipt for epoch {epoch}. Run `tenure receipts {service}` to list its receipts, \
+             or `tenure explain {service}` to see whether a failover is blocked"
+        ))
+    });
             }
             sleep(LOOK_EVERY).await;
         }
@@ -300,15 +328,17 @@ impl Ops {
         })
     }
 
-    /// All nodes, by number. `removed` adds those that were removed.
-    pub async fn nodes(&self, removed: bool) -> Result<Vec<NodeView>, Error> {
+    /// The nodes, by number.
+    pub async fn nodes(&self, which: WhichNodes) -> Result<Vec<NodeView>, Error> {
         let state = self.state(&[RecordKind::Node, RecordKind::Pin], &[]);
         let (state, heard) = tokio::try_join!(state, self.hearing())?;
-        let nodes = state
-            .nodes()
-            .values()
-            .filter(|it| removed || it.is_present());
-        Ok(nodes.map(|it| NodeView::new(&state, it, &heard)).collect())
+        let mut views = Vec::new();
+        for node in state.nodes().values() {
+            if node.is_present() || which == WhichNodes::PresentAndRemoved {
+                views.push(NodeView::new(&state, node, &heard));
+            }
+        }
+        Ok(views)
     }
 
     /// One node with its instances.
@@ -352,20 +382,23 @@ impl Ops {
         Ok(topology::print(&self.state(OF_SERVICES, &[]).await?))
     }
 
-    async fn hearing(&self) -> Result<Vec<tenure_core::controller::Hearing>, Error> {
+    async fn hearing(&self) -> Result<Vec<Hearing>, Error> {
         if self.consistency != Consistency::Linearizable {
             return Ok(Vec::new());
         }
-        Ok(self.client.admin().hearing().await?.1)
+        let (_, hearing) = self.client.admin().hearing().await?;
+        Ok(hearing)
     }
 
     /// The nodes, for their names. Fails if a named service does not exist.
-    async fn names(&self, service: Option<&ServiceName>) -> Result<State, Error> {
+    async fn node_records(&self, service: Option<&ServiceName>) -> Result<State, Error> {
         let wanted = service.map_or(&[][..], std::slice::from_ref);
         let state = self
             .state(&[RecordKind::Node, RecordKind::Service], wanted)
             .await?;
-        service.map(|name| find_service(&state, name)).transpose()?;
+        if let Some(name) = service {
+            find_service(&state, name)?;
+        }
         Ok(state)
     }
 }
@@ -376,21 +409,22 @@ impl Ops {
 /// `NotFound`, with the names of some nodes that exist.
 pub fn find_node<'a>(state: &'a State, node: &NodeRef) -> Result<&'a NodeRecord, Error> {
     const SHOWN_MAX: usize = 12;
-    state.find_node(node).map(AsRef::as_ref).ok_or_else(|| {
-        let known = state.nodes().values().filter(|it| it.is_present());
-        let names: Vec<&str> = known.map(|it| it.name.as_str()).collect();
-        let known = match names.len() {
-            0 => "are none".to_owned(),
-            1 => format!("is {}", names[0]),
-            2..=SHOWN_MAX => format!("are {}", names.join(", ")),
-            n => format!(
-                "are {} and {} more",
-                names[..SHOWN_MAX].join(", "),
-                n - SHOWN_MAX
-            ),
-        };
-        not_found(format!("there is no node {node}; there {known}"))
-    })
+    if let Some(found) = state.find_node(node) {
+        return Ok(found);
+    }
+    let present = state.nodes().values().filter(|it| it.is_present());
+    let names: Vec<&str> = present.map(|it| it.name.as_str()).collect();
+    let known = match names.len() {
+        0 => "The cluster has no nodes".to_owned(),
+        1 => format!("The only node is {}", names[0]),
+        2..=SHOWN_MAX => format!("The nodes are {}", wording::listed(&names)),
+        count => format!(
+            "The nodes are {} and {} more",
+            names[..SHOWN_MAX].join(", "),
+            count - SHOWN_MAX
+        ),
+    };
+    Err(not_found(format!("there is no node {node}. {known}")))
 }
 
 /// Finds a service by name.
@@ -404,25 +438,15 @@ pub fn find_service<'a>(state: &'a State, name: &ServiceName) -> Result<&'a Serv
 
 fn no_service(name: &ServiceName) -> Error {
     not_found(format!(
-        "there is no service {name}; `tenure service list` shows all services"
+        "there is no service {name}. Run `tenure service list` to see the services"
     ))
 }
 
 fn not_found(detail: String) -> Error {
-    Error::Refused {
-        reason: Refusal::NotFound,
-        detail,
-        leader: None,
-        blocker: None,
-    }
+    Error::refused(Refusal::NotFound, detail)
 }
 
 /// The error of a function that declines to act.
 fn declined(detail: String) -> Error {
-    Error::Refused {
-        reason: Refusal::Other,
-        detail,
-        leader: None,
-        blocker: None,
-    }
+    Error::refused(Refusal::Other, detail)
 }

@@ -46,7 +46,7 @@ impl ServiceView {
             modified: service.modified,
             assignment: state
                 .assignment(&service.name)
-                .map(|now| AssignmentView::new(state, now)),
+                .map(|assignment| AssignmentView::new(state, assignment)),
             instances: state.instances(&service.name).count(),
         }
     }
@@ -112,24 +112,24 @@ pub struct PrimaryView {
 impl AssignmentView {
     /// The assignment, with names from the state.
     #[must_use]
-    pub fn new(state: &State, now: &Assignment) -> Self {
-        let primary = now.primary.map(|member| PrimaryView {
+    pub fn new(state: &State, assignment: &Assignment) -> Self {
+        let primary = assignment.primary.map(|member| PrimaryView {
             node: node_name(state, member.node),
             node_id: member.node,
             incarnation: member.incarnation.0,
             endpoint: state
-                .instance(&now.service, member.node)
+                .instance(&assignment.service, member.node)
                 .map(|it| it.endpoint.clone()),
         });
         Self {
-            service: now.service.clone(),
+            service: assignment.service.clone(),
             primary,
-            epoch: now.epoch,
-            loss: now.loss.0,
-            in_sync: node_names(state, &now.in_sync),
-            syncing: node_names(state, &now.syncing),
-            reason: now.reason.clone(),
-            modified: now.modified,
+            epoch: assignment.epoch,
+            loss: assignment.loss.0,
+            in_sync: node_names(state, &assignment.in_sync),
+            syncing: node_names(state, &assignment.syncing),
+            reason: assignment.reason.clone(),
+            modified: assignment.modified,
         }
     }
 }
@@ -147,13 +147,18 @@ pub enum Assigned {
 }
 
 impl Assigned {
-    fn of(now: &Assignment, node: NodeId) -> Option<Self> {
-        if now.primary.is_some_and(|primary| primary.node == node) {
+    fn of(assignment: &Assignment, node: NodeId) -> Option<Self> {
+        if assignment
+            .primary
+            .is_some_and(|primary| primary.node == node)
+        {
             Some(Self::Primary)
-        } else if now.in_sync.contains(&node) {
+        } else if assignment.in_sync.contains(&node) {
             Some(Self::InSync)
+        } else if assignment.syncing.contains(&node) {
+            Some(Self::Syncing)
         } else {
-            now.syncing.contains(&node).then_some(Self::Syncing)
+            None
         }
     }
 }
@@ -195,14 +200,15 @@ pub struct InstanceView {
 
 impl InstanceView {
     pub(super) fn new(state: &State, instance: &Instance) -> Self {
-        let (report, now) = (&instance.report, state.assignment(&instance.service));
+        let report = &instance.report;
+        let assignment = state.assignment(&instance.service);
         Self {
             service: instance.service.clone(),
             node: node_name(state, instance.node),
             node_id: instance.node,
             endpoint: instance.endpoint.clone(),
             preference: instance.preference,
-            assigned: now.and_then(|now| Assigned::of(now, instance.node)),
+            assigned: assignment.and_then(|assignment| Assigned::of(assignment, instance.node)),
             health: state.health(instance).to_string(),
             role: report.role.map(|(role, _)| role.to_string()),
             role_epoch: report.role.map(|(_, epoch)| epoch),
@@ -288,19 +294,28 @@ pub struct PauseView {
 
 impl PauseView {
     pub(super) fn new(state: &State, pause: &Pause) -> Self {
-        let (scope, service, node_id) = match &pause.scope {
-            Scope::Cluster => ("cluster", None, None),
-            Scope::Service(name) => ("service", Some(name.clone()), None),
-            Scope::Node(id) => ("node", None, Some(*id)),
-        };
-        Self {
-            scope,
-            service,
-            node: node_id.map(|id| node_name(state, id)),
-            node_id,
+        let of_cluster = Self {
+            scope: "cluster",
+            service: None,
+            node: None,
+            node_id: None,
             until_ms: pause.until,
             reason: pause.reason.clone(),
             modified: pause.modified,
+        };
+        match &pause.scope {
+            Scope::Cluster => of_cluster,
+            Scope::Service(name) => Self {
+                scope: "service",
+                service: Some(name.clone()),
+                ..of_cluster
+            },
+            Scope::Node(id) => Self {
+                scope: "node",
+                node: Some(node_name(state, *id)),
+                node_id: Some(*id),
+                ..of_cluster
+            },
         }
     }
 }

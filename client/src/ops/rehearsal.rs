@@ -12,6 +12,24 @@ use tenure_core::{
     Epoch, Millis, NodeRef, Note, PinKind, Policy, Problem, RecordKind, ServiceName,
 };
 
+/// How a rehearsal moves the primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "callers must handle every case")]
+pub enum RehearsalKind {
+    /// The primary pauses its writes until its successor has all of them.
+    Switchover,
+    /// The leader fences the primary, as after a fault.
+    Failover,
+}
+
+/// A rehearsal that may begin.
+struct PreparedRehearsal {
+    /// The result so far, with the forecast.
+    view: RehearsalView,
+    /// The replica that would take over.
+    successor: NodeRef,
+}
+
 /// What a rehearsal has shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
@@ -22,7 +40,7 @@ pub struct RehearsalView {
     pub epoch: Epoch,
     /// How long no primary served, by the receipt; null if the new primary has not confirmed.
     pub outage_ms: Option<Millis>,
-    /// The longest time between two confirmed writes of a prober; null without one.
+    /// The longest time between two acknowledged writes of a prober; null without one.
     pub probed_ms: Option<Millis>,
     /// The least outage that the leader had predicted for the loss of the primary's node.
     pub forecast_least_ms: Option<Millis>,
@@ -36,22 +54,23 @@ pub struct RehearsalView {
 }
 
 impl RehearsalView {
-    /// Adds what a prober has seen: the longest time between two confirmed writes. None if no write was confirmed
+    /// Adds what a prober has seen: the longest time between two acknowledged writes. None if no write was acknowledged
     /// after the move.
     pub fn probed(&mut self, gap: Option<Millis>) {
         self.probed_ms = gap;
         match gap {
-            Some(gap) => self.measured("the prober's longest wait for a confirmed write", gap),
-            None => self.fail("the prober could not write at the new primary".to_owned()),
+            Some(gap) => self.measured("The longest wait between two test writes was", gap),
+            None => self.fail("No test write succeeded on the new primary.".to_owned()),
         }
     }
 
+    /// Adds a sentence that begins with `what` and goes on with the time.
     fn measured(&mut self, what: &str, outage: Millis) {
         match self.objective_ms.filter(|it| outage > *it) {
             Some(objective) => self.fail(format!(
-                "{what}: {outage}, above the objective of {objective}"
+                "{what} {outage}, which is above the objective of {objective}."
             )),
-            None => self.summary.push(format!("{what}: {outage}")),
+            None => self.summary.push(format!("{what} {outage}.")),
         }
     }
 
@@ -65,106 +84,121 @@ impl Ops {
     /// Moves a service's primary to the replica that would take over, waits until the service is whole again, and
     /// compares the outage with the forecast and the objective. The primary stays on its new node.
     ///
-    /// The move is a switchover. With `failover` the leader fences the primary, as after a fault, and this function
-    /// acknowledges that failover if all went well. It never allows loss.
+    /// After a [`RehearsalKind::Failover`], this function acknowledges the failover if all went well. It never allows
+    /// loss.
     ///
     /// [`Error::Refused`] if the cluster has any finding that is not about access, or the primary is pinned. Nothing has
     /// moved then. After any other error, look at the receipts before you repeat the call.
     pub async fn rehearse(
         &self,
         service: &ServiceName,
-        failover: bool,
+        kind: RehearsalKind,
     ) -> Result<RehearsalView, Error> {
-        let (mut view, to) = self.prepare(service).await?;
+        let PreparedRehearsal {
+            mut view,
+            successor,
+        } = self.prepare(service).await?;
         let reason = Note::truncated("rehearsal");
-        let moved = match failover {
-            true => {
-                self.failover(service, FailoverOptions::default().with_reason(reason))
-                    .await?
+        let moved = match kind {
+            RehearsalKind::Switchover => self.switchover(service, Some(successor), reason).await?,
+            RehearsalKind::Failover => {
+                let options = FailoverOptions::default().with_reason(reason);
+                self.failover(service, options).await?
             }
-            false => self.switchover(service, Some(to), reason).await?,
         };
-        (view.to, view.epoch) = (moved.primary, moved.epoch);
-        let how = if failover { "failed" } else { "switched" };
-        view.summary.insert(
-            0,
-            format!(
-                "{service} {how} over from {} to {}, epoch {}",
-                view.from, view.to, view.epoch
-            ),
+        view.to = moved.primary;
+        view.epoch = moved.epoch;
+        let verb = match kind {
+            RehearsalKind::Switchover => "switched",
+            RehearsalKind::Failover => "failed",
+        };
+        let headline = format!(
+            "{service} {verb} over from {} to {} (epoch {}).",
+            view.from, view.to, view.epoch
         );
+        view.summary.insert(0, headline);
         view.outage_ms = moved.receipt.and_then(|it| it.timeline.confirmed_ms);
         match view.outage_ms {
-            Some(outage) => view.measured("the outage by the receipt", outage),
-            None => view.fail(format!("{} has not confirmed that it serves", view.to)),
+            Some(outage) => view.measured("According to the receipt, the outage lasted", outage),
+            None => view.fail(format!(
+                "The new primary {} has not reported that it takes writes.",
+                view.to
+            )),
         }
-        match self.recovered(service).await? {
-            Some(left) => view.fail(format!("the service has not recovered: {}", left.what)),
+        if let Some(finding) = self.wait_for_recovery(service).await? {
+            view.fail(format!("The service has not recovered. {}", finding.what));
+        } else {
             // An open failover would restrain the next real one.
-            None => drop(self.acknowledge(service, Some(view.epoch)).await?),
+            self.acknowledge(service, Some(view.epoch)).await?;
         }
         Ok(view)
     }
 
-    /// Checks that nothing is in doubt. Returns the view with the forecast, and the successor.
-    async fn prepare(&self, service: &ServiceName) -> Result<(RehearsalView, NodeRef), Error> {
-        let not_now = |why: String| declined(format!("no rehearsal, and nothing has moved: {why}"));
-        let now = self.assignment(service).await?;
-        let primary = now
-            .primary
-            .ok_or_else(|| not_now(format!("{service} has no primary")))?;
-        let kinds = [RecordKind::Service, RecordKind::Pin];
-        let (state, forecasts) = (
-            self.state(&kinds, &[]).await?,
-            self.what_if_lost(&primary.node_id.into()).await?,
-        );
-        let findings = self.status().await?.findings;
-        if let Some(suspect) = findings
-            .iter()
-            .find(|it| !matches!(it.what.reason, Problem::Access(_)))
-        {
-            return Err(not_now(suspect.what.to_string()));
-        }
-        if state
-            .pins()
-            .get(&primary.node_id)
-            .is_some_and(|it| it.kind == PinKind::Up)
-        {
-            return Err(not_now(format!("{} is pinned up", primary.node)));
-        }
-        let forecast = forecasts.into_iter().find(|it| it.service == *service);
-        let Some((to, forecast)) = forecast.and_then(|it| Some((it.takes_over_id?, it))) else {
-            return Err(not_now(format!(
-                "no replica could take over; `tenure explain {service}` says why"
-            )));
+    /// Checks that nothing is in doubt, and finds the successor.
+    async fn prepare(&self, service: &ServiceName) -> Result<PreparedRehearsal, Error> {
+        let not_now = |why: String| {
+            declined(format!(
+                "the rehearsal did not start, and nothing has moved. {why}"
+            ))
         };
+        let assignment = self.assignment(service).await?;
+        let Some(primary) = assignment.primary else {
+            return Err(not_now(format!("{service} has no primary.")));
+        };
+        let state = self
+            .state(&[RecordKind::Service, RecordKind::Pin], &[])
+            .await?;
+        let forecasts = self.what_if_lost(&primary.node_id.into()).await?;
+        for finding in self.status().await?.findings {
+            if !matches!(finding.what.reason, Problem::Access(_)) {
+                return Err(not_now(format!(
+                    "It needs a healthy cluster. {}",
+                    finding.what
+                )));
+            }
+        }
+        let pin = state.pins().get(&primary.node_id);
+        if pin.is_some_and(|it| it.kind == PinKind::Up) {
+            let node = &primary.node;
+            return Err(not_now(format!(
+                "The primary {node} is pinned up. To let it move, run `tenure node unpin {node}`."
+            )));
+        }
+        let no_successor = || {
+            not_now(format!(
+                "No replica could take over. Run `tenure explain {service}` to see why."
+            ))
+        };
+        let forecast = forecasts.into_iter().find(|it| it.service == *service);
+        let forecast = forecast.ok_or_else(no_successor)?;
+        let successor = forecast.takes_over_id.ok_or_else(no_successor)?.into();
         let objective_ms = match find_service(&state, service)?.policy {
             Policy::Primary(policy) => Some(policy.outage_ms).filter(|it| it.0 > 0),
             Policy::Peers(_) | Policy::Copies(_) => None,
+        };
+        let objective = match objective_ms {
+            Some(objective) => format!("The outage objective is {objective}."),
+            None => "The service has no outage objective.".to_owned(),
         };
         let mut view = RehearsalView {
             service: service.clone(),
             from: primary.node,
             to: String::new(),
-            epoch: now.epoch,
+            epoch: assignment.epoch,
             outage_ms: None,
             probed_ms: None,
             forecast_least_ms: forecast.outage_least_ms.map(Millis),
             forecast_most_ms: forecast.outage_most_ms.map(Millis),
             objective_ms,
             passed: true,
-            summary: vec![
-                objective_ms.map_or("the service has no objective".to_owned(), |it| {
-                    format!("the objective: {it}")
-                }),
-            ],
+            summary: vec![objective],
         };
         if let Some(most) = view.forecast_most_ms {
             view.measured(
-                "the forecast for a lost node, with the time to notice it",
+                "The forecast for a lost node, including detection, is an outage of up to",
                 most,
             );
         }
-        Ok((view, to.into()))
+        Ok(PreparedRehearsal { view, successor })
     }
 }

@@ -1,14 +1,14 @@
 //! What `explain` and `what-if` say about a service without a primary.
 
-use super::{OF_SERVICES, Ops, node_name, stopping::serving};
+use super::{OF_SERVICES, Ops, node_name, stopping::serving_nodes};
 use crate::{Consistency, Error, copies::ItemCopies};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt;
 use tenure_core::{
-    Millis, NodeId, Period, Policy, ServiceName,
+    CopiesPolicy, Millis, NodeId, Policy, ServiceName,
     copies::{CopyState, ITEMS_PER_REQUEST_MAX},
-    wording::join,
+    wording::{agreeing, counted, join},
 };
 
 /// The instances that share the work of a service of the kind `peers` or `copies`.
@@ -52,40 +52,58 @@ impl SpreadView {
 
 impl fmt::Display for SpreadView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (count, needed) = (self.serving.len(), self.needed);
+        let count = self.serving.len();
+        let needed = self.needed;
+        let verb = agreeing(count, "is", "are");
         let names = if count == 0 {
             String::new()
         } else {
             format!(" ({})", join(&self.serving, ", "))
         };
-        let Some(it) = self.items else {
+        let Some(items) = self.items else {
+            let peers = counted(count, "peer");
             return write!(
                 f,
-                "requests go to {count} peers{names}, and {needed} are needed"
+                "{peers} {verb} taking requests{names}, and the service needs {needed}."
             );
         };
+        let nodes = counted(count, "storage node");
         write!(
             f,
-            "{count} storage nodes serve{names}, and a write needs {needed}; "
+            "{nodes} {verb} available{names}, and each write must reach {needed}. "
         )?;
-        if it.lacking == 0 {
-            return write!(f, "all {} items have their copies", it.written);
+        let written = counted(items.written, "item");
+        if items.lacking == 0 {
+            return write!(f, "The service has {written}, and no copy is missing.");
         }
-        let (lacking, written, unreadable, unwritable) =
-            (it.lacking, it.written, it.unreadable, it.unwritable);
         write!(
             f,
-            "of {written} items, {lacking} lack copies, {unreadable} cannot be read and {unwritable} cannot be written; "
+            "Of {written}, {} {} too few copies, {} cannot be read and {} cannot be written. ",
+            items.lacking,
+            agreeing(items.lacking, "has", "have"),
+            items.unreadable,
+            items.unwritable
         )?;
-        match count < it.wanted as usize {
-            true => write!(f, "a full repair needs {} storage nodes", it.wanted),
-            false => write!(
+        if count < items.wanted as usize {
+            write!(
                 f,
-                "the repair begins within {}",
-                Period(Millis(it.repair_grace_ms))
-            ),
+                "A full repair needs {}.",
+                counted(items.wanted, "storage node")
+            )
+        } else {
+            write!(
+                f,
+                "The repair begins within {}.",
+                Millis(items.repair_grace_ms)
+            )
         }
     }
+}
+
+/// A service without a primary, and its spread.
+pub(super) struct ServiceSpread {
+    pub(super) service: ServiceName,
+    pub(super) spread: SpreadView,
 }
 
 /// The spread of each service that has no primary, if it is `only` and runs on `lost`. That node counts as lost.
@@ -93,87 +111,99 @@ pub(super) async fn spreads(
     ops: &Ops,
     only: Option<&ServiceName>,
     lost: Option<NodeId>,
-) -> Result<Vec<(ServiceName, SpreadView)>, Error> {
+) -> Result<Vec<ServiceSpread>, Error> {
     let state = ops
         .state(OF_SERVICES, &Vec::from_iter(only.cloned()))
         .await?;
-    let asked = state.services().values().filter(|it| {
-        !matches!(it.policy, Policy::Primary(_))
-            && lost.is_none_or(|node| state.instance(&it.name, node).is_some())
-    });
-    let (asked, mut all) = (Vec::from_iter(asked), Vec::new());
-    if asked.is_empty() {
-        return Ok(all);
+    let mut services = Vec::new();
+    for service in state.services().values() {
+        let has_primary = matches!(service.policy, Policy::Primary(_));
+        let is_affected = lost.is_none_or(|node| state.instance(&service.name, node).is_some());
+        if !has_primary && is_affected {
+            services.push(service);
+        }
+    }
+    if services.is_empty() {
+        return Ok(Vec::new());
     }
     let status = ops.status().await?;
-    for service in asked {
-        let (needed, items) = match service.policy {
+    let mut found = Vec::new();
+    for service in services {
+        let mut serving = Vec::new();
+        for node in serving_nodes(&status, &state, &service.name) {
+            if Some(node) != lost {
+                serving.push(node_name(&state, node));
+            }
+        }
+        serving.sort();
+        let spread = match service.policy {
             Policy::Primary(_) => continue,
-            Policy::Peers(it) => (it.healthy_min, None),
-            Policy::Copies(it) => match at_risk(ops, &service.name, it, lost).await {
+            Policy::Peers(policy) => SpreadView {
+                serving,
+                needed: policy.healthy_min,
+                items: None,
+            },
+            Policy::Copies(policy) => match items_at_risk(ops, &service.name, policy, lost).await {
                 // A catalog that was restored lists nothing. A finding says so.
                 Err(Error::Rejected(_)) => continue,
-                items => (it.write_min, Some(items?)),
+                items => SpreadView {
+                    serving,
+                    needed: policy.write_min,
+                    items: Some(items?),
+                },
             },
         };
-        let left = serving(&status, &state, &service.name)
-            .into_iter()
-            .filter(|it| Some(*it) != lost);
-        let mut serving = Vec::from_iter(left.map(|it| node_name(&state, it)));
-        serving.sort();
-        all.push((
-            service.name.clone(),
-            SpreadView {
-                serving,
-                needed,
-                items,
-            },
-        ));
+        found.push(ServiceSpread {
+            service: service.name.clone(),
+            spread,
+        });
     }
-    Ok(all)
+    Ok(found)
 }
 
-async fn at_risk(
+async fn items_at_risk(
     ops: &Ops,
     service: &ServiceName,
-    policy: tenure_core::CopiesPolicy,
+    policy: CopiesPolicy,
     lost: Option<NodeId>,
 ) -> Result<ItemsAtRisk, Error> {
-    let (copies, mut after) = (ops.client.copies(service.clone()), None);
-    let mut all = ItemsAtRisk {
+    let copies = ops.client.copies(service.clone());
+    let mut totals = ItemsAtRisk {
         wanted: policy.copies,
         repair_grace_ms: policy.repair_grace_ms.0,
         ..ItemsAtRisk::default()
     };
-    let count = |item: &ItemCopies, counts: fn(CopyState) -> bool| {
-        let left = item
-            .copies
-            .iter()
-            .filter(|it| !it.lost && Some(it.node) != lost && counts(it.state));
-        u32::try_from(left.count()).unwrap_or(u32::MAX)
-    };
+    let mut after = None;
     loop {
+        let limit = ITEMS_PER_REQUEST_MAX as u32;
         let page = copies
-            .list(
-                after.as_ref(),
-                ITEMS_PER_REQUEST_MAX as u32,
-                Consistency::Linearizable,
-            )
+            .list(after.as_ref(), limit, Consistency::Linearizable)
             .await?;
         for item in page.items.iter().filter(|it| it.checksum.is_some()) {
-            let fresh = count(item, |it| {
-                matches!(it, CopyState::InSync | CopyState::Leaving)
-            });
-            all.written += 1;
-            all.lacking += u64::from(fresh < item.wanted);
-            all.unreadable += u64::from(fresh == 0);
-            all.unwritable += u64::from(
-                count(item, |it| it != CopyState::Dropping) < policy.write_min.min(item.wanted),
-            );
+            totals.add(item, policy.write_min, lost);
         }
         after = page.items.last().map(|it| it.name.clone());
         if !page.more {
-            return Ok(all);
+            return Ok(totals);
         }
+    }
+}
+
+impl ItemsAtRisk {
+    /// Counts an item that has data. Its copy on `lost` does not count.
+    fn add(&mut self, item: &ItemCopies, write_min: u32, lost: Option<NodeId>) {
+        let mut fresh = 0;
+        let mut writable = 0;
+        for copy in &item.copies {
+            if copy.lost || Some(copy.node) == lost {
+                continue;
+            }
+            fresh += u32::from(matches!(copy.state, CopyState::InSync | CopyState::Leaving));
+            writable += u32::from(copy.state != CopyState::Dropping);
+        }
+        self.written += 1;
+        self.lacking += u64::from(fresh < item.wanted);
+        self.unreadable += u64::from(fresh == 0);
+        self.unwritable += u64::from(writable < write_min.min(item.wanted));
     }
 }

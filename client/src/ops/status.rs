@@ -4,12 +4,12 @@
     reason = "a field has a comment where its name does not say all"
 )]
 
-use crate::{ClusterStatus, PrimaryStatus, RaftStatus, ServerDigest, ServerState};
+use crate::{ClusterStatus, Error, PrimaryStatus, RaftStatus, ServerDigest, ServerState};
 use schemars::JsonSchema;
 use serde::Serialize;
-use tenure_core::{Finding, Problem, RunbookCode, Severity, Subject, wording::Worded};
+use tenure_core::{Finding, Millis, Problem, RunbookCode, Severity, Subject, wording::Worded};
 
-/// The leader's health of the cluster.
+/// The health of the cluster, as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct StatusView {
@@ -30,7 +30,7 @@ pub struct StatusView {
     pub instances: u64,
 }
 
-/// An answer about one service, with the leader's health of that service.
+/// An answer about one service, with its health as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "{T}WithHealth")]
 #[non_exhaustive]
@@ -98,25 +98,25 @@ pub struct ServerView {
 }
 
 impl From<ClusterStatus> for StatusView {
-    fn from(known: ClusterStatus) -> Self {
-        let findings: Vec<FindingView> = known.findings.into_iter().map(Into::into).collect();
+    fn from(status: ClusterStatus) -> Self {
+        let findings: Vec<FindingView> = status.findings.into_iter().map(Into::into).collect();
         let server = |state: ServerState| {
-            let said = known.logs.iter().find(|it| it.server == state.id);
-            ServerView::new(state, said)
+            let raft = status.logs.iter().find(|it| it.server == state.id);
+            ServerView::new(state, raft)
         };
         Self {
             status: worst(&findings),
-            cluster: known.cluster,
-            version: known.version,
-            revision: known.header.revision.0,
-            leader: known.leader.map(|id| id.0),
-            term: known.term,
-            servers: known.servers.into_iter().map(server).collect(),
-            primaries: known.primaries,
+            cluster: status.cluster,
+            version: status.version,
+            revision: status.header.revision.0,
+            leader: status.leader.map(|id| id.0),
+            term: status.term,
+            servers: status.servers.into_iter().map(server).collect(),
+            primaries: status.primaries,
             findings,
-            nodes: known.nodes,
-            services: known.services,
-            instances: known.instances,
+            nodes: status.nodes,
+            services: status.services,
+            instances: status.instances,
         }
     }
 }
@@ -157,7 +157,7 @@ impl From<Finding> for FindingView {
 }
 
 impl ServerView {
-    fn new(state: ServerState, said: Option<&RaftStatus>) -> Self {
+    fn new(state: ServerState, raft: Option<&RaftStatus>) -> Self {
         Self {
             id: state.id.0,
             api: state.api,
@@ -165,19 +165,19 @@ impl ServerView {
             voter: state.voter,
             leader: state.leader,
             lag: state.lag,
-            reachable: said.is_some(),
-            role: said.map(|it| it.role.to_string()),
-            term: said.map(|it| it.term),
-            last_log: said.map(|it| it.last_log.0),
-            committed: said.map(|it| it.committed.0),
-            applied: said.map(|it| it.applied.0),
-            checkpoint: said.map(|it| it.checkpoint.0),
-            purged: said.map(|it| it.purged.0),
-            pid: said.map(|it| it.pid),
-            version: said.map(|it| it.version.clone()),
-            feature_level: said.map(|it| it.feature_level),
-            checkpoint_ms: said.and_then(|it| it.checkpoint_at).map(|at| at.0),
-            sync_p99_us: said.and_then(|it| it.sync_p99_us),
+            reachable: raft.is_some(),
+            role: raft.map(|it| it.role.to_string()),
+            term: raft.map(|it| it.term),
+            last_log: raft.map(|it| it.last_log.0),
+            committed: raft.map(|it| it.committed.0),
+            applied: raft.map(|it| it.applied.0),
+            checkpoint: raft.map(|it| it.checkpoint.0),
+            purged: raft.map(|it| it.purged.0),
+            pid: raft.map(|it| it.pid),
+            version: raft.map(|it| it.version.clone()),
+            feature_level: raft.map(|it| it.feature_level),
+            checkpoint_ms: raft.and_then(|it| it.checkpoint_at).map(|at| at.0),
+            sync_p99_us: raft.and_then(|it| it.sync_p99_us),
         }
     }
 }
@@ -194,16 +194,26 @@ pub struct DigestView {
     pub digest: Option<String>,
 }
 
+/// Why a server gave no digest.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DigestError {
+    #[error(transparent)]
+    Failed(Error),
+    #[error("the server did not answer within {0}")]
+    TimedOut(Millis),
+}
+
 impl DigestView {
-    pub(super) fn new(api: String, said: Result<ServerDigest, String>) -> Self {
-        let (error, said) = (said.as_ref().err().cloned(), said.as_ref().ok());
+    pub(super) fn new(api: String, result: Result<ServerDigest, DigestError>) -> Self {
+        let error = result.as_ref().err().map(ToString::to_string);
+        let answer = result.as_ref().ok();
         Self {
             api,
             error,
-            server: said.map(|it| it.server.0),
-            applied: said.map(|it| it.applied.0),
-            revision: said.map(|it| it.revision.0),
-            digest: said.map(|it| it.digest.clone()),
+            server: answer.map(|it| it.server.0),
+            applied: answer.map(|it| it.applied.0),
+            revision: answer.map(|it| it.revision.0),
+            digest: answer.map(|it| it.digest.clone()),
         }
     }
 
@@ -211,13 +221,21 @@ impl DigestView {
     /// the servers answer, so only digests of the same log entry are compared.
     #[must_use]
     pub fn compare(all: &[Self]) -> Option<Severity> {
-        let answered = || all.iter().filter(|it| it.error.is_none());
-        let differs = |a: &Self| answered().any(|b| a.applied == b.applied && a.digest != b.digest);
-        match answered().count() {
-            0 => None,
-            _ if answered().any(differs) => Some(Severity::Critical),
-            n if n < all.len() => Some(Severity::Warning),
-            _ => Some(Severity::Ok),
+        let answered: Vec<&Self> = all.iter().filter(|it| it.error.is_none()).collect();
+        if answered.is_empty() {
+            return None;
+        }
+        for one in &answered {
+            for other in &answered {
+                if one.applied == other.applied && one.digest != other.digest {
+                    return Some(Severity::Critical);
+                }
+            }
+        }
+        if answered.len() < all.len() {
+            Some(Severity::Warning)
+        } else {
+            Some(Severity::Ok)
         }
     }
 }
@@ -228,7 +246,7 @@ mod tests {
 
     #[test]
     fn only_states_at_the_same_entry_are_compared() {
-        let silent = || DigestView::new("h:1".to_owned(), Err("x".to_owned()));
+        let silent = || DigestView::new("h:1".to_owned(), Err(DigestError::TimedOut(Millis(1))));
         let at = |applied, digest: &str| DigestView {
             error: None,
             applied: Some(applied),

@@ -1,6 +1,6 @@
 //! The topology file: the wanted nodes, services and instances of a cluster, as TOML.
 
-use super::values;
+use super::values::{self, Pair};
 use crate::Error;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -9,17 +9,20 @@ use tenure_core::{
     TopologyService, limits::WEIGHT_MAX,
 };
 
+/// The preference of an instance for which the file gives none.
+const DEFAULT_PREFERENCE: u32 = 100;
+
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct File {
+struct TopologyFile {
     nodes: BTreeMap<NodeName, TopologyNode>,
-    services: BTreeMap<ServiceName, Service>,
+    services: BTreeMap<ServiceName, ServiceSection>,
 }
 
 #[derive(Deserialize)]
-struct Service {
+struct ServiceSection {
     #[serde(default)]
-    instances: BTreeMap<NodeName, Instance>,
+    instances: BTreeMap<NodeName, InstanceEntry>,
     first_primary: Option<NodeName>,
     #[serde(flatten)]
     policy: toml::Table,
@@ -29,9 +32,9 @@ struct Service {
 #[serde(
     untagged,
     deny_unknown_fields,
-    expecting = r#"an instance is "HOST:PORT" or { endpoint = "HOST:PORT", preference = 100 }"#
+    expecting = r#"an instance must be "HOST:PORT" or { endpoint = "HOST:PORT", preference = 100 }"#
 )]
-enum Instance {
+enum InstanceEntry {
     Short(Endpoint),
     Long {
         endpoint: Endpoint,
@@ -45,30 +48,32 @@ enum Instance {
 /// [`Error::Invalid`] names the file, the place of the first mistake, and what is allowed there.
 pub fn parse(file: &str, text: &str) -> Result<Topology, Error> {
     let wrong = |why: String| Error::Invalid(format!("{file}: {}", why.trim_end()));
-    let File { nodes, services } = toml::from_str(text).map_err(|why: toml::de::Error| {
-        // The file may be another one that was named by mistake, with passwords in it.
-        wrong(tenure_proto::secret::mistake(
-            text,
-            why.span().map(|it| it.start),
-            why.message(),
-        ))
-    })?;
-    if let Some((name, node)) = nodes.iter().find(|(_, it)| it.weight > WEIGHT_MAX) {
+    let TopologyFile { nodes, services } =
+        toml::from_str(text).map_err(|why: toml::de::Error| {
+            // The file may be another one that was named by mistake, with passwords in it.
+            wrong(tenure_proto::secret::mistake(
+                text,
+                why.span().map(|it| it.start),
+                why.message(),
+            ))
+        })?;
+    for (name, node) in &nodes {
         let weight = node.weight;
-        return Err(wrong(format!(
-            "nodes.{name}: weight ({weight}) must be from 0 to {WEIGHT_MAX}"
-        )));
+        if weight > WEIGHT_MAX {
+            return Err(wrong(format!(
+                "in [nodes.{name}], weight ({weight}) must be from 0 to {WEIGHT_MAX}"
+            )));
+        }
     }
-    let services = services.into_iter().map(|(name, it)| match service(it) {
-        Ok(it) => Ok((name, it)),
-        Err(why) => Err(wrong(format!(
-            "services.{name}: {}",
-            super::OpsError::from(why)
-        ))),
-    });
+    let mut parsed = BTreeMap::new();
+    for (name, section) in services {
+        let service =
+            parse_service(section).map_err(|why| wrong(format!("in [services.{name}], {why}")))?;
+        parsed.insert(name, service);
+    }
     Ok(Topology {
         nodes,
-        services: services.collect::<Result<_, _>>()?,
+        services: parsed,
     })
 }
 
@@ -79,83 +84,78 @@ pub fn print(state: &State) -> String {
     let mut lines = Vec::new();
     for node in state.nodes().values().filter(|it| it.is_present()) {
         lines.push(format!("\n[nodes.{}]\nweight = {}", node.name, node.weight));
-        lines.extend(
-            node.zone
-                .iter()
-                .map(|it| format!("zone = {}", quoted(it.as_str()))),
-        );
-        let labels = node.labels.iter();
-        lines.extend(
-            labels.map(|(key, value)| format!("labels.{} = {}", quoted(key), quoted(value))),
-        );
+        if let Some(zone) = &node.zone {
+            lines.push(format!("zone = {}", quoted(zone.as_str())));
+        }
+        for (key, value) in node.labels.iter() {
+            lines.push(format!("labels.{} = {}", quoted(key), quoted(value)));
+        }
     }
     for (name, service) in state.services() {
         lines.push(format!(
             "\n[services.{name}]\nkind = \"{}\"",
             service.kind()
         ));
-        let policy = values::pairs(&values::of_policy(&service.policy));
-        for (key, value) in policy.into_iter().filter(|it| !it.1.is_empty()) {
+        for (key, value) in values::pairs(&values::of_policy(&service.policy)) {
             let is_bare = value.parse::<i64>().is_ok() || value.parse::<bool>().is_ok();
-            let value = if is_bare {
-                value
-            } else {
-                quoted(&value).to_string()
-            };
-            lines.push(format!("{key} = {value}"));
+            if is_bare {
+                lines.push(format!("{key} = {value}"));
+            } else if !value.is_empty() {
+                lines.push(format!("{key} = {}", quoted(&value)));
+            }
         }
-        let primary = state.assignment(name).and_then(|it| it.primary);
-        lines.extend(primary.map(|it| format!("first_primary = \"{}\"", state.named(it.node))));
-        for it in state.instances(name) {
-            let (node, endpoint) = (state.named(it.node), quoted(it.endpoint.as_str()));
+        if let Some(primary) = state.assignment(name).and_then(|it| it.primary) {
+            lines.push(format!("first_primary = \"{}\"", state.named(primary.node)));
+        }
+        for instance in state.instances(name) {
+            let node = state.named(instance.node);
+            let endpoint = quoted(instance.endpoint.as_str());
             lines.push(format!(
                 "instances.{node} = {{ endpoint = {endpoint}, preference = {} }}",
-                it.preference
+                instance.preference
             ));
         }
     }
     lines.join("\n").trim_start().to_owned()
 }
 
-fn service(service: Service) -> Result<TopologyService, Error> {
-    let text = |value: toml::Value| {
-        value
+fn parse_service(section: ServiceSection) -> Result<TopologyService, Error> {
+    let mut given: Vec<Pair> = Vec::new();
+    for (key, value) in section.policy {
+        let text = value
             .as_str()
-            .map_or_else(|| value.to_string(), str::to_owned)
-    };
-    let given: Vec<_> = service
-        .policy
-        .into_iter()
-        .map(|(key, value)| (key, text(value)))
-        .collect();
+            .map_or_else(|| value.to_string(), str::to_owned);
+        given.push((key, text));
+    }
     let policy = values::new_policy(&given)?;
-    if let Some(node) = &service.first_primary
-        && (policy.kind() != ServiceKind::Primary || !service.instances.contains_key(node))
+    if let Some(node) = &section.first_primary
+        && (policy.kind() != ServiceKind::Primary || !section.instances.contains_key(node))
     {
         return Err(Error::Invalid(format!(
-            "first_primary = \"{node}\": it must be among the instances of a service of kind primary"
+            "first_primary (\"{node}\") must be among the instances, and the service must be of kind primary"
         )));
     }
-    let instance = |(node, instance)| {
-        let (endpoint, preference) = match instance {
-            Instance::Short(endpoint) => (endpoint, None),
-            Instance::Long {
+    let mut instances = BTreeMap::new();
+    for (node, entry) in section.instances {
+        let instance = match entry {
+            InstanceEntry::Short(endpoint) => TopologyInstance {
+                endpoint,
+                preference: DEFAULT_PREFERENCE,
+            },
+            InstanceEntry::Long {
                 endpoint,
                 preference,
-            } => (endpoint, preference),
-        };
-        (
-            node,
-            TopologyInstance {
+            } => TopologyInstance {
                 endpoint,
-                preference: preference.unwrap_or(100),
+                preference: preference.unwrap_or(DEFAULT_PREFERENCE),
             },
-        )
-    };
+        };
+        instances.insert(node, instance);
+    }
     Ok(TopologyService {
         policy,
-        instances: service.instances.into_iter().map(instance).collect(),
-        first_primary: service.first_primary,
+        instances,
+        first_primary: section.first_primary,
     })
 }
 
@@ -201,7 +201,7 @@ mod tests {
             ("[services.s]", "services.s", "primary, peers or copies"),
             (
                 "[services.s]\nkind = 'primary'\nanti_flap = 60000",
-                "services.s: anti_flap=60000",
+                "[services.s], anti_flap=60000",
                 "350ms",
             ),
             (

@@ -1,4 +1,4 @@
-//! Which versions run, and the finalize that ends an upgrade.
+//! Which versions run, and how an upgrade is finalized.
 #![allow(
     missing_docs,
     reason = "a field has a comment where its name does not say all"
@@ -8,7 +8,7 @@ use super::{DoneView, Ops, declined};
 use crate::Error;
 use schemars::JsonSchema;
 use serde::Serialize;
-use tenure_core::{Command, RecordKind};
+use tenure_core::{Command, RecordKind, wording::listed};
 
 /// The versions of all servers and agents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -38,21 +38,26 @@ impl Ops {
         use RecordKind::{Instance, Node, Settings};
         let (status, state) =
             tokio::try_join!(self.status(), self.state(&[Settings, Node, Instance], &[]))?;
-        let servers = status.servers.iter().map(|it| VersionView {
-            process: format!("server {}", it.id),
-            version: it.version.clone(),
-            feature_level: it.feature_level,
-        });
-        let nodes = state.nodes().values().filter(|it| it.is_present());
-        let agents = nodes.map(|it| VersionView {
-            process: format!("node {}", it.name),
-            version: state.of_agent(it.id).map(|it| it.version.to_string()),
-            feature_level: state.of_agent(it.id).map(|it| it.feature_level),
-        });
+        let mut processes = Vec::new();
+        for server in &status.servers {
+            processes.push(VersionView {
+                process: format!("server {}", server.id),
+                version: server.version.clone(),
+                feature_level: server.feature_level,
+            });
+        }
+        for node in state.nodes().values().filter(|it| it.is_present()) {
+            let agent = state.of_agent(node.id);
+            processes.push(VersionView {
+                process: format!("node {}", node.name),
+                version: agent.map(|it| it.version.to_string()),
+                feature_level: agent.map(|it| it.feature_level),
+            });
+        }
         Ok(VersionsView {
             feature_level: state.settings().feature_level,
             supported: state.common_level(status.servers.iter().map(|it| it.feature_level)),
-            processes: servers.chain(agents).collect(),
+            processes,
         })
     }
 
@@ -61,33 +66,40 @@ impl Ops {
     ///
     /// [`Error::Refused`] while a server does not answer, or one process supports less than another.
     pub async fn finalize(&self) -> Result<Option<DoneView>, Error> {
-        let now = self.versions().await?;
-        let Some(to) = now.supported else {
+        let versions = self.versions().await?;
+        let Some(to) = versions.supported else {
             return Err(declined(
-                "a server does not answer, so its version is unknown; start it or remove it"
-                    .to_owned(),
-            ));
+                "the upgrade cannot be finalized, because a server does not answer and its version is unknown. Run \
+                 `tenure raft status` to find that server, then start it or remove it"
+            .to_owned(),
+    ));
         };
-        let highest = now.processes.iter().filter_map(|it| it.feature_level).max();
+        let highest = versions
+            .processes
+            .iter()
+            .filter_map(|it| it.feature_level)
+            .max();
         if highest > Some(to) {
-            let older = now
+            let older = versions
                 .processes
                 .iter()
                 .filter(|it| it.feature_level == Some(to));
-            let older = Vec::from_iter(older.map(|it| it.process.as_str())).join(", ");
+            let older: Vec<&str> = older.map(|it| it.process.as_str()).collect();
             return Err(declined(format!(
-                "the upgrade is not complete: upgrade {older} first"
+                "the upgrade cannot be finalized while an older version still runs. Upgrade {} first",
+                listed(&older)
             )));
         }
-        let from = now.feature_level;
+        let from = versions.feature_level;
         if to <= from {
             return Ok(None);
         }
         let what = format!(
-            "finalized: the cluster uses feature level {to}, and older versions cannot run any more"
+            "The upgrade is finalized. The cluster now uses feature level {to}, so older versions can no longer run."
         );
-        self.execute(what, Command::RaiseFeatureLevel { from, to })
-            .await
-            .map(Some)
+        let done = self
+            .execute(what, Command::RaiseFeatureLevel { from, to })
+            .await?;
+        Ok(Some(done))
     }
 }

@@ -7,13 +7,48 @@
 use crate::Error;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
-use tenure_core::{LossPolicy, Period, Policy, ServiceKind};
+use std::collections::BTreeSet;
+use tenure_core::{LossPolicy, Period, PeriodError, Policy, PrimaryPolicy, ServiceKind};
 
 /// A key and its value, as people write them.
 pub type Pair = (String, String);
 
 /// Fields that no operator sets.
 const FIXED: [&str; 3] = ["kind", "modified", "feature_level"];
+
+/// Why a value does not fit its key. The message follows `KEY=VALUE`.
+#[derive(Debug, thiserror::Error)]
+enum FieldError {
+    #[error("there is no such key")]
+    NoSuchKey,
+    #[error("write {0}.NAME=VALUE")]
+    NeedsName(String),
+    #[error("write {0}=VALUE")]
+    TakesNoName(String),
+    #[error("the value must be a whole number from 0 to 4294967295")]
+    NotNumber,
+    #[error("the value must be true or false")]
+    NotBoolean,
+    #[error("{0}")]
+    NotPeriod(PeriodError),
+    #[error(transparent)]
+    Other(#[from] serde_json::Error),
+}
+
+/// Why the keys `loss` and `loss_bound` do not make a loss policy.
+#[derive(Debug, thiserror::Error)]
+enum LossKeyError {
+    #[error("loss_bound={0} is invalid: the value must be a whole number")]
+    BoundNotNumber(String),
+    #[error(
+        "loss=bounded needs loss_bound, which is how far the new primary's replication position may be behind"
+    )]
+    BoundMissing,
+    #[error("loss_bound can only be set with loss=bounded")]
+    BoundUnused,
+    #[error("loss={0} is invalid: the value must be never, bounded or available")]
+    UnknownPolicy(String),
+}
 
 fn fields(value: &impl Serialize) -> Map<String, Value> {
     let Ok(Value::Object(fields)) = serde_json::to_value(value) else {
@@ -38,20 +73,24 @@ pub fn of_policy(policy: &Policy) -> Map<String, Value> {
 
 /// Each key that can be set, with its value in the form that [`assign`] takes. `value` is a struct or a map.
 pub fn pairs(value: &impl Serialize) -> Vec<Pair> {
-    let pair = |(key, value): (String, Value)| match (key.strip_suffix("_ms"), value.as_u64()) {
-        (Some(key), Some(ms)) => (key.to_owned(), Period::from_millis(ms).to_string()),
-        _ if value.is_null() => (key, String::new()),
-        _ => (
-            key,
-            value
-                .as_str()
-                .map_or_else(|| value.to_string(), str::to_owned),
-        ),
-    };
-    let settable = fields(value)
-        .into_iter()
-        .filter(|(key, _)| !FIXED.contains(&key.as_str()));
-    settable.map(pair).collect()
+    let mut pairs = Vec::new();
+    for (key, value) in fields(value) {
+        if FIXED.contains(&key.as_str()) {
+            continue;
+        }
+        if let Some(key) = key.strip_suffix("_ms")
+            && let Some(ms) = value.as_u64()
+        {
+            pairs.push((key.to_owned(), Period::from_millis(ms).to_string()));
+        } else if value.is_null() {
+            pairs.push((key, String::new()));
+        } else if let Some(text) = value.as_str() {
+            pairs.push((key, text.to_owned()));
+        } else {
+            pairs.push((key, value.to_string()));
+        }
+    }
+    pairs
 }
 
 /// Refuses the first key of `given` that is not among `known`, or that is given twice.
@@ -60,18 +99,22 @@ pub fn pairs(value: &impl Serialize) -> Vec<Pair> {
 /// [`Error::Invalid`] names the key, and lists the known ones.
 pub fn check_keys(given: &[Pair], known: &[Pair], of: &str) -> Result<(), Error> {
     let known: Vec<&str> = known.iter().map(|(key, _)| key.as_str()).collect();
-    let mut seen = std::collections::BTreeSet::new();
-    if let Some((key, _)) = given.iter().find(|(key, _)| !seen.insert(key)) {
-        return Err(Error::Invalid(format!("the key {key} is given twice")));
+    let mut seen = BTreeSet::new();
+    for (key, _) in given {
+        if !seen.insert(key) {
+            return Err(Error::Invalid(format!("the key {key} is given twice")));
+        }
     }
-    let is_known = |key: &str| key.split('.').next().is_some_and(|it| known.contains(&it));
-    match given.iter().find(|(key, _)| !is_known(key)) {
-        Some((key, _)) => Err(Error::Invalid(format!(
-            "{of} has no key {key}; its keys are {}",
-            known.join(", ")
-        ))),
-        None => Ok(()),
+    for (key, _) in given {
+        let field = key.split_once('.').map_or(key.as_str(), |(field, _)| field);
+        if !known.contains(&field) {
+            return Err(Error::Invalid(format!(
+                "{of} has no key {key}. Its keys are {}",
+                known.join(", ")
+            )));
+        }
     }
+    Ok(())
 }
 
 /// `base` with these values. `of` names it in errors.
@@ -85,51 +128,60 @@ pub fn assign<T: Serialize + DeserializeOwned>(
 ) -> Result<T, Error> {
     check_keys(given, &pairs(&base), of)?;
     for (key, text) in given {
-        let mut all = fields(&base);
-        let changed = set(&mut all, key, text)
-            .and_then(|()| serde_json::from_value(all.into()).map_err(|why| why.to_string()));
-        base = changed.map_err(|why| Error::Invalid(format!("{key}={text}: {why}")))?;
+        base = with_value(&base, key, text)
+            .map_err(|why| Error::Invalid(format!("{key}={text} is invalid: {why}")))?;
     }
     Ok(base)
 }
 
-fn set(fields: &mut Map<String, Value>, key: &str, text: &str) -> Result<(), String> {
+fn with_value<T: Serialize + DeserializeOwned>(
+    base: &T,
+    key: &str,
+    text: &str,
+) -> Result<T, FieldError> {
+    let mut fields = fields(base);
+    set(&mut fields, key, text)?;
+    Ok(serde_json::from_value(fields.into())?)
+}
+
+fn set(fields: &mut Map<String, Value>, key: &str, text: &str) -> Result<(), FieldError> {
     if let Some(field) = fields.get_mut(&format!("{key}_ms")) {
-        *field = text
-            .parse::<Period>()
-            .map_err(|why| why.to_string())?
-            .0
-            .0
-            .into();
+        let Period(length) = text.parse().map_err(FieldError::NotPeriod)?;
+        *field = length.0.into();
         return Ok(());
     }
-    let (key, inner) = key
-        .split_once('.')
-        .map_or((key, None), |(key, inner)| (key, Some(inner)));
-    match (fields.get_mut(key).ok_or("there is no such key")?, inner) {
-        (Value::Object(table), Some(inner)) if text.is_empty() => drop(table.remove(inner)),
-        (Value::Object(table), Some(inner)) => drop(table.insert(inner.to_owned(), text.into())),
-        (Value::Object(_), None) => return Err(format!("write {key}.NAME=VALUE")),
-        (_, Some(_)) => return Err(format!("write {key}=VALUE")),
-        (Value::Number(field), None) => *field = text.parse::<u32>().or(Err(NUMBER))?.into(),
-        (Value::Bool(field), None) => *field = text.parse().or(Err("it must be true or false"))?,
-        (field, None) => *field = Some(text).filter(|it| !it.is_empty()).into(),
+    if let Some((key, name)) = key.split_once('.') {
+        let field = fields.get_mut(key).ok_or(FieldError::NoSuchKey)?;
+        let Value::Object(table) = field else {
+            return Err(FieldError::TakesNoName(key.to_owned()));
+        };
+        if text.is_empty() {
+            table.remove(name);
+        } else {
+            table.insert(name.to_owned(), text.into());
+        }
+        return Ok(());
     }
+    let field = fields.get_mut(key).ok_or(FieldError::NoSuchKey)?;
+    *field = match field {
+        Value::Object(_) => return Err(FieldError::NeedsName(key.to_owned())),
+        Value::Number(_) => text.parse::<u32>().or(Err(FieldError::NotNumber))?.into(),
+        Value::Bool(_) => text.parse::<bool>().or(Err(FieldError::NotBoolean))?.into(),
+        Value::Null | Value::String(_) | Value::Array(_) if text.is_empty() => Value::Null,
+        Value::Null | Value::String(_) | Value::Array(_) => text.into(),
+    };
     Ok(())
 }
 
-const NUMBER: &str = "a whole number from 0 to 4294967295 is needed";
-
-fn get<'a>(given: &'a [Pair], key: &str) -> Option<&'a str> {
-    given.iter().rfind(|it| it.0 == key).map(|it| it.1.as_str())
+fn get<'a>(given: &'a [Pair], wanted: &str) -> Option<&'a str> {
+    let (_, value) = given.iter().rfind(|(key, _)| key == wanted)?;
+    Some(value)
 }
 
 fn without(given: &[Pair], keys: &[&str]) -> Vec<Pair> {
-    given
-        .iter()
-        .filter(|it| !keys.contains(&it.0.as_str()))
-        .cloned()
-        .collect()
+    let mut kept = given.to_vec();
+    kept.retain(|(key, _)| !keys.contains(&key.as_str()));
+    kept
 }
 
 /// The policy of a new service. `given` must have the key `kind`. Other keys have defaults.
@@ -138,19 +190,20 @@ fn without(given: &[Pair], keys: &[&str]) -> Vec<Pair> {
 /// As for [`changed_policy`].
 pub fn new_policy(given: &[Pair]) -> Result<Policy, Error> {
     let text = get(given, "kind").unwrap_or_default();
-    let wrong = |_| {
-        Error::Invalid(format!(
-            "kind={text}: a service needs the kind primary, peers or copies"
-        ))
+    let Ok(kind) = serde_json::from_value::<ServiceKind>(text.into()) else {
+        return Err(Error::Invalid(format!(
+            "kind={text} is invalid. A service needs the kind primary, peers or copies"
+        )));
     };
-    let mut base =
-        Policy::default_for(serde_json::from_value::<ServiceKind>(text.into()).map_err(wrong)?);
-    if let (Policy::Primary(primary), Some("true")) = (&mut base, get(given, "stateless")) {
-        *primary = tenure_core::PrimaryPolicy::stateless();
-    }
-    // The default of `write_acks` would be an error in a service without replicas.
-    if let (Policy::Primary(primary), Some("0")) = (&mut base, get(given, "replicas")) {
-        primary.write_acks = 0;
+    let mut base = Policy::default_for(kind);
+    if let Policy::Primary(primary) = &mut base {
+        if get(given, "stateless") == Some("true") {
+            *primary = PrimaryPolicy::stateless();
+        }
+        // The default of `write_acks` would be an error in a service without replicas.
+        if get(given, "replicas") == Some("0") {
+            primary.write_acks = 0;
+        }
     }
     changed_policy(base, &without(given, &["kind"]))
 }
@@ -163,7 +216,8 @@ pub fn changed_policy(mut policy: Policy, given: &[Pair]) -> Result<Policy, Erro
     let of = format!("a service of kind {}", policy.kind());
     check_keys(given, &pairs(&of_policy(&policy)), &of)?;
     if let Policy::Primary(primary) = &mut policy {
-        primary.loss = loss(primary.loss, given).map_err(Error::Invalid)?;
+        primary.loss =
+            changed_loss(primary.loss, given).map_err(|why| Error::Invalid(why.to_string()))?;
     }
     let policy = assign(policy, &without(given, &["loss", "loss_bound"]), &of)?;
     policy
@@ -172,29 +226,25 @@ pub fn changed_policy(mut policy: Policy, given: &[Pair]) -> Result<Policy, Erro
     Ok(policy)
 }
 
-fn loss(now: LossPolicy, given: &[Pair]) -> Result<LossPolicy, String> {
-    let bound = get(given, "loss_bound").filter(|it| !it.is_empty());
-    let bound = bound.map(|it| {
-        it.parse()
-            .map_err(|_| format!("loss_bound={it}: a whole number is needed"))
-    });
-    match (get(given, "loss"), bound.transpose()?, now) {
-        (None, None, _) | (Some("bounded"), None, LossPolicy::Bounded(_)) => Ok(now),
-        (Some("never"), None, _) => Ok(LossPolicy::Never),
-        (Some("available"), None, _) => Ok(LossPolicy::Available),
-        (Some("bounded"), Some(bound), _) | (None, Some(bound), LossPolicy::Bounded(_)) => {
-            Ok(LossPolicy::Bounded(bound))
-        }
-        (Some("bounded"), None, _) => Err(
-            "loss=bounded needs loss_bound: how far the new primary's position may be behind"
-                .to_owned(),
+fn changed_loss(current: LossPolicy, given: &[Pair]) -> Result<LossPolicy, LossKeyError> {
+    let bound = match get(given, "loss_bound") {
+        None | Some("") => None,
+        Some(text) => Some(
+            text.parse()
+                .map_err(|_| LossKeyError::BoundNotNumber(text.to_owned()))?,
         ),
-        (None | Some("never" | "available"), Some(_), _) => {
-            Err("loss_bound only goes with loss=bounded".to_owned())
-        }
-        (Some(other), _, _) => Err(format!(
-            "loss={other}: it must be never, bounded or available"
-        )),
+    };
+    let is_bounded = matches!(current, LossPolicy::Bounded(_));
+    match (get(given, "loss"), bound) {
+        (None, None) => Ok(current),
+        (Some("never"), None) => Ok(LossPolicy::Never),
+        (Some("available"), None) => Ok(LossPolicy::Available),
+        (Some("bounded"), Some(bound)) => Ok(LossPolicy::Bounded(bound)),
+        (Some("bounded"), None) if is_bounded => Ok(current),
+        (Some("bounded"), None) => Err(LossKeyError::BoundMissing),
+        (None, Some(bound)) if is_bounded => Ok(LossPolicy::Bounded(bound)),
+        (None | Some("never" | "available"), Some(_)) => Err(LossKeyError::BoundUnused),
+        (Some(other), _) => Err(LossKeyError::UnknownPolicy(other.to_owned())),
     }
 }
 
@@ -262,32 +312,41 @@ mod tests {
             ("replicas=2", "needs the kind"),
             (
                 "kind=peers replicas=2",
-                "kind peers has no key replicas; its keys are healthy_min",
+                "kind peers has no key replicas. Its keys are healthy_min",
             ),
             (
                 "kind=primary replicas=2 replicas=1",
                 "replicas is given twice",
             ),
             ("kind=primary outage_ms=350", "has no key outage_ms"),
-            ("kind=primary outage=350", "outage=350: \"350\" is no time"),
+            (
+                "kind=primary outage=350",
+                "outage=350 is invalid: \"350\" is not a length of time",
+            ),
             (
                 "kind=primary outage.x=1s",
-                "outage.x=1s: there is no such key",
+                "outage.x=1s is invalid: there is no such key",
             ),
-            ("kind=primary replicas=few", "replicas=few: a whole number"),
+            (
+                "kind=primary replicas=few",
+                "replicas=few is invalid: the value must be a whole number",
+            ),
             (
                 "kind=primary loss=some",
-                "loss=some: it must be never, bounded or available",
+                "loss=some is invalid: the value must be never, bounded or available",
             ),
             ("kind=primary loss=bounded", "loss=bounded needs loss_bound"),
-            ("kind=primary loss_bound=3", "only goes with loss=bounded"),
+            (
+                "kind=primary loss_bound=3",
+                "can only be set with loss=bounded",
+            ),
             (
                 "kind=primary write_acks=4",
                 "write_acks is 4, but cannot be more than replicas, which is 1",
             ),
             (
                 "kind=copies spread_zones=yes",
-                "spread_zones=yes: it must be true or false",
+                "spread_zones=yes is invalid: the value must be true or false",
             ),
         ];
         for (line, sentence) in table {

@@ -14,12 +14,13 @@ use std::{
 };
 use tenure_core::{Endpoint, Grant, Heartbeat, Member, ServerId};
 
+use tenure_proto::ParseError;
 use tenure_proto::v1::{self, member_message, server_message, session_client::SessionClient};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{Instant, timeout},
 };
-use tonic::{Streaming, transport::Channel};
+use tonic::{Status, Streaming, transport::Channel};
 
 /// The pauses before a reconnect. They double each time, until a session has lasted for `LASTED`.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
@@ -34,6 +35,24 @@ const KEEPALIVE_ANSWER: Duration = Duration::from_secs(1);
 
 /// A heartbeat, and the only server that gets it. None stands for all servers.
 pub(super) type Outgoing = (Arc<Heartbeat>, Option<ServerId>);
+
+/// Why a session could not be opened, or has ended.
+#[derive(Debug, thiserror::Error)]
+enum SessionEnd {
+    #[error("the server at {0} does not answer")]
+    NoAnswer(Endpoint),
+    #[error("{}", sentence(.0))]
+    Transport(#[from] Status),
+    #[error("the server did not begin the session with a welcome message")]
+    NoWelcome,
+    #[error("cannot read a lease grant from server {server} ({source})")]
+    UnreadableGrant {
+        server: ServerId,
+        source: ParseError,
+    },
+    #[error("the server ended the session")]
+    Closed,
+}
 
 /// The data that all sessions of a member share.
 #[derive(Clone)]
@@ -65,17 +84,17 @@ impl SessionTask {
     pub(super) async fn attend(self, server: Arc<Server>) {
         let api = server.endpoint().clone();
         let mut pause = PAUSE_FIRST;
-        let mut said = String::new();
+        let mut logged = String::new();
         loop {
             let began = Instant::now();
-            let why = self.stay_connected(&server, &api).await;
+            let why = self.stay_connected(&server, &api).await.to_string();
             lock(&self.connections).remove(&api);
             if began.elapsed() >= LASTED {
                 pause = PAUSE_FIRST;
             }
-            if why != said {
-                tracing::info!(%api, %why, "no session with a server");
-                said.clone_from(&why);
+            if why != logged {
+                tracing::info!(%api, %why, "not connected to this server; retrying");
+                logged.clone_from(&why);
             }
             self.note(&api, None, Some(why));
             tokio::time::sleep(self.shared.backoff.jittered(pause)).await;
@@ -84,7 +103,7 @@ impl SessionTask {
     }
 
     /// Runs one session until it ends. Returns the reason.
-    async fn stay_connected(&self, server: &Server, api: &Endpoint) -> String {
+    async fn stay_connected(&self, server: &Server, api: &Endpoint) -> SessionEnd {
         // A broken connection may not notice its end. Dropping `_open` ends the stream of heartbeats with
         // this attempt.
         let (_open, ended) = oneshot::channel();
@@ -102,7 +121,7 @@ impl SessionTask {
             };
             let grant = match Grant::try_from(grant) {
                 Ok(grant) => grant,
-                Err(why) => return format!("cannot read a grant of server {id}: {why}"),
+                Err(source) => return SessionEnd::UnreadableGrant { server: id, source },
             };
             self.session_states.granted();
             lock(&self.route).granted(id, &grant);
@@ -119,25 +138,24 @@ impl SessionTask {
         &self,
         server: &Server,
         ended: oneshot::Receiver<()>,
-    ) -> Result<(ServerId, Streaming<v1::ServerMessage>), String> {
+    ) -> Result<(ServerId, Streaming<v1::ServerMessage>), SessionEnd> {
         let options = &self.shared.options;
         let target = server.target().clone();
         let target = target
             .http2_keep_alive_interval(options.keepalive / 2)
             .keep_alive_timeout(KEEPALIVE_ANSWER.max(options.keepalive / 4));
-        let silent = |_| format!("server {} does not answer", server.api());
+        let silent = |_| SessionEnd::NoAnswer(server.endpoint().clone());
         let connected = timeout(options.connect, server.security.connect(&target)).await;
         let channel: Channel = match connected.map_err(silent)? {
             Ok(channel) => channel,
-            Err(why) => return Err(sentence(&tonic::Status::from_error(why.into()))),
+            Err(why) => return Err(Status::from_error(why.into()).into()),
         };
         lock(&self.connections).insert(server.endpoint().clone(), channel.clone());
         let mut client = SessionClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let id = Arc::new(OnceLock::new());
         let messages = self.messages(id.clone(), ended);
         let asked = timeout(options.attempt, client.attend(messages)).await;
-        let answers = asked.map_err(silent)?.map_err(|status| sentence(&status));
-        let mut answers = answers?.into_inner();
+        let mut answers = asked.map_err(silent)??.into_inner();
         match timeout(options.attempt, next(&mut answers))
             .await
             .map_err(silent)??
@@ -145,7 +163,7 @@ impl SessionTask {
             server_message::Kind::Welcome(welcome) => {
                 Ok((*id.get_or_init(|| ServerId(welcome.server)), answers))
             }
-            server_message::Kind::Grant(_) => Err("the first message was no welcome".into()),
+            server_message::Kind::Grant(_) => Err(SessionEnd::NoWelcome),
         }
     }
 
@@ -184,13 +202,15 @@ impl SessionTask {
 }
 
 /// The next message of a kind that this build knows.
-async fn next(answers: &mut Streaming<v1::ServerMessage>) -> Result<server_message::Kind, String> {
+async fn next(
+    answers: &mut Streaming<v1::ServerMessage>,
+) -> Result<server_message::Kind, SessionEnd> {
     loop {
         match answers.message().await {
             Ok(Some(v1::ServerMessage { kind: Some(kind) })) => return Ok(kind),
             Ok(Some(v1::ServerMessage { kind: None })) => {}
-            Ok(None) => return Err("the server ended the session".to_owned()),
-            Err(status) => return Err(sentence(&status)),
+            Ok(None) => return Err(SessionEnd::Closed),
+            Err(status) => return Err(status.into()),
         }
     }
 }

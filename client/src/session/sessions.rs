@@ -145,7 +145,7 @@ impl Group {
                     Err(error) => break error,
                 }
             };
-            tracing::warn!(%error, "cannot watch the list of servers");
+            tracing::warn!(%error, "cannot watch the list of servers; retrying");
             tokio::time::sleep(WATCH_AGAIN).await;
         }
     }

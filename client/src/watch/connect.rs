@@ -85,7 +85,7 @@ pub(super) async fn open(
         }
         Err(_) => {
             server.avoid(true);
-            Lost::Elsewhere(format!("server {} does not answer", server.api()))
+            Lost::Elsewhere(format!("the server at {} does not answer", server.api()))
         }
     };
     shared.servers_may_have_changed();

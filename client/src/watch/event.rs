@@ -92,8 +92,9 @@ impl Cursor {
         message: v1::WatchResponse,
     ) -> Result<Option<WatchEvent>, StreamError> {
         let header = message.header;
-        let header =
-            header.ok_or_else(|| StreamError::Elsewhere("a message has no header".to_owned()))?;
+        let header = header.ok_or_else(|| {
+            StreamError::Elsewhere("the server sent a message without a header".to_owned())
+        })?;
         let revision = Revision(header.revision);
         match message.kind {
             Some(Kind::Snapshot(part)) => self.snapshot(revision, part),
@@ -139,7 +140,9 @@ impl Cursor {
             return Ok(None);
         }
         if let Some(seen) = self.seen.filter(|seen| revision < *seen) {
-            let why = format!("the server is at revision {revision}, behind the watch at {seen}");
+            let why = format!(
+                "the server is at revision {revision}, but the watch has already seen {seen}"
+            );
             return Err(StreamError::Elsewhere(why));
         }
         let records = self
@@ -161,7 +164,7 @@ impl Cursor {
         let seen = self.seen.filter(|_| !self.needs_snapshot);
         let Some(seen) = seen else {
             return Err(StreamError::Elsewhere(
-                "changes came before the snapshot".to_owned(),
+                "the server sent changes before the snapshot".to_owned(),
             ));
         };
         if revision <= seen {

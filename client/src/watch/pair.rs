@@ -65,7 +65,7 @@ impl Pair {
             shared,
             sides,
             shown: None,
-            last: "no server has sent its state".to_owned(),
+            last: "no server has sent the state of the cluster".to_owned(),
         }
     }
 

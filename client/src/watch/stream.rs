@@ -111,7 +111,7 @@ impl Watch {
         loop {
             let lost = match &mut self.stage {
                 Stage::Ended => {
-                    let why = "the watch has ended: open a new one".to_owned();
+                    let why = "the watch has ended. Open a new one".to_owned();
                     return Poll::Ready(Err(Error::Invalid(why)));
                 }
                 Stage::Closed => {
@@ -209,8 +209,8 @@ impl Watch {
             return Ok(());
         }
         let why = format!(
-            "the server's state is {age} old, and the limit is {} ms",
-            most.as_millis()
+            "the server's state is {age} old, but may be at most {} old",
+            tenure_core::Millis::from(most)
         );
         Err(Lost::Elsewhere(why))
     }
@@ -225,7 +225,10 @@ impl Watch {
         if let Some(server) = &self.last {
             server.avoid(true);
         }
-        let why = format!("the server was silent for {} ms", silence.as_millis());
+        let why = format!(
+            "the server sent nothing for {}",
+            tenure_core::Millis::from(silence)
+        );
         Poll::Ready(Lost::Elsewhere(why))
     }
 }
