@@ -7,14 +7,14 @@ use super::Context;
 use crate::{
     args::OfNode,
     exit::{CommandError, Exit},
-    output::{Bar, Out, amount, lines, remark},
+    output::{Bar, Out, lines, remark},
 };
 use clap::{Args, Subcommand};
 use tenure_client::{
     copies::{ObstacleReport, RebalanceAction, VerifyStatus},
     ops::{ItemView, OpsErrorKind, Selection},
 };
-use tenure_core::{ServiceName, Severity, Zone, copies::ItemName, wording::join};
+use tenure_core::{ServiceName, Severity, Zone, copies::ItemName, wording, wording::join};
 
 /// The commands of `copies`.
 #[derive(Debug, Subcommand)]
@@ -224,7 +224,7 @@ fn items(out: Out, all: &[ItemView]) -> String {
         [
             it.item.clone(),
             it.version.to_string(),
-            amount::bytes(it.bytes),
+            wording::size(it.bytes),
             format!("{} of {}", it.counted, it.wanted),
             Vec::from_iter(copies).join(", "),
         ]
@@ -362,7 +362,7 @@ async fn dry_run(of: OfService, context: &Context) -> Result<Exit, CommandError>
         "{} copies of {} items would move ({})",
         it.moves,
         it.looked,
-        amount::bytes(it.bytes)
+        wording::size(it.bytes)
     );
     let text = || {
         if it.nodes.is_empty() {

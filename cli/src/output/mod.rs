@@ -1,7 +1,6 @@
 //! All output: tables for people, JSON for programs. Only this module writes to the terminal, so that all
 //! text from the cluster is escaped.
 
-pub mod amount;
 mod bar;
 mod escape;
 mod table;

@@ -3,7 +3,7 @@
 use super::{Context, OfService};
 use crate::{
     exit::{CommandError, Exit},
-    output::{Bar, amount, escape, lines, remark},
+    output::{Bar, escape, lines, remark},
 };
 use clap::Subcommand;
 use futures::StreamExt;
@@ -19,7 +19,7 @@ use std::{
 };
 use tenure_client::ops::OpsErrorKind;
 use tenure_copies::{Condition, Error, ErrorKind, Gateway, ItemKind, Written};
-use tenure_core::{NodeName, ServiceName, copies::ItemName, wording::join};
+use tenure_core::{NodeName, ServiceName, copies::ItemName, wording, wording::join};
 
 /// A transfer that ends sooner shows no bar.
 const DRAW_EVERY: Duration = Duration::from_millis(200);
@@ -231,7 +231,7 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
 }
 
 fn stored(it: &Written, context: &Context) -> Result<Exit, CommandError> {
-    let size = amount::bytes(it.bytes);
+    let size = wording::size(it.bytes);
     let text = || {
         escape(&format!(
             "{} is stored: version {}, {size}, {} copies",
@@ -268,7 +268,7 @@ async fn put(
             Err(_) => bar.draw(
                 sent.load(Relaxed),
                 size,
-                &format!("of {} sent", amount::bytes(size)),
+                &format!("of {} sent", wording::size(size)),
             ),
         }
     };
@@ -287,7 +287,7 @@ async fn get(
     let progress = move |done, size| {
         if drawn.elapsed() >= DRAW_EVERY {
             drawn = std::time::Instant::now();
-            bar.draw(done, size, &format!("of {} fetched", amount::bytes(size)));
+            bar.draw(done, size, &format!("of {} fetched", wording::size(size)));
         }
     };
     let (got, is_confirmed) = match is_stdout {
@@ -308,7 +308,7 @@ async fn get(
             "{} is fetched: version {}, {}",
             got.item,
             got.version,
-            amount::bytes(got.bytes)
+            wording::size(got.bytes)
         ))
     };
     if !is_stdout {

@@ -3,13 +3,13 @@
 use super::{Context, verification};
 use crate::{
     exit::{CommandError, Exit},
-    output::{Bar, Out, amount, dash},
+    output::{Bar, Out, dash},
 };
 use tenure_client::{
     copies::{RebalanceStatus, RepairStatus, StorageNodeSummary},
     ops::CopiesView,
 };
-use tenure_core::ServiceName;
+use tenure_core::{ServiceName, wording};
 
 pub(super) async fn run(
     service: Option<ServiceName>,
@@ -72,11 +72,11 @@ fn text(out: Out, status: &CopiesView) -> String {
 
 fn heading(status: &CopiesView) -> String {
     let (name, summary) = (&status.service, &status.summary);
-    let (items, bytes) = (summary.items, amount::bytes(summary.bytes));
+    let (items, bytes) = (summary.items, wording::size(summary.bytes));
     let lacking = match summary.under_replicated {
         0 => "none lacks copies".to_owned(),
         lacking => {
-            let missing = amount::bytes(summary.missing_bytes);
+            let missing = wording::size(summary.missing_bytes);
             format!("{lacking} lack copies, {missing} left to copy")
         }
     };
@@ -90,11 +90,11 @@ fn heading(status: &CopiesView) -> String {
 fn running(repair: &RepairStatus) -> String {
     let mut text = format!("{} transfers run", repair.running);
     if repair.bytes_per_second > 0 {
-        let rate = amount::bytes(repair.bytes_per_second);
+        let rate = wording::size(repair.bytes_per_second);
         text.push_str(&format!(", {rate}/s"));
     }
     if let Some(left) = repair.remaining {
-        text.push_str(&format!(", about {} left", amount::length(left)));
+        text.push_str(&format!(", about {} left", tenure_core::Millis::from(left)));
     }
     text
 }
@@ -103,7 +103,7 @@ fn running(repair: &RepairStatus) -> String {
 fn repair(repair: &RepairStatus) -> Vec<String> {
     let mut lines = Vec::new();
     if repair.running > 0 || repair.items > 0 || repair.done > 0 {
-        let (done, bytes) = (repair.done, amount::bytes(repair.done_bytes));
+        let (done, bytes) = (repair.done, wording::size(repair.done_bytes));
         let running = running(repair);
         let failed = repair.failed;
         lines.push(format!(
@@ -130,7 +130,7 @@ fn repair(repair: &RepairStatus) -> Vec<String> {
 
 fn rebalance(it: RebalanceStatus) -> String {
     let state = if it.paused { "is paused" } else { "runs" };
-    let bytes = amount::bytes(it.bytes);
+    let bytes = wording::size(it.bytes);
     format!(
         "rebalancing {state}: {} of {} checked, {} copies to move ({bytes})",
         it.looked, it.total, it.moves
@@ -149,8 +149,8 @@ fn storage_nodes(out: Out, storage_nodes: &[StorageNodeSummary]) -> String {
             storage_node.weight.to_string(),
             storage_node.items.to_string(),
             storage_node.fresh.to_string(),
-            amount::bytes(storage_node.fresh_bytes),
-            dash(storage_node.free.map(amount::bytes)),
+            wording::size(storage_node.fresh_bytes),
+            dash(storage_node.free.map(wording::size)),
             format!("{} %", storage_node.load / 10),
         ]
     })
