@@ -79,11 +79,11 @@ test('answers and errors are those of --json', async () => {
     assert.deepEqual([answer.code, answer.json], [code, await dev.ask(...words.split(' '))]);
   }
   const { code, json } = await kit.post(`${base}/v1/switchover/redis-server`, { to: 'search-1' });
-  assert.deepEqual([code, json.error, misfits(json, { $ref: 'Failure' })], [409, 'blocked', []]);
+  assert.deepEqual([code, json.error, misfits(json, { $ref: 'OpsError' })], [409, 'blocked', []]);
   assert.ok(json.reason.code && json.advice);
 });
 
-test('gRPC, the command line and HTTP give one health', async () => {
+test('gRPC, the command line and HTTP report the same health', async () => {
   const codes = ({ findings }) => findings.map((it) => it.what.code);
   const [http, command] = [(await kit.request(`${base}/v1/status`)).json, await dev.ask('status')];
   // Only Redis has agents in the example.

@@ -34,17 +34,18 @@ test('the example looks alive, and a failover appears', async () => {
   await sees('heading', UNSEEN);
   await sees('row', 'git-server', '240 items');
   process.kill(dev.pidOf('store', old), 'SIGKILL');
-  await sees('row', 'redis-server', 'serves, epoch 2');
+  await sees('row', 'redis-server', 'is up, epoch 2');
   now = (await dev.ask('primary', 'redis-server')).primary.node;
 });
 
-test('who is primary, and since when?', () => sees('row', 'redis-server', new RegExp(`${now}serves, epoch 2(just now|\\d+ s ago).*\\d\\d:\\d\\d`)));
+test('who is primary, and since when?', () => sees('row', 'redis-server', new RegExp(`${now} is up, epoch 2(just now|\\d+ s ago).*\\d\\d:\\d\\d`)));
 
 test('why did it move, and was anything lost?', async () => {
   await press('link', 'redis-server');
+  await page.locator('.findings p').filter({ hasText: /Review and acknowledge \[[a-z-]+\]/ }).waitFor();
   await press('link', 'Review and acknowledge');
   await sees('group', 'Why', `The process on ${old} exited`);
-  await sees('group', 'Data', 'No confirmed write lost');
+  await sees('group', 'Data', 'No acknowledged write lost');
   await sees('region', 'Timeline', /Last sign of life.*Fenced.*Confirmed/);
 });
 
@@ -54,7 +55,7 @@ test('what happens if the new primary dies now, before and after an acknowledgem
   await page.goBack();
   await press('button', 'Acknowledge…');
   await press('button', 'Acknowledge');
-  await sees('dialog', 'Acknowledge', 'epoch 2 acknowledged');
+  await sees('dialog', 'Acknowledge', 'Acknowledged the failover of redis-server (epoch 2)');
   await page.goForward();
   await sees('region', `If ${now} dies now`, /db-\d takes over/);
 });
@@ -67,7 +68,7 @@ test('who replicates from whom, and how far behind?', async () => {
   await sees('region', 'Replication', /in bytes.*sampled it since.*\d\d:\d\d/s);
   await page.getByRole('img', { name: new RegExp(`Lag of ${replica} since .*: highest`) }).waitFor();
   process.kill(dev.pidOf('store', replica), 'SIGSTOP');
-  await shows('link unknownlag unknown').finally(() => process.kill(dev.pidOf('store', replica), 'SIGCONT'));
+  await shows('replication status unknownlag unknown').finally(() => process.kill(dev.pidOf('store', replica), 'SIGCONT'));
   await shows(`replicates from ${now}lag: `);
 });
 
@@ -151,13 +152,13 @@ test('crowded primaries get one move, and only the one that the dialog names', a
   await plan(now);
   await supply('balance/step', 'MovedView', null);
   await press('link', 'Now');
-  await sees('group', 'Balance', `Primaries crowd on ${old}`);
+  await sees('group', 'Balance', `${old} has more than its share of primaries`);
   await press('button', 'Balance…');
   await plan('db-9');
-  await sees('dialog', 'Spread', 'The plan has changed');
+  await sees('dialog', 'Balance the primaries', 'The plan has changed');
   await plan(now);
   await press('button', `Move redis-server to ${now}`);
-  await sees('dialog', 'Spread', 'nothing has moved');
+  await sees('dialog', 'Balance the primaries', 'nothing has moved');
   await closeWhenDone();
   await page.unrouteAll();
 });
@@ -168,7 +169,7 @@ test('a rehearsal is refused while anything is in doubt', async () => {
   await press('link', 'redis-server');
   await press('button', 'Rehearse…');
   await press('button', 'Rehearse');
-  await sees('dialog', 'Rehearse', 'no rehearsal, and nothing has moved');
+  await sees('dialog', 'Rehearse', 'the rehearsal did not start, and nothing has moved');
   await press('button', 'Cancel');
   await press('link', 'Now');
 });

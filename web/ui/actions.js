@@ -1,7 +1,7 @@
 // What an operator can do. Each action first shows what would happen, and its command.
 import { html, useLayoutEffect, useRef, useState } from './vendor/preact.js';
 import { all, get, isStale, post, redraw, deployment, useRead } from './live.js';
-import { Answer, Command, Mark, Trouble, pauses, sentence, standing } from './parts.js';
+import { Answer, Command, Mark, ErrorNotice, pauses, sentence, standing } from './parts.js';
 import * as say from './words.js';
 
 // A successful action often removes the button that opened its dialog. So the dialog lives outside the views.
@@ -36,15 +36,15 @@ export function pauseOrResume(scope, name) {
     : button('Pause automation', html`<${Pause} target=${target} />`);
 }
 
-function Dialog({ title, verb, path, body, line, obstacle, effects, told = (it) => html`<${Mark} level="ok">${it.what}<//>`, children }) {
+function Dialog({ title, verb, path, body, line, obstacle, effects, outcome = (it) => html`<${Mark} level="ok">${it.what}<//>`, children }) {
   const dialog = useRef();
   const [run, setRun] = useState({});
   // The browser reports a close late. The next dialog may be open by then, and must stay.
   const [number] = useState(shown);
   const closed = () => number === shown && show(null);
   useLayoutEffect(() => dialog.current.showModal(), []);
-  const blocked = !deployment.caller.may_act ? 'You may only read here. An operator can run the command.'
-    : isStale() ? 'This page is not live, so it cannot say what would happen.' : obstacle;
+  const blocked = !deployment.caller.may_act ? 'You have read-only access here. A user with the role operator can run the command above.'
+    : isStale() ? 'This action is disabled, because the data on this page is out of date.' : obstacle;
   const submit = (event) => {
     event.preventDefault();
     setRun({ busy: true });
@@ -54,11 +54,11 @@ function Dialog({ title, verb, path, body, line, obstacle, effects, told = (it) 
     <dialog ref=${dialog} aria-label=${title} onClose=${closed}>
       <form onSubmit=${submit}>
         <h2>${title}</h2>
-        ${run.done ? html`<p role="status">${message(run.done)}</p>` : html`
+        ${run.done ? html`<p role="status">${outcome(run.done)}</p>` : html`
           ${children}
           <div><h3>What will happen</h3><ul class="effects">${effects.filter(Boolean).map((it) => html`<li>${it}</li>`)}</ul></div>
           <${Command} line=${line} />
-          <${Error} error=${run.error ?? (!run.busy && blocked && { message: blocked })} />`}
+          <${ErrorNotice} error=${run.error ?? (!run.busy && blocked && { message: blocked })} />`}
         <div class="buttons">
           <button type="button" onClick=${() => dialog.current.close()}>${run.done || run.busy ? 'Close' : 'Cancel'}</button>
           ${!run.done && html`<button class="main" disabled=${Boolean(blocked || run.busy)}>${run.busy ? 'Working…' : verb}</button>`}
@@ -72,7 +72,7 @@ const Reason = ({ value, set, required }) => html`
 
 const moved = ({ service, primary, epoch, receipt }) => html`
   <${Mark} level=${receipt ? 'ok' : 'warning'}>
-    ${primary} is primary. ${receipt ? `Writes paused for ${say.length(receipt.timeline.confirmed_ms)}.` : 'It has not confirmed yet that it serves.'}
+    ${primary} is now the primary. ${receipt ? `Writes were paused for ${say.length(receipt.timeline.confirmed_ms)}.` : 'It has not reported yet that it takes writes.'}
     ${' '}<a href="/change/${service}/${epoch}">See the change</a>
   <//>`;
 
@@ -86,16 +86,16 @@ function Switchover({ name }) {
   const budget = useRead('/v1/cluster', 60e3).data?.automation.switchover_ms;
   const obstacle = now.epoch !== seen.epoch ? 'The primary has moved since you opened this dialog.'
     : !replicas.includes(to) ? 'A switchover needs a replica that is in sync.'
-    : get('pin', to)?.pin === 'down' ? `${to} is pinned down.`
-    : get('node', to)?.lifecycle !== 'active' && `${to} is not active.`;
+    : get('pin', to)?.pin === 'down' ? `${to} cannot become primary, because it is pinned down.`
+    : get('node', to)?.lifecycle !== 'active' && `${to} cannot become primary, because the node is not active.`;
   return html`
-    <${Dialog} title="Switch ${name} over" verb="Switch over to ${to}" obstacle=${obstacle} told=${moved}
+    <${Dialog} title="Switch ${name} over" verb="Switch over to ${to}" obstacle=${obstacle} outcome=${moved}
       path="/v1/switchover/${name}" body=${{ to, reason }}
       line="switchover ${name}${to && ` --to ${to}`}${reason && ` --reason=${say.quoted(reason)}`}"
       effects=${[
         `${from} pauses writes until ${to || 'a replica'} has all of them. No acknowledged write is lost.`,
-        `${to || 'The replica'} becomes primary in epoch ${seen.epoch + 1}, and ${from} follows it. Clients reconnect.`,
-        `If that takes ${budget ? `over ${say.length(budget)}` : 'too long'}, Tenure cancels, and ${from} goes on.`,
+        `${to || 'The replica'} becomes primary in epoch ${seen.epoch + 1}, and ${from} becomes its replica. Clients reconnect.`,
+        `If the switchover takes ${budget ? `over ${say.length(budget)}` : 'too long'}, Tenure cancels it, and ${from} stays primary.`,
       ]}>
       <div>
         <label>New primary<select value=${to} onChange=${(event) => setTo(event.target.value)}>${replicas.map((it) => html`<option value=${it}>${it}</option>`)}</select></label>
@@ -109,19 +109,19 @@ function Rehearse({ name }) {
   const { now } = standing(name);
   const [seen] = useState(now);
   const obstacle = now.epoch !== seen.epoch && 'The primary has moved since you opened this dialog.';
-  const told = ({ passed, summary, epoch }) => html`
+  const outcome = ({ passed, summary, epoch }) => html`
     <${Mark} level=${passed ? 'ok' : 'warning'}>
       The rehearsal has ${passed ? 'passed' : 'failed'}. <a href="/change/${name}/${epoch}">See the change</a>
       ${summary.map((it) => html`<small>${sentence(it)}</small>`)}
     <//>`;
   return html`
-    <${Dialog} title="Rehearse a change of primary for ${name}" verb="Rehearse" obstacle=${obstacle} told=${message}
+    <${Dialog} title="Rehearse a change of primary for ${name}" verb="Rehearse" obstacle=${obstacle} outcome=${outcome}
       path="/v1/rehearse/${name}" body=${{}} line="rehearse ${name}"
       effects=${[
-        `A switchover moves the primary from ${seen.primary.node} to the replica that would take over. It stays there.`,
+        `A switchover moves the primary from ${seen.primary.node} to the replica that would take over. The primary stays there afterwards.`,
         'Writes pause, and clients reconnect. No acknowledged write is lost.',
-        'Tenure reports the outage beside the forecast and the objective. Only the command can add a prober that writes.',
-        'Tenure refuses while anything in the cluster is in doubt.',
+        'Tenure compares the outage with its forecast and with the outage objective. To measure it with test writes too, run the command below.',
+        'Tenure refuses to start unless the whole cluster is healthy.',
       ]} />`;
 }
 
@@ -129,9 +129,9 @@ function Balance({ move: { service, from, to } }) {
   // The server plans anew at each step. Without this check, a click could move another service than the dialog names.
   const plan = useRead('/v1/balance', 1000).data?.moves;
   const obstacle = plan && (plan[0]?.service !== service || plan[0].to !== to) && 'The plan has changed since you opened this dialog.';
-  const told = (it) => (it.primary ? moved(it) : html`<${Mark} level="neutral">No move was left, so nothing has moved.<//>`);
+  const outcome = (it) => (it.primary ? moved(it) : html`<${Mark} level="neutral">No switchover was needed any more, so nothing has moved.<//>`);
   return html`
-    <${Dialog} title="Spread the primaries" verb="Move ${service} to ${to}" obstacle=${obstacle} told=${message}
+    <${Dialog} title="Balance the primaries" verb="Move ${service} to ${to}" obstacle=${obstacle} outcome=${outcome}
       path="/v1/balance/step" body=${{}} line="cluster balance --yes"
       effects=${[
         `A switchover moves the primary of ${service} from ${from} to ${to}.`,
@@ -146,9 +146,9 @@ function Acknowledge({ receipt }) {
     <${Dialog} title="Acknowledge the failover of ${service}" verb="Acknowledge"
       path="/v1/ack/${service}" body=${{ epoch }} line="service ack ${service} --epoch ${epoch}"
       effects=${[
-        `The warning about the failover to ${to} (epoch ${epoch}) ends.`,
-        `This failover no longer holds back the next one of ${service}.`,
-        standing(service).state[0] === 'critical' && 'The primary does not serve now, so a failover may start at once.',
+        `The warning about the failover to ${to} (epoch ${epoch}) is cleared.`,
+        `This failover no longer blocks the next automatic failover of ${service}.`,
+        standing(service).state[0] === 'critical' && 'The primary is down now, so another failover may start at once.',
       ]}>
       <p><${Mark} level=${receipt.completeness.lossless ? 'ok' : 'critical'}>${say.cause(receipt)}. ${say.proof(receipt)}<//></p>
     <//>`;
@@ -165,9 +165,9 @@ function Pause({ target }) {
     <${Dialog} title="Pause automation for ${target.title}" verb="Pause" path="/v1/pause" body=${{ ...target.body, for: time, reason }}
       line="pause ${target.words} --for ${time} --reason=${say.quoted(reason)}"
       effects=${[
-        names.length > 0 && `No automatic failover for ${listed(names)}. A failed primary stays down until somebody acts.`,
-        target.body.node ? 'The node gets no new primary.' : (target.body.cluster || !names.length) && 'Tenure repairs no lost copy.',
-        'Nothing stops or moves now. Commands of operators still work.',
+        names.length > 0 && `Tenure will not fail over ${listed(names)} automatically. If a primary fails, writes stop until an operator acts or the pause ends.`,
+        target.body.node ? 'Tenure will not choose this node as a new primary.' : (target.body.cluster || !names.length) && 'Tenure will not repair lost copies.',
+        'The pause itself stops nothing and moves nothing. Commands from operators still work.',
       ]}>
       <${Reason} value=${reason} set=${setReason} required />
       <label>Ends after<select value=${time} onChange=${(event) => setTime(event.target.value)}>${['15m', '1h', '4h', '24h'].map((it) => html`<option value=${it}>${it}</option>`)}</select></label>
@@ -180,9 +180,9 @@ function Resume({ target, pause }) {
     <${Dialog} title="Resume automation for ${target.title}" verb="Resume" path="/v1/resume"
       body=${{ ...target.body, expected: pause.modified }} line="resume ${target.words}"
       effects=${[
-        'This pause no longer holds back failover and repair.',
-        down.length > 0 && `A failover of ${listed(down)} may start at once: no primary serves there.`,
+        'This pause no longer blocks automatic failover and repair.',
+        down.length > 0 && `A failover of ${listed(down)} may start at once, because there is no working primary.`,
       ]}>
-      <p>Paused ${say.until(pause.until_ms)}: ${sentence(pause.reason)}</p>
+      <p>Paused ${say.until(pause.until_ms)} (“${sentence(pause.reason)}”).</p>
     <//>`;
 }

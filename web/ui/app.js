@@ -2,7 +2,7 @@
 import { html, render } from './vendor/preact.js';
 import { Action, show } from './actions.js';
 import { age, all, follow, get, isStale, redraw, deployment, status } from './live.js';
-import { Head, Mark, Trouble } from './parts.js';
+import { Head, Mark, ErrorNotice } from './parts.js';
 import { length, local } from './words.js';
 import { Change } from './views/change.js';
 import { Copies } from './views/copies.js';
@@ -21,8 +21,8 @@ function CutOff() {
   return html`
     <p class="notice warning cut" role="alert">
       <${Mark} level="warning">
-        <b>This page is not live.</b> ${deployment.currentAt ? `It shows the state of ${local(deployment.currentAt)}.` : 'The age of its data is unknown.'}
-        <small>${deployment.error?.message ?? 'No server with a quorum has confirmed it'}. The web UI keeps trying.${others.map(link)}</small>
+        <b>This page is not live.</b> ${deployment.currentAt ? `It shows the state as of ${local(deployment.currentAt)}.` : 'The age of its data is unknown.'}
+        <small>${deployment.error?.message ?? 'No server with a quorum has confirmed that the data is current'}. The web UI keeps trying.${others.map(link)}</small>
       <//>
     </p>`;
 }
@@ -43,9 +43,9 @@ function App() {
     </header>
     ${isOld && html`<${CutOff} />`}
     <main id="main" tabindex="-1" class=${isOld ? 'old' : ''}>
-      <${Error} error=${failed && { message: `Findings and forecasts may be missing: ${failed}` }} />
+      <${ErrorNotice} error=${failed && { message: `Findings and forecasts may be missing: ${failed}` }} />
       ${deployment.loaded ? html`<${VIEWS[view] ?? Now} key=${location.pathname} name=${name} epoch=${Number(epoch)} />`
-        : html`<${Head} title="Connecting…" /><${Error} error=${deployment.error} />`}
+        : html`<${Head} title="Connecting…" /><${ErrorNotice} error=${deployment.error} />`}
     </main>
     <${Action} />`;
 }

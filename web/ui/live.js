@@ -26,10 +26,10 @@ async function request(path, options = {}) {
   takeKey();
   const key = localStorage.getItem('key');
   const headers = { 'content-type': 'application/json', ...(key && { authorization: `Bearer ${key}` }) };
-  const advice = options.body && 'The change may have happened. Check the history before you repeat it.';
+  const advice = options.body && 'The change may or may not have been made. Check the history before you repeat it.';
   const silent = { message: `${location.host} does not answer`, advice };
   const answer = await fetch(path, { ...options, headers }).catch(() => Promise.reject(silent));
-  if (!answer.ok) throw await answer.json().catch(() => ({ message: `${location.host} answers ${answer.status}`, advice }));
+  if (!answer.ok) throw await answer.json().catch(() => ({ message: `${location.host} answered with HTTP status ${answer.status}`, advice }));
   return answer;
 }
 

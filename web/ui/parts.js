@@ -23,6 +23,9 @@ export const when = (ms) => html`<time title=${say.utc(ms)}>${say.ago(ms)}<small
 // Shows a message from a server. Text in backticks is formatted as code.
 export const sentence = (text) => text.split('`').map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
+// The stable code of a finding or a blocker, by which the runbook lists it.
+export const runbookCode = (code) => code && html` <span class="dim">[${code}]</span>`;
+
 export const Head = ({ level, above, title, children }) => html`
   <div class="head">
     ${above && html`<p class="above">${above}</p>`}
@@ -40,12 +43,12 @@ export const Tile = ({ label, level, value, children }) => html`
     <div class="note">${children}</div>
   </div>`;
 
-export const Trouble = ({ error }) => error && html`
+export const ErrorNotice = ({ error }) => error && html`
   <p class="notice warning" role="alert"><${Mark} level="warning">${sentence(error.message)}<small>${sentence(error.advice ?? '')}</small><//></p>`;
 
 // Shows the answer of `useRead`. After a failed refresh, the old answer is shown in grey.
 export const Answer = ({ of, children }) => html`
-  <${Error} error=${of.error} />
+  <${ErrorNotice} error=${of.error} />
   ${of.data ? html`<div class=${of.error ? 'old' : ''}>${children(of.data)}</div>` : !of.error && html`<p class="empty" aria-busy="true">Loading…</p>`}`;
 
 // Shows the first items of a long list, and a button for more. A full list would slow the web UI down.
@@ -122,7 +125,7 @@ export const Commands = ({ lines }) => html`
     <div class="card">${lines.filter(Boolean).map(([what, line]) => html`<${Command} key=${what} what=${what} line=${line} />`)}</div>
   <//>`;
 
-// The findings of the health. The worst come first.
+// The findings of the cluster. The worst come first.
 export const findings = () => status()?.findings ?? [];
 
 // Returns a function from the name of a service or node to its findings.
@@ -137,13 +140,15 @@ export function grouped(items, keyOf) {
   return groups;
 }
 
-function finding({ code, values: it, sentence: text }) {
-  if (code === 'paused') return `automation is paused ${say.until(it.until)}: ${it.reason}`;
-  if (code !== 'failed_over') return sentence(text);
+// A finding's sentence, then its code. Two findings have their own text here, with the local time or with a link.
+function finding({ what: { code, values: it, sentence: text }, subject, runbook }) {
+  const tag = runbookCode(runbook);
+  if (code === 'paused') return html`Automatic failover and repair are paused for ${subject.sentence} ${say.until(it.until)} (“${it.reason}”).${tag}`;
+  if (code !== 'failed_over') return html`${sentence(text)}${tag}`;
   const mayLack = it.completeness === 'unknown' || it.completeness.bounded;
   return html`
-    its failover is not acknowledged yet. ${mayLack && html`<b>Writes may be lost. </b>`}
-    <a href="/change/${it.service}/${it.epoch}">Review and acknowledge</a>`;
+    ${it.service} failed over, and no operator has acknowledged that yet. ${mayLack && html`<b>Acknowledged writes may be lost. </b>`}
+    <a href="/change/${it.service}/${it.epoch}">Review and acknowledge</a>${tag}`;
 }
 
 // One entry for each subject.
@@ -154,7 +159,7 @@ export function Findings({ list }) {
     : code.startsWith('server') ? html`<a href="/servers">${sentence}</a>` : sentence;
   const entry = (some) => html`
     <dt><${Mark} level=${say.worst(some)}><b>${subject(some[0].subject)}</b><//></dt>
-    <dd>${some.slice(0, 8).map((it) => html`<p>${finding(it.what)}</p>`)}${some.length > 8 && `and ${some.length - 8} more`}</dd>`;
+    <dd>${some.slice(0, 8).map((it) => html`<p>${finding(it)}</p>`)}${some.length > 8 && `and ${some.length - 8} more`}</dd>`;
   return list.length > 0 && html`<div class="card findings ${say.worst(list)}"><dl>${shown.map(entry)}</dl>${more}</div>`;
 }
 
@@ -171,30 +176,30 @@ export function standing(name) {
   const isMoving = !isUnknown && (!overview || (!overview.confirmed && Date.now() - overview.since_ms < 2000));
   const health = say.worst(findings().filter((it) => it.subject.code === 'service' && it.subject.values === name));
   const isBlind = !status() || get('failed', 'status') || findings().some((it) => ['incomplete', 'no_quorum'].includes(it.what.code));
-  const state = !primary ? ['critical', 'no primary'] : isUnknown || isBlind ? ['neutral', 'state unknown']
-    : isMoving ? ['moving', 'taking over'] : health === 'critical' ? ['critical', 'does not serve']
-    : health === 'unknown' ? ['unknown', 'not known to serve'] : ['ok', 'serves'];
+  const state = !primary ? ['critical', 'no primary'] : isUnknown || isBlind ? ['neutral', 'is in an unknown state']
+    : isMoving ? ['moving', 'is taking over'] : health === 'critical' ? ['critical', 'is down']
+    : health === 'unknown' ? ['unknown', 'may be down'] : ['ok', 'is up'];
   return { now, overview, primary, replicas, state, forecast: state[0] === 'ok' ? overview.forecast : null };
 }
 
 // Whether a failover would work now: a level, a short answer, and its reason.
 export function readiness({ overview, forecast, state }) {
-  if (overview && !overview.has_agents) return ['neutral', 'By hand only', 'no agent runs this service'];
-  if (state[0] === 'critical') return ['critical', 'Down already', 'no primary serves now'];
-  if (!forecast) return ['neutral', 'Not known', state[0] === 'moving' ? 'the primary is moving' : state[0] === 'unknown' ? 'no recent write is confirmed' : 'the leader has not answered'];
+  if (overview && !overview.has_agents) return ['neutral', 'Manual failover only', 'No agent manages this service.'];
+  if (state[0] === 'critical') return ['critical', 'Already down', 'The service has no working primary.'];
+  if (!forecast) return ['neutral', 'Unknown', state[0] === 'moving' ? 'The primary is being changed.' : state[0] === 'unknown' ? 'No test write has succeeded recently.' : "Tenure's leader has not answered."];
   if (forecast.takes_over) return ['ok', `${forecast.takes_over} takes over`, `after ${say.outage(forecast)} without writes`];
-  const { code, values, sentence: text } = forecast.blocker;
-  const why = code === 'anti_flap' ? `until the last one is acknowledged, or for ${say.length(values.left)}` : sentence(text);
-  return ['warning', 'No failover', why];
+  const { code, values, sentence: text, runbook } = forecast.blocker;
+  const why = code === 'anti_flap' ? `The last failover blocks another one for ${say.length(values.left)}, or until you acknowledge it.` : sentence(text);
+  return ['warning', 'No failover', html`${why}${runbookCode(runbook)}`];
 }
 
 export const Changes = ({ receipts, named }) => html`
-  <${Table} columns=${['Change', 'When', 'Why', 'Data', 'Without writes']} rows=${receipts} step=${8}
-    id=${(it) => `${it.service} ${it.epoch}`} empty="No failover or switchover is on record."
+  <${Table} columns=${['Change', 'When', 'Why', 'Data', 'Write outage']} rows=${receipts} step=${8}
+    id=${(it) => `${it.service} ${it.epoch}`} empty="There has been no failover or switchover."
     cells=${(it) => [
       html`<a href="/change/${it.service}/${it.epoch}"><b>${it.from ?? 'nobody'} → ${it.to}</b></a><small>${named && `${it.service}, `}epoch ${it.epoch}</small>`,
       when(it.stamp_ms),
       html`${say.cause(it)}${say.isFailover(it) && html`<small>${it.acknowledged ? 'acknowledged' : 'not acknowledged yet'}</small>`}`,
       html`<${Mark} level=${say.lossLevel(it)}>${say.loss(it)}<//>`,
-      !it.from ? null : it.timeline.confirmed_ms === null ? 'not confirmed' : say.length(it.timeline.confirmed_ms),
+      !it.from ? null : it.timeline.confirmed_ms === null ? 'unknown' : say.length(it.timeline.confirmed_ms),
     ]} />`;

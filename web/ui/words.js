@@ -17,7 +17,7 @@ export function length(ms) {
 }
 
 export const ago = (ms) => (Date.now() - ms < 10e3 ? 'just now' : `${length(Date.now() - ms)} ago`);
-export const until = (ms) => (ms ? `until ${local(ms)}` : 'until somebody ends it');
+export const until = (ms) => (ms ? `until ${local(ms)}` : 'until further notice');
 
 export function bytes(n) {
   const power = Math.min(5, Math.floor(Math.log2(n || 1) / 10));
@@ -37,10 +37,10 @@ export const isFailover = ({ cause }) => ['exited', 'node_lost', 'agent_lost', '
 export const cause = ({ cause, from }) => ({
   first: 'The service had no primary yet',
   exited: `The process on ${from} exited`,
-  node_lost: `The node ${from} fell silent`,
-  agent_lost: `The agent on ${from} fell silent`,
-  stuck: `${from} answered, but took no writes`,
-  one_way_partition: `${from} could not hear the servers`,
+  node_lost: `The node ${from} stopped responding`,
+  agent_lost: `The agent on ${from} stopped responding`,
+  stuck: `${from} was running, but stopped taking writes`,
+  one_way_partition: `${from} no longer received messages from Tenure's leader`,
   switchover: 'An operator asked for a switchover',
   drain: `${from} was drained or stopped`,
   operator: 'An operator asked for a failover',
@@ -48,25 +48,25 @@ export const cause = ({ cause, from }) => ({
 
 export const fence = ({ fence, from }) => ({
   nobody: 'There was no primary to stop.',
-  confirmed: `The agent of ${from} confirmed that it takes no writes.`,
+  confirmed: `The agent of ${from} confirmed that it takes no more writes.`,
   exited: `The agent of ${from} saw the process exit.`,
-  lease_over: `The lease of ${from} expired, after ${length(fence.silent_ms)} of silence.`,
-  operator: `An operator vouched that ${from} takes no writes.`,
+  lease_over: `The lease of ${from} expired after ${length(fence.silent_ms)} without a heartbeat.`,
+  operator: `An operator stated that ${from} is off (--fenced).`,
 })[fence.proof] ?? fence.proof;
 
 const cameBack = ({ returned }) => ['ahead', 'diverged'].includes(returned?.rejoin);
 export const lossLevel = (it) => (!it.completeness.lossless ? 'critical' : cameBack(it) ? 'warning' : 'ok');
-export const loss = (it) => (!it.completeness.lossless ? 'Writes may be lost' : cameBack(it) ? 'Unconfirmed writes were lost'
-  : it.other_writes ? 'No confirmed write lost' : 'Nothing lost');
+export const loss = (it) => (!it.completeness.lossless ? 'Acknowledged writes may be lost' : cameBack(it) ? 'Unacknowledged writes were lost'
+  : it.other_writes ? 'No acknowledged write lost' : 'Nothing lost');
 
 const covered = ({ completeness, from, to }) => ({
   first: 'Nothing was written before.',
   stateless: 'The service has no data.',
   equal: `${to} had every write of ${from} when it took over.`,
-  proven: `${to} has every write that replicas had confirmed. The positions of ${completeness.heard?.join(', ')} prove it.`,
-  bounded: `${to} was ${number(completeness.lacks)} bytes or transactions behind the last report of ${from}.`,
+  proven: `${to} has every write that a replica had acknowledged. The replication positions of ${completeness.heard?.join(', ')} prove it.`,
+  bounded: `${to} was ${number(completeness.lacks)} bytes or transactions behind the last position that ${from} reported.`,
 })[completeness.proof] ?? `Nothing proves that ${to} has every acknowledged write. Check the data.`;
 
-export const proof = (it) => `${covered(it)}${it.other_writes ? ` But ${it.other_writes}.` : ''}`;
+export const proof = (it) => `${covered(it)}${it.other_writes ? ` ${it.other_writes}` : ''}`;
 
 export const outage = (forecast) => `${[forecast.outage_least_ms, forecast.outage_most_ms].map((ms) => (ms / 1000).toFixed(1)).join(' to ')} s`;

@@ -10,11 +10,11 @@ function Timeline({ receipt }) {
   const isPlanned = receipt.completeness.proof === 'equal';
   const isAskedToStop = !isPlanned && from && !say.isFailover(receipt);
   const steps = [
-    isAskedToStop ? [0, 'Asked to stop', `The leader told ${from} to stop.`] : isPlanned ? [0, 'Writes paused', `${from} held new writes back.`]
-      : from ? [0, 'Last sign of life', `The leader last knew ${from} to be alive.`] : [0, 'Requested', 'The service got its first primary.'],
+    isAskedToStop ? [0, 'Asked to stop', `Tenure told ${from} to stop.`] : isPlanned ? [0, 'Writes paused', `${from} paused new writes.`]
+      : from ? [0, 'Last sign of life', `This is the last time that ${from} was known to be working.`] : [0, 'Requested', 'The service got its first primary.'],
     [timeline.detected_ms, 'Detected', `${say.cause(receipt)}.`],
     [timeline.fenced_ms, 'Fenced', say.fence(receipt)],
-    [timeline.surveyed_ms, 'Surveyed', isPlanned ? `${to} had caught up.` : 'The candidates reported their positions.'],
+    [timeline.surveyed_ms, 'Surveyed', isPlanned ? `${to} had caught up.` : 'The candidates reported their replication positions.'],
     [timeline.committed_ms, 'Committed', `The servers recorded epoch ${epoch}.`],
     [timeline.confirmed_ms, 'Confirmed', `${to} reported that it takes writes.`],
   ].filter(([ms]) => ms !== null).sort(([a], [b]) => a - b);
@@ -35,9 +35,8 @@ function Timeline({ receipt }) {
 }
 
 function afterwards({ from, returned }) {
-  if (!returned) return `${from} has not returned as a replica in this epoch.`;
-  const how = { identical: 'had the same data', behind: 'was behind' }[returned.rejoin] ?? 'had writes that the new primary lacks';
-  return `${from} returned as a replica, and ${how}${returned.tail && ` (${returned.tail})`}.`;
+  if (!returned) return `${from} has not come back as a replica in this epoch.`;
+  return `${from} ${returned.sentence}.`;
 }
 
 function Receipt({ it, epochs }) {
@@ -55,26 +54,26 @@ function Receipt({ it, epochs }) {
       ${isOpen && acknowledge(it)}
     </div>
     <div class="tiles">
-      <${Tile} label="Why" value=${say.cause(it)}>${say.isFailover(it) ? 'Tenure failed over by itself.' : entry?.reason}<//>
+      <${Tile} label="Why" value=${say.cause(it)}>${say.isFailover(it) ? 'Tenure failed over automatically.' : entry?.reason}<//>
       <${Tile} label="Data" level=${say.lossLevel(it)} value=${say.loss(it)}>${say.proof(it)}<//>
-      <${Tile} label="Without writes" value=${outage === null ? 'Not confirmed' : say.length(outage)}>
-        ${outage === null ? `No confirmation of ${it.to} is on record.` : `Until ${it.to} served. Clients may need longer to reconnect.`}
+      <${Tile} label="Write outage" value=${outage === null ? 'Unknown' : say.length(outage)}>
+        ${outage === null ? `There is no record of when ${it.to} began to take writes.` : `This is the time until ${it.to} took writes. Clients may have needed longer to reconnect.`}
       <//>
     </div>
     <${Section} title="Timeline" aside=${html`<span class="buttons">${link(it.epoch - 1, '← Earlier change')}${link(it.epoch + 1, 'Later change →')}</span>`}>
       <${Timeline} receipt=${it} />
     <//>
-    <${Section} title="Why ${it.to}">
-      <${Table} columns=${['Candidate', 'Position', 'Health']} rows=${it.considered} empty="An operator named this node."
+    <${Section} title="Why ${it.to} was chosen">
+      <${Table} columns=${['Candidate', 'Replication position', 'Outcome']} rows=${it.considered} empty="An operator chose this node."
         cells=${(one) => [
           html`<b>${node(one.node)}</b>`,
           one.position.state === 'known' && html`<span title="history ${one.position.history}">${say.number(one.position.offset)}</span>`,
-          html`<${Mark} level=${one.passed_over ? 'neutral' : 'ok'}>${one.passed_over ? `passed over: ${one.passed_over.sentence}` : 'chosen'}<//>`,
+          html`<${Mark} level=${one.passed_over ? 'neutral' : 'ok'}>${one.passed_over ? `not chosen, because it ${one.passed_over.sentence}` : 'chosen'}<//>`,
         ]} />
     <//>
     <${Section} title="Evidence">
       <dl class="card">
-        <dt>Seen</dt><dd>${it.evidence.map((one) => html`<p>${one.sentence}</p>`)}</dd>
+        <dt>Observed</dt><dd>${it.evidence.map((one) => html`<p>${one.sentence}</p>`)}</dd>
         <dt>Fence</dt><dd>${say.fence(it)}</dd>
         ${it.from && html`<dt>Afterwards</dt><dd>${afterwards(it)}</dd>`}
       </dl>
@@ -89,7 +88,7 @@ export function Change({ name, epoch }) {
       const it = list.find((receipt) => receipt.epoch === epoch);
       return it ? html`<${Receipt} it=${it} epochs=${list.map((receipt) => receipt.epoch)} />` : html`
         <${Head} above=${service(name)} title="This change has no receipt">
-          Tenure keeps the latest 32 of each service. A primary that was named by hand has none. <a href="/history?q=${name}">See the history.</a>
+          Tenure keeps the latest 32 receipts of each service. A primary that was set manually has no receipt. <a href="/history?q=${name}">See the history.</a>
         <//>`;
     }}<//>`;
 }

@@ -5,7 +5,7 @@ import { Answer, Filter, Head, Table, filtered, parameter, setParameter, when } 
 import * as say from '../words.js';
 
 const LIMIT = 2000;
-const who = (entry) => entry.actor || 'not named';
+const who = (entry) => entry.actor || 'unknown';
 
 // The times in the address are UTC, so that a link means the same in every time zone.
 const Time = ({ name, label }) => html`
@@ -30,7 +30,7 @@ export function History() {
       <${Time} name="from" label="From" /><${Time} name="to" label="To" />
     </div>
     <${Answer} of=${history}>${(list) => html`
-      <${Table} columns=${['What', 'Who', 'When']} step=${50} id=${(it) => it.revision} cells=${cells} empty="No change is found."
+      <${Table} columns=${['What', 'Who', 'When']} step=${50} id=${(it) => it.revision} cells=${cells} empty="No changes found."
         rows=${filtered(list.filter(within), (it) => `${it.what.sentence} ${it.reason} ${who(it)}`)} />`}
     <//>`;
 }

@@ -27,7 +27,8 @@ function allCells() {
   const cells = all('node').map(({ name, zone, lifecycle, labels }) => {
     const [leads, follows, pin] = [primaries.get(name), replicas.get(name), get('pin', name)];
     const notes = [
-      ...of(name).map((it) => it.what.sentence),
+      // A cell has room only for the first sentence. The node's own view has the whole message.
+      ...of(name).map((it) => `${it.what.sentence.split('. ')[0]} [${it.runbook}]`),
       failing.has(name) && `failing: ${failing.get(name).map(([, service]) => service).join(', ')}`,
       pin && `pinned ${pin.pin}`,
       leads && `primary of ${leads.length > 2 ? say.count(leads.length, 'service') : leads.map((it) => it.service).join(', ')}`,
@@ -50,11 +51,11 @@ function Zones() {
   const troubled = cells.filter((it) => it.rank < say.rank('ok')).length;
   return html`
     <div class="bar top">
-      <${Head} title=${say.count(cells.length, 'node')}>${troubled > 0 && `${say.count(troubled, 'needs', 'need')} a look. `}Choose a node to see what happens if it dies.<//>
+      <${Head} title=${say.count(cells.length, 'node')}>${troubled > 0 && `${say.count(troubled, 'needs', 'need')} attention. `}Choose a node to see what happens if it dies.<//>
       <${Filter} label="Filter nodes" />
     </div>
     <div class="zones">${zones.map(([name, cells]) => html`<${Zone} key=${name} name=${name} cells=${cells} />`)}</div>
-    ${more}${!zones.length && html`<p class="empty">No node is found.</p>`}`;
+    ${more}${!zones.length && html`<p class="empty">No nodes found.</p>`}`;
 }
 
 // The leader forecasts only the loss of a primary. For other instances, this function counts the remaining ones.
@@ -65,16 +66,16 @@ function effect(instance) {
   if (policy.kind === 'primary') {
     if (it.state[0] !== 'ok') return readiness(it);
     const left = it.replicas.filter((name) => name !== instance.node).length;
-    const why = `${say.count(left, 'replica')} left in sync; a write needs ${policy.write_acks}`;
+    const why = `${say.count(left, 'replica')} would be left in sync, and each write must reach ${policy.write_acks}.`;
     return left < policy.write_acks ? ['critical', 'Writes may stop', why] : [left ? 'ok' : 'warning', `${it.primary} stays primary`, why];
   }
   const left = it.overview.healthy - Number(['healthy', 'degraded'].includes(instance.health));
   const need = policy.healthy_min ?? policy.write_min;
-  const why = `${say.number(left)} healthy left, ${need} needed`;
-  if (left < need) return ['critical', 'Too few are left', why];
-  if (it.overview.under_replicated) return ['warning', 'Items may become unreadable', 'some lack copies already'];
-  if (policy.copies === 1) return ['critical', 'Its items become unreadable', 'each has one copy'];
-  return left < policy.copies ? ['warning', 'Works with too few copies', why] : ['ok', 'The others go on', why];
+  const why = `${say.count(left, 'healthy instance')} would be left, and the service needs ${need}.`;
+  if (left < need) return ['critical', 'Too few instances are left', why];
+  if (it.overview.under_replicated) return ['warning', 'Items may become unreadable', 'Some items lack copies already.'];
+  if (policy.copies === 1) return ['critical', 'Its items become unreadable', 'Each item has only one copy.'];
+  return left < policy.copies ? ['warning', 'Works with too few copies', why] : ['ok', 'The service keeps working', why];
 }
 
 function Node({ name }) {
@@ -84,8 +85,8 @@ function Node({ name }) {
   const [pin, found, silent] = [get('pin', name), findingsBy('node')(name), shown.data?.node.silent_ms];
   const stuck = all('assignment').filter((it) => it.primary?.node === name).map((it) => [it.service, standing(it.service)])
     .filter(([, it]) => !it.replicas.length || it.overview?.has_agents === false)
-    .map(([service, it]) => [service, it.replicas.length ? 'The primary has no agent. Move it by hand.' : 'No replica is in sync to take the primary.']);
-  const items = (it) => [it.service, `${say.count(it.drain, 'item')} would find no other node, such as ${it.drain_items.join(', ')}.`];
+    .map(([service, it]) => [service, it.replicas.length ? 'The primary has no agent, so you must move it manually.' : 'No replica is in sync, so none can take over as primary.']);
+  const items = (it) => [it.service, `${say.count(it.drain, 'item')} could not be moved to another node, for example ${it.drain_items.join(', ')}.`];
   return html`
     <div class="bar top">
       <${Head} above=${html`<a href="/nodes">Nodes</a>`} title=${name}>
@@ -96,14 +97,14 @@ function Node({ name }) {
     <${Findings} list=${found} />
     <div class="tiles">
       <${Tile} label="Lifecycle" value=${lifecycle}>${reason} Joined ${say.count(incarnation, 'time')}. <a href="/history?q=${name}">History</a><//>
-      <${Tile} label="Agent" value=${silent === undefined || shown.error ? 'not known' : silent === null ? 'none' : `heard ${say.length(silent)} ago`}>
-        ${silent === null ? 'Tenure would not notice the loss of this node.' : 'By the leader, directly or through another server.'}
+      <${Tile} label="Last heartbeat" value=${silent === undefined || shown.error ? 'unknown' : silent === null ? 'no agent' : `${say.length(silent)} ago`}>
+        ${silent === null ? 'Tenure would not notice the loss of this node.' : 'Heartbeats reach the leader directly or through another server.'}
       <//>
-      <${Tile} label="Pin" value=${pin ? `pinned ${pin.pin}` : 'none'}>${pin ? `${pin.reason}, ${say.until(pin.until_ms)}` : 'No operator keeps primaries here, or away.'}<//>
+      <${Tile} label="Pin" value=${pin ? `pinned ${pin.pin}` : 'none'}>${pin ? `${pin.reason}, ${say.until(pin.until_ms)}` : 'No pin keeps primaries on this node or away from it.'}<//>
     </div>
     <${Section} title="If ${name} dies now">
       <${Answer} of=${shown}>${({ instances }) => html`
-        <${Table} columns=${['Service', 'Role here', 'Health', 'Then']} empty="Nothing happens: this node runs no service." id=${([it]) => it.service}
+        <${Table} columns=${['Service', 'Role here', 'Health', 'Effect']} empty="Nothing happens, because this node runs no service." id=${([it]) => it.service}
           rows=${instances.map((it) => [it, ...effect(it)]).sort((a, b) => say.rank(a[1]) - say.rank(b[1]))}
           cells=${([it, level, answer, why]) => [html`<b>${service(it.service)}</b>`, role(it), health(it), html`<${Mark} level=${level}>${answer}<small>${why}</small><//>`]} />`}
       <//>
@@ -116,7 +117,7 @@ function Node({ name }) {
     <//>
     <${Commands} lines=${[
       ['Predict its loss', `what-if node lost ${name}`],
-      lifecycle === 'active' ? ['Move its work away', `node drain ${name} --deadline 1h`] : ['Let it take roles', `node activate ${name}`],
+      lifecycle === 'active' ? ['Drain it', `node drain ${name} --deadline 1h`] : ['Put it back into service', `node activate ${name}`],
       pin && ['Remove the pin', `node unpin ${name}`],
     ]} />`;
 }

@@ -1,4 +1,4 @@
-// Now: one health, then what needs attention, what moved, and whether the next failure would be survived.
+// Now: one headline, then what needs attention, what moved, and whether the next failure would be survived.
 import { html } from '../vendor/preact.js';
 import { balance, pauseOrResume } from '../actions.js';
 import { all, get, isStale, status, useRead } from '../live.js';
@@ -7,18 +7,18 @@ import { filtered, findings, findingsBy, node, pauses, readiness, service, stand
 import * as say from '../words.js';
 import { quorum } from './servers.js';
 
-function health(found, services) {
+function headlineOf(found, services) {
   const down = services.filter((it) => it.kind === 'primary' && it.state[0] === 'critical');
   const moving = services.find((it) => it.kind === 'primary' && it.state[0] === 'moving');
   const moved = found.filter((it) => it.what.code === 'failed_over');
-  if (status()?.leader === null) return ['critical', 'The servers have no quorum'];
-  if (isStale() || get('failed', 'status')) return ['neutral', 'The present state is unknown'];
+  if (status()?.leader === null) return ['critical', "Tenure's servers have no quorum"];
+  if (isStale() || get('failed', 'status')) return ['neutral', 'The current state is unknown'];
   if (down.length) return ['critical', `${down.length > 1 ? `${down.length} services have` : `${down[0].name} has`} no working primary`];
-  if (moving) return ['moving', `${moving.primary} is taking over ${moving.name}`];
+  if (moving) return ['moving', `${moving.primary} is taking over as primary of ${moving.name}`];
   if (!status() || services.some((it) => !it.overview)) return ['neutral', 'Asking the leader…'];
-  if (say.worst(found) === 'critical') return ['critical', 'Somebody must act'];
+  if (say.worst(found) === 'critical') return ['critical', 'A critical problem needs an operator'];
   if (say.worst(found) === 'unknown') return ['unknown', 'Not all services are known to work'];
-  if (moved.length) return ['warning', moved.length > 1 ? `${moved.length} services failed over, and serve again` : `${moved[0].subject.values} failed over, and serves again`];
+  if (moved.length) return ['warning', moved.length > 1 ? `${moved.length} services failed over, and are up again` : `${moved[0].subject.values} failed over, and is up again`];
   return found.length ? ['warning', `All services work, with ${say.count(found.length, 'warning')}`] : ['ok', 'All is well'];
 }
 
@@ -34,10 +34,10 @@ function Survival({ primaries }) {
   const automatic = (isReady) => primaries.filter((it) => it.overview?.has_agents && (readiness(it)[0] === 'ok') === isReady);
   const [ready, weak, manual] = [automatic(true), automatic(false), primaries.filter((it) => it.overview?.has_agents === false)];
   const named = (list) => (list.length > 1 ? say.count(list.length, 'service') : list[0].name);
-  const [level, value, note] = primaries.some((it) => !it.overview) ? ['neutral', 'Not known', 'The leader has not answered yet.']
+  const [level, value, note] = primaries.some((it) => !it.overview) ? ['neutral', 'Unknown', 'The leader has not answered yet.']
     : weak.length ? ['warning', 'Not ready', `${named(weak)} could not fail over now.`]
-    : ready.length ? ['ok', 'Ready', `${named(ready)} would fail over.`] : ['neutral', 'None automatic', ''];
-  return html`<${Tile} label="The next failover" level=${level} value=${value}><p>${note}</p>${manual.length > 0 && `${named(manual)} can move only by hand.`}<//>`;
+    : ready.length ? ['ok', 'Ready', `${named(ready)} would fail over automatically.`] : ['neutral', 'No automatic failover', ''];
+  return html`<${Tile} label="The next failover" level=${level} value=${value}><p>${note}</p>${manual.length > 0 && `${named(manual)} can only be failed over manually.`}<//>`;
 }
 
 function Automation() {
@@ -47,7 +47,7 @@ function Automation() {
   const value = paused.some((it) => it.scope === 'cluster') ? 'Paused' : paused.length ? 'Partly paused' : 'On';
   return html`
     <${Tile} label="Automation" level=${paused.length ? 'warning' : 'ok'} value=${value}>
-      ${paused.slice(0, 3).map((it) => html`<p>${it.service ?? it.node ?? 'Everywhere'}${by(it) && `, by ${by(it)}`}, ${say.until(it.until_ms)}: ${it.reason}</p>`)}
+      ${paused.slice(0, 3).map((it) => html`<p>${it.service ?? it.node ?? 'The whole cluster'}${by(it) && `, by ${by(it)}`}, ${say.until(it.until_ms)}: ${it.reason}</p>`)}
       ${pauseOrResume('cluster')}
     <//>`;
 }
@@ -58,7 +58,7 @@ function Crowded() {
   const moves = useRead(primaries.length > 1 ? '/v1/balance' : null, 15e3, primaries.join()).data?.moves ?? [];
   return moves.length > 0 && html`
     <div class="notice neutral bar" role="group" aria-label="Balance">
-      <${Mark} level="neutral">Primaries crowd on ${node(moves[0].from)}. ${say.count(moves.length, 'switchover')} would spread them.<//>
+      <${Mark} level="neutral">${node(moves[0].from)} has more than its share of primaries. ${say.count(moves.length, 'switchover')} would balance them.<//>
       ${balance(moves[0])}
     </div>`;
 }
@@ -69,8 +69,8 @@ function primaryCells(it) {
   const [level, answer, why] = readiness(it);
   return [
     title(it),
-    html`${it.primary ? node(it.primary) : 'none'}<small>${it.state[1]}, epoch ${it.now?.epoch ?? 0}</small>`,
-    it.overview?.since_ms ? when(it.overview.since_ms) : it.overview && it.primary ? html`<span class="dim">${it.now.epoch === 1 ? 'the setup' : 'a move by hand'}</span>` : null,
+    html`${it.primary ? node(it.primary) : 'none'} <small>${it.state[1]}, epoch ${it.now?.epoch ?? 0}</small>`,
+    it.overview?.since_ms ? when(it.overview.since_ms) : it.overview && it.primary ? html`<span class="dim">${it.now.epoch === 1 ? 'the initial setup' : 'a manual change'}</span>` : null,
     html`${it.replicas.length} of ${it.policy.replicas}<small>${it.replicas.slice(0, 4).join(', ')}</small>`,
     html`<${Mark} level=${level}>${answer}<small>${why}</small><//>`,
   ];
@@ -93,7 +93,7 @@ export function Now() {
   services.sort((a, b) => say.rank(a.level) - say.rank(b.level) || say.byName(a.name, b.name));
   const shown = filtered(services, (it) => `${it.name} ${it.primary ?? ''} ${it.kind} ${it.level}`);
   const others = shown.filter((it) => it.kind !== 'primary');
-  const [level, headline] = health(found, services);
+  const [level, headline] = headlineOf(found, services);
   const servers = quorum();
   // During an outage, "Nothing lost" about an earlier change would mislead. So the headline omits that change.
   const isOver = level === 'ok' || level === 'warning';
@@ -107,7 +107,7 @@ export function Now() {
     </div>
     <${Section} title="Primaries" aside=${html`<${Filter} label="Filter services" />`}>
       <${Table} columns=${['Service', 'Primary', 'Since', 'Replicas in sync', 'If the primary dies now']} step=${12}
-        rows=${shown.filter((it) => it.kind === 'primary')} id=${(it) => it.name} cells=${primaryCells} empty="No service with a primary is found." />
+        rows=${shown.filter((it) => it.kind === 'primary')} id=${(it) => it.name} cells=${primaryCells} empty="No service with a primary found." />
       <${Crowded} />
     <//>
     ${recent?.length > 0 && html`<${Section} title="Latest changes"><${Changes} receipts=${recent} named /><//>`}

@@ -23,10 +23,10 @@ function reading(own, lead, facts) {
   if (!answers(heard) && heard.presence !== 'exited') return { why: heard.note || `its health is ${heard.health}` };
   if (!heard.linked || !answers(heard)) return { follows: false };
   // After a change of primary, a replica may still be linked to the old one.
-  if (own.role_epoch !== epoch) return { why: 'it has not reported on this primary yet' };
+  if (own.role_epoch !== epoch) return { why: 'it has not reported since the primary changed' };
   if (!ahead || ahead.silent > HEARD_MS || !answers(ahead)) return { follows: true, why: 'the primary does not report' };
-  if (heard.offset === null || ahead.offset === null) return { follows: true, why: 'a position is missing' };
-  if (own.position.state !== 'known' || own.position.history !== lead.position.history) return { follows: true, why: 'the histories differ' };
+  if (heard.offset === null || ahead.offset === null) return { follows: true, why: 'a replication position is missing' };
+  if (own.position.state !== 'known' || own.position.history !== lead.position.history) return { follows: true, why: 'the replication histories differ' };
   return { follows: true, lag: Math.max(0, ahead.offset - heard.offset) };
 }
 
@@ -71,7 +71,7 @@ function Chart({ name, runs, from, to, top, unit }) {
 
 function Replica({ it, now: { follows, lag, why }, primary, unit, role, children }) {
   const waiting = lag !== undefined && Number(it.attributes.lag_transactions);
-  const [level, link] = follows ? ['linked', `replicates from ${primary}`] : follows === false ? ['warning', `does not replicate from ${primary}`] : ['unknown', 'link unknown'];
+  const [level, link] = follows ? ['linked', `replicates from ${primary}`] : follows === false ? ['warning', `does not replicate from ${primary}`] : ['unknown', 'replication status unknown'];
   return html`
     <li class=${level}>
       <div class="box">
@@ -100,7 +100,7 @@ export function Replication({ name, primary, state, instances, facts, role }) {
   const runs = new Map(shown.map((it) => [it.node, runsOf(list, it.node)]));
   const top = highest([...runs.values()].flat());
   const replica = (it) => html`
-    <${Replica} key=${it.node} it=${it} now=${(isCurrent && last.of.get(it.node)) || { why: 'the leader has not said' }} primary=${primary} unit=${unit} role=${role}>
+    <${Replica} key=${it.node} it=${it} now=${(isCurrent && last.of.get(it.node)) || { why: 'the leader has not answered' }} primary=${primary} unit=${unit} role=${role}>
       <${Chart} name=${it.node} runs=${runs.get(it.node)} from=${from} to=${to} top=${top} unit=${unit} />
     <//>`;
   return replicas.length > 0 && html`
@@ -114,7 +114,7 @@ export function Replication({ name, primary, state, instances, facts, role }) {
       </div>
       <small>
         Lag is the primary's position minus the replica's, in ${unit[1]}. The two come from different heartbeats, so it is approximate.
-        This tab has sampled it since ${say.local(from)}, and keeps ${say.length(KEPT_MS)}. All charts have one scale. Hatched times have no known lag.
+        This tab has sampled it since ${say.local(from)}, and keeps ${say.length(KEPT_MS)}. All charts use the same scale. Where a chart is hatched, the lag is unknown.
       </small>
     <//>`;
 }

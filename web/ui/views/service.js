@@ -3,7 +3,7 @@ import { html } from '../vendor/preact.js';
 import { acknowledge, pauseOrResume, rehearse, switchover } from '../actions.js';
 import { get, useRead } from '../live.js';
 import { Answer, Changes, Commands, Findings, Head, Mark, Section, Table, Tile } from '../parts.js';
-import { findingsBy, node, readiness, sentence, standing } from '../parts.js';
+import { findingsBy, node, readiness, runbookCode, sentence, standing } from '../parts.js';
 import * as say from '../words.js';
 import { Replication } from './replication.js';
 
@@ -16,7 +16,7 @@ function Instances({ instances, facts, primary }) {
   const heard = (name) => facts?.find((it) => it.code === 'instance' && it.values.node === name)?.values;
   const position = (name) => {
     const own = heard(name);
-    return own?.offset == null ? null : html`${say.number(own.offset)}<small>${own.silent > 3000 && `heard ${say.length(own.silent)} ago`}</small>`;
+    return own?.offset == null ? null : html`${say.number(own.offset)}<small>${own.silent > 3000 && `reported ${say.length(own.silent)} ago`}</small>`;
   };
   const order = (it) => (it.node === primary ? -1 : say.rank(say.healthLevel(it.health)));
   return html`
@@ -31,12 +31,12 @@ function Since({ name, now, overview }) {
   const isIt = ({ what }) => what.code === 'promoted' && what.values.service === name && what.values.succeeds === now.epoch - 1;
   const ms = overview?.since_ms ?? history.data?.find(isIt)?.stamp_ms;
   if (ms) return html`<p>Since ${say.local(ms)}.</p>Epoch ${now.epoch} began ${say.ago(ms)}.`;
-  return `Epoch ${now.epoch}${now.epoch === 1 ? ': the primary has never moved' : ''}.`;
+  return `Epoch ${now.epoch}${now.epoch === 1 ? '. The primary has never moved' : ''}.`;
 }
 
 const Decision = ({ decision, blocker, facts }) => html`
   <details class="card">
-    <summary><${Mark} level=${decision ? 'moving' : blocker.kind === 'nothing' ? 'ok' : 'warning'}>${sentence((decision ?? blocker).sentence)}<//></summary>
+    <summary><${Mark} level=${decision ? 'moving' : blocker.kind === 'nothing' ? 'ok' : 'warning'}>${sentence((decision ?? blocker).sentence)}${runbookCode(blocker?.runbook)}<//></summary>
     <ul class="effects">${facts.map((it) => html`<li>${it.sentence}</li>`)}</ul>
   </details>`;
 
@@ -51,7 +51,7 @@ function WithPrimary({ name, policy, found }) {
   const open = receipts.data?.find((receipt) => say.isFailover(receipt) && !receipt.acknowledged);
   const [level, answer, why] = readiness(it);
   const next = it.forecast?.takes_over ?? replicas[0] ?? 'NODE';
-  const move = !isAutomatic ? ['Name another primary', `service manual primary ${name} --to ${next} --expected-epoch ${now?.epoch ?? 0}`]
+  const move = !isAutomatic ? ['Set another primary manually', `service manual primary ${name} --to ${next} --expected-epoch ${now?.epoch ?? 0}`]
     : !primary ? ['Choose the first primary', `service start ${name} --on NODE`]
     : state[0] === 'critical' ? ['Replace the primary', `failover ${name}`] : ['Move the primary', `switchover ${name} --to ${next}`];
   return html`
@@ -68,13 +68,13 @@ function WithPrimary({ name, policy, found }) {
       <//>
       <${Tile} label="If ${primary ?? 'the primary'} dies now" level=${level} value=${answer}>${why}<//>
       <${Tile} label="Replicas" level=${replicas.length < policy.replicas ? 'warning' : 'ok'} value="${replicas.length} of ${policy.replicas} in sync">
-        ${policy.loss === 'never' ? 'The policy allows no loss of writes.' : `The policy “${policy.loss}” allows a loss of writes.`}
-        ${now?.loss > 0 && html` <b>${say.count(now.loss, 'change')} may have lost some.</b>`}
+        ${policy.loss === 'never' ? 'The policy allows no automatic failover that could lose acknowledged writes.' : `The policy loss=${policy.loss} allows a failover to lose acknowledged writes.`}
+        ${now?.loss > 0 && html` <b>${say.count(now.loss, 'change')} of primary may have lost some.</b>`}
       <//>
     </div>
     ${isAutomatic && primary && shown.data && html`
       <${Replication} name=${name} primary=${primary} state=${state} instances=${shown.data.instances} facts=${explained.data?.facts} role=${role} />`}
-    ${isAutomatic && html`<${Section} title="What the leader does"><${Answer} of=${explained}>${Decision}<//><//>`}
+    ${isAutomatic && html`<${Section} title="What Tenure is doing"><${Answer} of=${explained}>${Decision}<//><//>`}
     <${Section} title="Instances">
       <${Answer} of=${shown}>${({ instances }) => html`<${Instances} instances=${instances} facts=${explained.data?.facts} primary=${primary} />`}<//>
     <//>
@@ -83,8 +83,8 @@ function WithPrimary({ name, policy, found }) {
     <//>
     <${Commands} lines=${[
       open && ['Allow the next failover', `service ack ${name} --epoch ${open.epoch}`],
-      ['Ask why', `explain ${name}`],
-      primary && ['Predict a loss', `what-if node lost ${primary}`],
+      ['Explain its state', `explain ${name}`],
+      primary && ['Predict a failover', `what-if node lost ${primary}`],
       overview && move,
     ]} />`;
 }
