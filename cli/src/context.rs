@@ -73,7 +73,7 @@ impl Context {
                 Err(why @ Error::Unreachable { .. }) if reach.credentials.is_none() && self.global.server.is_empty() => {
                     Err(CommandError::from(why).and(&format!(
                         "These are the addresses of `tenure dev`, which were tried because {} has no credentials \
-                     file. To reach your cluster, give --credentials or --server, or set TENURE_DIR.",
+                         file. To reach your cluster, give --credentials or --server, or set TENURE_DIR.",
                         Home::find().config.display()
                     )))
                 }

@@ -95,7 +95,7 @@ impl Home {
         let failed = |why: &dyn std::fmt::Display| {
             CommandError::local(format!(
                 "the files were written, but still belong to root, because chown failed ({why}). Give them to the \
-             owner of {}",
+                 owner of {}",
                 self.data.display()
             ))
         };
@@ -230,7 +230,7 @@ impl ConfigArgs {
             None if usual.exists() => Ok(usual),
             None => Err(CommandError::invalid(format!(
                 "{} does not exist. Run `tenure init` or `tenure join` first. If the file is elsewhere, \
-                     give --config or set TENURE_DIR",
+                 give --config or set TENURE_DIR",
                 usual.display()
             ))),
         }

@@ -196,7 +196,7 @@ pub(super) async fn invite(args: InviteArgs, context: &Context) -> Result<Exit, 
             };
             output::remark(&format!(
                 "This join token is for {whom}, and is valid for {}. Keep it secret, and run `tenure join \
-                     TOKEN` with it on the machine that joins.",
+                 TOKEN` with it on the machine that joins.",
                 tenure_core::Period(args.valid.into())
             ));
         }
@@ -233,10 +233,8 @@ pub(super) async fn access(
                 .await?
                 .set_rights(&whom, role, &allow, &deny)
                 .await?;
-            context.done(&DoneView::new(
-                format!("Changed the permissions of {kind} {name}."),
-                done,
-            ))
+            let what = format!("Changed the permissions of {kind} {name}.");
+            context.done(&DoneView::new(what, done))
         }
         AccessSubcommand::Renew => {
             access().await?.renew(true).await?;
@@ -271,10 +269,8 @@ pub(super) async fn access(
         }
         AccessSubcommand::Ca(CaCommand::Rotate { force, .. }) => {
             let done = access().await?.finish_rotation(force).await?;
-            context.done(&DoneView::new(
-                "The rotation is finished, and the old CA is no longer trusted.",
-                done,
-            ))
+            let what = "The rotation is finished, and the old CA is no longer trusted.";
+            context.done(&DoneView::new(what, done))
         }
     }
 }

@@ -80,7 +80,7 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Comm
         let file = home.agent();
         return Err(CommandError::invalid(format!(
             "{} does not exist, so this machine is not a node yet. Get a join token with `tenure invite \
-                 node`, and run `tenure join` here first",
+             node`, and run `tenure join` here first",
             file.display()
         )));
     }
@@ -99,7 +99,7 @@ pub(super) async fn run(args: AdoptArgs, context: &Context) -> Result<Exit, Comm
     let ip = ip.ok_or_else(|| {
         CommandError::invalid(
             "this machine's IP address is unknown, because agent.toml has none in pledge.listen. Set that \
-                 key, such as to \"10.0.0.1:7421\"",
+             key, such as to \"10.0.0.1:7421\"",
         )
     })?;
     let stores = match args.driver.as_deref().zip(args.port) {
@@ -192,7 +192,7 @@ fn stores(ip: IpAddr, port: Option<u16>) -> Result<Vec<(&'static str, SocketAddr
     match found.is_empty() {
         true => Err(CommandError::invalid(format!(
             "found no Redis, Valkey, MariaDB or MySQL that listens at {ip}{hidden}. Check that the database \
-                 is running, and run this command as root. If it runs in a container, give --driver and --port"
+             is running, and run this command as root. If it runs in a container, give --driver and --port"
         ))),
         false => Ok(found),
     }
@@ -223,7 +223,7 @@ impl Adoption {
         } else if config.services().any(|it| *it.0 == service) {
             let what = format!(
                 "agent.toml already has another instance of {service}. Adopt this one under another name, \
-                     with --port and --service"
+                 with --port and --service"
             );
             (InspectionFinding::critical(what).into(), None)
         } else {
@@ -364,7 +364,7 @@ fn naming(service: &ServiceName, node: &str, replicas: usize) -> Vec<String> {
     if replicas == 0 {
         return vec![format!(
             "{service} on this node is not a replica, and has no replicas. If the service has no primary \
-                 yet, choose the node that has your data with `tenure service start {service} --on NODE`."
+             yet, choose the node that has your data with `tenure service start {service} --on NODE`."
         )];
     }
     // With one replica, a write that waits for it would stop whenever that replica is away.
@@ -375,11 +375,11 @@ fn naming(service: &ServiceName, node: &str, replicas: usize) -> Vec<String> {
     };
     vec![
         "This node has the primary. As an admin, add the service unless it exists, and start it on this \
-             node:".to_owned(),
+         node:".to_owned(),
         format!("  tenure service add {service} kind=primary replicas={replicas} {policy}"),
         format!("  tenure service start {service} --on {node}"),
         "From then on, the agent disconnects replicas that Tenure does not manage, such as change data \
-             capture. See docs/guides/adopt.md.".to_owned(),
+         capture. See docs/guides/adopt.md.".to_owned(),
     ]
 }
 

@@ -157,8 +157,8 @@ pub(super) async fn backup(args: BackupArgs, context: &Context) -> Result<Exit, 
     if !contents.has_ca_key && !backup.state.access().cas.is_empty() {
         output::remark(
             "This backup does not include the CA's key, without which every node and user must join again \
-                 after a restore. Back up with --passphrase-file, or keep a copy of access/ca.pem from a \
-                 server's data directory.",
+             after a restore. Back up with --passphrase-file, or keep a copy of access/ca.pem from a \
+             server's data directory.",
         );
     }
     Ok(Exit::Ok)
@@ -179,7 +179,7 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
     let source = source.ok_or_else(|| {
         CommandError::invalid(format!(
             "there is nothing to restore from, because {} does not exist. Name a backup file, or give the \
-                 server's configuration with --config",
+             server's configuration with --config",
             file.display()
         ))
     })?;
@@ -218,7 +218,11 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
     let recovery = RestorePlan::plan(config, backup, &keys, actor)
         .await
         .map_err(CommandError::fatal)?;
-    plan.push(format!("Server {server} at {} becomes the only server. Whatever is in its data directory now is kept in {}.", recovery.api(), recovery.aside.display()));
+    plan.push(format!(
+        "Server {server} at {} becomes the only server. Whatever is in its data directory now is kept in {}.",
+        recovery.api(),
+        recovery.aside.display()
+    ));
     plan.extend(consequences(&recovery, is_secure));
     plan.iter().for_each(|it| output::remark(it));
     if !args.yes && !agreed("this restore")? {
@@ -228,16 +232,18 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
     recovery.carry_out().await.map_err(CommandError::fatal)?;
     text.map(|it| join::create(&file, &it)).transpose()?;
     let shape = serde_json::json!({ "server": server, "revision": recovery.state.revision(), "plan": plan });
-    let next = [
+    context.out.show(&shape, || next_steps(&home))?;
+    Ok(Exit::Ok)
+}
+
+/// What to do after a restore.
+fn next_steps(home: &Home) -> String {
+    lines([
         "The cluster's state is restored. Next, start the server:",
         &format!("  {}", home.start("server")),
         "Then create a join token for two more servers:",
         "  tenure invite server --uses 2",
-    ];
-    context
-        .out
-        .show(&shape, || lines(next.map(str::to_owned)))
-        .map(|()| Exit::Ok)
+    ])
 }
 
 fn is_topology(source: &Path) -> bool {
@@ -284,13 +290,15 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
     let (state, old) = (&recovery.state, &recovery.old_servers);
     let mut all = vec![
         "Each primary keeps its role, provided that its agent and the agents of its replicas reach the \
-             restored server."
+         restored server."
             .to_owned(),
     ];
     if !old.is_empty() && !old.contains(recovery.api()) {
         let old = Vec::from_iter(old.iter().map(String::as_str)).join(", ");
-        all.push(format!("Agents and clients know only the old addresses ({old}). Add a server at one of these, or change \
-             the addresses in their configuration."));
+        all.push(format!(
+            "Agents and clients know only the old addresses ({old}). Add a server at one of these, or change the \
+             addresses in their configuration."
+        ));
     }
     for service in state
         .services()
@@ -299,7 +307,7 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
     {
         all.push(format!(
             "{service} serves no reads or writes until you bring its catalog up to date with `tenure copies \
-                 rebuild --service {service}`."
+             rebuild --service {service}`."
         ));
     }
     if state.access().cas.is_empty() {
@@ -310,13 +318,13 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
     } else {
         let valid = valid(state);
         all.push(if valid.is_empty() {
-"No node or user has valid credentials in the restored state.".to_owned()
-} else {
-format!(
-"The credentials of {} will be valid. If you have revoked any of them since, revoke them again.",
-tenure_core::wording::listed(&valid)
-)
-});
+            "No node or user has valid credentials in the restored state.".to_owned()
+        } else {
+            format!(
+                "The credentials of {} will be valid. If you have revoked any of them since, revoke them again.",
+                tenure_core::wording::listed(&valid)
+            )
+        });
     }
     all
 }

@@ -140,7 +140,7 @@ async fn read(
         .and_then(|it| state.instance(service, it.id));
     let why = format!(
         "there is no instance of {service} on node {node}. `tenure service show {service}` lists the \
-             instances"
+         instances"
     );
     found
         .cloned()

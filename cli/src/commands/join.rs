@@ -97,7 +97,7 @@ pub(super) fn init(args: &InitArgs, context: &Context) -> Result<Exit, CommandEr
     create(&home.server(), &text)?;
     let next = &format!(
         "Next, start the server:\n  {}\nThen create a join token for two more servers:\n  tenure invite \
-             server --uses 2",
+         server --uses 2",
         home.start("server")
     );
     tell(
@@ -137,7 +137,7 @@ impl Joining<'_> {
         if self.args.out.is_some() || self.args.again {
             return Err(CommandError::invalid(
                 "this join token is for a server, which cannot use --out or --again. A server always joins \
-                     with an empty data directory",
+                 with an empty data directory",
             ));
         }
         let config = self.home.server();
@@ -240,7 +240,7 @@ impl Joining<'_> {
         let next = if is_agent {
             format!(
                 "Next, run `tenure adopt` to find the databases on this node, or list them under \
-                     [[services]] in {}.\nThen start the agent:\n  {}",
+                 [[services]] in {}.\nThen start the agent:\n  {}",
                 file.display(),
                 self.home.start("agent")
             )
@@ -320,7 +320,7 @@ impl Joining<'_> {
         found.ok_or_else(|| {
             CommandError::local(
                 "this machine has no route to the servers. Check the network, or give this machine's \
-                     address with --address",
+                 address with --address",
             )
         })
     }
@@ -349,7 +349,7 @@ pub(super) fn check_free(addresses: &[SocketAddr]) -> Result<(), CommandError> {
         TcpListener::bind(address).map(drop).map_err(|why| {
             CommandError::invalid(format!(
                 "this machine cannot listen at {address}: {why}. Give one of its own addresses with \
-                     --address, and a free port with --port"
+                 --address, and a free port with --port"
             ))
         })
     })
@@ -375,7 +375,7 @@ pub(super) fn server_text(
 fn has_server(home: &Home) -> CommandError {
     CommandError::invalid(format!(
         "this machine has a server already. To discard that server and all its state, remove {} and its \
-             data directory",
+         data directory",
         home.server().display()
     ))
 }
@@ -392,7 +392,7 @@ pub fn host_name() -> Result<NodeName, CommandError> {
     NodeName::new(&name).map_err(|why| {
         CommandError::invalid(format!(
             "the host name \"{name}\" is not a valid node name ({why}). Choose a name for this node, with \
-                 --name for `tenure join` or --node for `tenure run`"
+             --name for `tenure join` or --node for `tenure run`"
         ))
     })
 }

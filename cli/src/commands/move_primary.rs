@@ -109,7 +109,7 @@ fn tell(moved: &MovedView, context: &Context) -> Result<Exit, CommandError> {
     context.out.show(moved, || match &moved.receipt {
         None => format!(
             "{heading}\nIts agent has not reported yet that it takes writes. Run `tenure explain {service}` \
-                 to see why."
+             to see why."
         ),
         Some(receipt) => {
             let outage = receipts::outage(&receipt.record).map(sentence).unwrap_or_default();

@@ -101,7 +101,7 @@ async fn name_of(client: &Client, id: NodeId) -> Result<String, Stop> {
                 let gone = || {
                     CommandError::invalid(format!(
                         "the credentials file is for a node that is no longer in the cluster (id {id}). Create a \
-                     new join token with `tenure invite node`, and join again"
+                         new join token with `tenure invite node`, and join again"
                     ))
                 };
                 return Ok(own.ok_or_else(gone)?);

@@ -181,7 +181,7 @@ fn disk_problem(problem: &Problem, disk: &DiskUsage) -> String {
     if let Problem::DiskSlow(sync) = problem {
         return format!(
             "an fsync takes at least {sync}, which delays elections and failovers. Move the directory to a faster \
-         or less busy disk"
+             or less busy disk"
         );
     }
     let state = if matches!(problem, Problem::DiskFull { .. }) {
