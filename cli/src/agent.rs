@@ -68,13 +68,15 @@ pub fn load(file: &Path) -> Result<AgentConfig, AgentConfigError> {
 }
 
 pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, CommandError> {
-    args.daemon.take_up(json);
+    let _log = args
+        .daemon
+        .take_up(json, daemon::WhenStderrIsFull::DropLines)?;
     let file = args.config.file(Home::find().agent())?;
     let config = load(&file).map_err(CommandError::invalid)?;
     if args.config.check {
         crate::output::remark(&format!(
             "{} is valid. The credentials file and the state directory are checked only when the agent \
-                 starts.",
+             starts.",
             file.display()
         ));
         return Ok(Exit::Ok);
@@ -87,7 +89,7 @@ pub async fn run(args: AgentArgs, json: bool) -> Result<Exit, CommandError> {
         said.iter().for_each(|it| crate::output::remark(it));
         crate::output::remark(&format!(
             "Tenure has released {service} on this node. Remove the service from {} before you start the \
-                 agent again.",
+             agent again.",
             file.display()
         ));
         return Ok(Exit::Ok);

@@ -1,12 +1,19 @@
 //! Options and setup that `server` and `agent` share: logging, open files, and what they tell systemd.
 
+mod queue;
+mod repeats;
+
+use crate::exit::CommandError;
 use clap::Args;
+use queue::LogQueue;
+use repeats::{Format, RepeatFilter};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sd_notify::NotifyState;
 use std::convert::Infallible;
-use tracing::level_filters::LevelFilter;
+use std::io::{self, IsTerminal, Write};
+use tracing::{Subscriber, level_filters::LevelFilter};
 use tracing_subscriber::{
-    Layer, filter::Targets, fmt::MakeWriter, layer::SubscriberExt, util::SubscriberInitExt,
+    Layer, filter::Targets, layer::SubscriberExt, registry::LookupSpan, util::SubscriberInitExt,
 };
 
 /// The options of a long-running process.
@@ -17,30 +24,83 @@ pub struct DaemonArgs {
     log: Targets,
 }
 
+/// What a thread that logs does while nobody reads stderr.
+#[derive(Debug, Clone, Copy)]
+pub enum WhenStderrIsFull {
+    /// It waits, so that no line is lost. A server's log has the audit trail.
+    Wait,
+    /// It drops its line. This is for a process that must stop a primary in time.
+    DropLines,
+}
+
+/// The log of this process. Dropping it writes what is still outstanding.
+#[must_use]
+pub struct Log {
+    repeats: RepeatFilter,
+    queue: Option<LogQueue>,
+}
+
+impl Log {
+    /// Writes the outstanding counts and lines, and then makes a last write.
+    pub fn end_with(&self, write: impl FnOnce() + Send + 'static) {
+        self.repeats.report_all();
+        match &self.queue {
+            Some(queue) => queue.end_with(write),
+            None => write(),
+        }
+    }
+}
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        self.end_with(|| {});
+    }
+}
+
 impl DaemonArgs {
     /// Applies the options to the whole process. Call it once, before anything else.
-    pub fn take_up(&self, json: bool) {
-        self.log_to(std::io::stderr, json);
+    pub fn take_up(&self, json: bool, when_full: WhenStderrIsFull) -> Result<Log, CommandError> {
+        let log = self.start_log(json, when_full)?;
         allow_more_files();
+        Ok(log)
     }
 
-    /// Applies only the log's options. The writer must lead to stderr.
-    pub fn log_to(&self, writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static, json: bool) {
-        let lines = tracing_subscriber::fmt::layer().with_writer(writer);
-        let lines = match json {
-            true => lines
-                .json()
-                .flatten_event(true)
-                .with_span_list(false)
-                .boxed(),
-            false => lines
-                .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
-                .boxed(),
+    /// Applies only the log's options.
+    pub fn start_log(&self, json: bool, when_full: WhenStderrIsFull) -> Result<Log, CommandError> {
+        let no_thread = |why: io::Error| {
+            CommandError::local(format!("cannot start a thread for the log: {why}"))
         };
+        let format = if json { Format::Json } else { Format::Text };
+        let queue = match when_full {
+            WhenStderrIsFull::Wait => None,
+            WhenStderrIsFull::DropLines => Some(LogQueue::start().map_err(no_thread)?),
+        };
+        let repeats = match queue.clone() {
+            Some(queue) => RepeatFilter::new(format, move |line| queue.clone().write_all(line)),
+            None => RepeatFilter::new(format, |line| io::stderr().write_all(line)),
+        };
+        repeats.start_reporting().map_err(no_thread)?;
         tracing_subscriber::registry()
             .with(self.log.clone())
-            .with(lines)
+            .with(formatter(format, repeats.clone()))
             .init();
+        Ok(Log { repeats, queue })
+    }
+}
+
+/// The layer that turns events into lines.
+fn formatter<S>(format: Format, writer: RepeatFilter) -> Box<dyn Layer<S> + Send + Sync>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+{
+    let lines = tracing_subscriber::fmt::layer().with_writer(writer);
+    match format {
+        Format::Json => lines
+            .json()
+            .flatten_event(true)
+            .with_span_list(false)
+            .boxed(),
+        Format::Text => lines.with_ansi(io::stderr().is_terminal()).boxed(),
     }
 }
 
@@ -71,7 +131,9 @@ pub async fn feed_watchdog(is_alive: impl AsyncFn() -> bool) -> Infallible {
 /// Tells the log and `systemctl status` what a reload has done. Each changed key comes with whether it is in effect.
 pub fn reloaded(result: Result<Vec<(&str, bool)>, String>) {
     let said = match &result {
-        Err(why) => format!("the reload has failed, and nothing has changed: {why}"),
+        Err(why) => {
+            format!("the reload failed, so the previous configuration stays in effect. {why}")
+        }
         Ok(changes) => {
             let keys = |wanted| {
                 let keys =
@@ -118,7 +180,7 @@ fn level(word: &str) -> Result<LevelFilter, String> {
         "info" => Ok(LevelFilter::INFO),
         "debug" => Ok(LevelFilter::DEBUG),
         _ => Err(format!(
-            "{word:?} is no level: use off, error, warn, info or debug"
+            "{word:?} is not a log level. Use off, error, warn, info or debug"
         )),
     }
 }
@@ -139,7 +201,7 @@ fn allow_more_files() {
         maximum,
     };
     if let Err(why) = setrlimit(Resource::Nofile, limit) {
-        tracing::warn!(%why, ?current, wanted, "cannot raise the limit of open files");
+        tracing::warn!(%why, current, wanted, "cannot raise the limit of open files, so this process may run out of connections");
     }
 }
 

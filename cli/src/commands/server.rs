@@ -53,7 +53,7 @@ pub struct ProbeImageArgs {
 }
 
 pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandError> {
-    args.daemon.take_up(json);
+    let _log = args.daemon.take_up(json, daemon::WhenStderrIsFull::Wait)?;
     // Huge pages make the unused parts of all buffers resident: 39 KB for each connection instead of 24 KB.
     if let Err(why) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%why, "cannot disable transparent huge pages");
@@ -65,7 +65,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
     if args.config.check {
         output::remark(&format!(
             "{} is valid. The credentials file and the data directory are checked only when the server \
-                 starts.",
+             starts.",
             file.display()
         ));
         return Ok(Exit::Ok);

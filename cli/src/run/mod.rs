@@ -5,12 +5,11 @@
 
 mod backstop;
 mod keeper;
-mod log;
 mod tree;
 
 use crate::{
     context::Context,
-    daemon::DaemonArgs,
+    daemon::{DaemonArgs, WhenStderrIsFull},
     exit::{CommandError, Exit},
 };
 use rustix::process::{Pid, Signal, getpid, kill_process};
@@ -99,10 +98,10 @@ impl From<rustix::io::Errno> for Stop {
 
 /// Ends the process with the program's exit code.
 pub async fn run(args: RunArgs, context: &Context) -> Result<Exit, CommandError> {
-    let log = log::Log::start()
-        .map_err(|why| CommandError::local(format!("cannot start a thread: {why}")))?;
-    let writer = log.clone();
-    args.daemon.log_to(move || writer.clone(), context.out.json);
+    // The program shares stderr, and can fill a pipe that nobody reads.
+    let log = args
+        .daemon
+        .start_log(context.out.json, WhenStderrIsFull::DropLines)?;
     let ended = match std::env::var(FRONT)
         .ok()
         .and_then(|it| Pid::from_raw(it.parse().ok()?))

@@ -34,16 +34,15 @@ impl Deposing {
     {
         Self(tokio::spawn(async move {
             let [mut pause, longest] = PAUSES;
-            for count in 1_u64.. {
+            loop {
                 match attempt().await {
                     Ok(false) | Err(StoreError::Refused) => return,
                     Ok(true) => {
-                        return tracing::warn!(%former, "fenced the former primary, because its agent has not");
+                        return tracing::warn!(%former, "fenced the former primary, because its own agent had not done so");
                     }
-                    Err(why) if count.is_power_of_two() => {
-                        tracing::warn!(%former, %why, count, "cannot check that the former primary is fenced");
+                    Err(why) => {
+                        tracing::warn!(%former, %why, "cannot check that the former primary is fenced; the agent keeps trying");
                     }
-                    Err(_) => {}
                 }
                 sleep(pause).await;
                 pause = longest.min(pause * 2);
