@@ -201,7 +201,8 @@ async fn an_agent_of_another_cluster_or_with_a_taken_name_is_refused() {
         .await
         .expect("it ends");
     let error = ended.expect_err("it is refused").to_string();
-    let expected = "the servers belong to cluster \"test\", the configuration says \"elsewhere\"";
+    let expected =
+        "the servers belong to cluster \"test\", but the configuration says \"elsewhere\"";
     assert!(error.starts_with(expected), "{error}");
     // A second agent with the same name is refused, and the leader names it. The first one keeps the node.
     let double = deployment

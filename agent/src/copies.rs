@@ -100,7 +100,7 @@ async fn look(service: ServiceName, copy_driver: Arc<dyn CopyDriver>, book: Arc<
             }
         }
         Err(why) => {
-            tracing::warn!(%service, %why, "the space for copies is not known")
+            tracing::warn!(%service, %why, "cannot measure the free disk space for copies")
         }
     }
 }

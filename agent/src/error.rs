@@ -18,7 +18,7 @@ pub enum Error {
     #[error("the credentials file of this node is {0}")]
     Credentials(ClientError),
     /// The agent cannot listen at a configured address.
-    #[error("{key} = \"{address}\": cannot listen there: {why}")]
+    #[error("cannot listen at {key} = \"{address}\": {why}")]
     Listen {
         /// The configuration key that names the address.
         key: &'static str,
@@ -28,7 +28,7 @@ pub enum Error {
         why: String,
     },
     /// A proxy cannot listen where it should.
-    #[error("proxies.listen = {listen:?}: cannot listen there: {why}")]
+    #[error("cannot listen at proxies.listen = {listen:?}: {why}")]
     Proxy {
         /// The address or the path.
         listen: String,
@@ -48,8 +48,8 @@ pub enum Error {
     System(String),
     /// The servers belong to another cluster.
     #[error(
-        "the servers belong to cluster {found:?}, the configuration says {expected:?}: correct cluster \
-         or servers"
+        "the servers belong to cluster {found:?}, but the configuration says {expected:?}. Correct `cluster` or \
+         `servers`"
     )]
     OtherCluster {
         /// The cluster of the servers.
@@ -61,7 +61,7 @@ pub enum Error {
     #[error("{0}")]
     NotThisNode(String),
     /// The cluster refused a call, and a retry cannot help.
-    #[error("the cluster refuses: {0}")]
+    #[error("the cluster refused this agent. {0}")]
     Refused(ClientError),
 }
 

@@ -34,7 +34,8 @@ pub(crate) fn credentials(config: &AgentConfig) -> Result<Option<Credentials>, E
     let (who, cluster) = (credentials.principal(), credentials.cluster());
     if !matches!(who, Principal::Node(_)) || cluster != config.cluster {
         let why = format!(
-            "{} belongs to {who} of {cluster}, and not to a node of {}",
+            "{} belongs to {who} of cluster {cluster}, but the agent needs the credentials file of a node of cluster \
+             {}",
             file.display(),
             config.cluster
         );
@@ -58,7 +59,7 @@ pub(crate) async fn identity(
 ) -> Result<Membership, Error> {
     let known = Identity::read(directory, &config.cluster, config.node.as_str())?;
     if let Some(known) = known.as_ref().filter(|known| known.boot == boot) {
-        tracing::info!(member = %known.member(), "continues as the same member");
+        tracing::info!(member = %known.member(), "resuming this node's membership, because the machine has not rebooted since it joined");
         return Ok(Membership {
             identity: known.clone(),
             joined_now: false,
@@ -84,7 +85,7 @@ pub(crate) async fn identity(
         lease: joined.longest_lease.max(earlier),
     };
     identity.write(directory)?;
-    tracing::info!(member = %joined.member, node = %config.node, "joined");
+    tracing::info!(member = %joined.member, node = %config.node, "joined the cluster");
     Ok(Membership {
         identity,
         joined_now: true,
@@ -101,13 +102,17 @@ fn explain(config: &AgentConfig, error: JoinError) -> Error {
         JoinError::Refused(error) => Error::Refused(error),
         JoinError::NotThisNode { id, found } => {
             let what = match found {
-                Some(node) if !node.is_present() => format!("was removed ({})", node.reason),
-                Some(node) => format!("its id now belongs to node {}", node.name),
-                None => "is not known there (was the cluster recreated?)".to_owned(),
+                Some(node) if !node.is_present() => {
+                    format!("that node was removed ({})", node.reason)
+                }
+                Some(node) => format!("that id now belongs to node {}", node.name),
+                None => {
+                    "the cluster does not know that node (was the cluster recreated?)".to_owned()
+                }
             };
             Error::NotThisNode(format!(
-                "this was node {id}, {}, of cluster {}, and {what}. To join as a new node of that name, \
-                 remove {} and the file `kept` beside it",
+                "this agent last ran as node {} (id {id}) of cluster {}, but {what}. To join as a new node of that \
+                 name, remove {} and the file `kept` beside it",
                 config.node,
                 config.cluster,
                 config.state_dir.join("identity").display()

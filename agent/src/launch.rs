@@ -124,7 +124,7 @@ impl Launch {
             }
             Err(_) => Err(match handle.ended().await {
                 Err(error) => error,
-                Ok(()) => Error::System("the agent ended during its start".to_owned()),
+                Ok(()) => Error::System("the agent stopped while it was starting".to_owned()),
             }),
         }
     }
@@ -139,8 +139,8 @@ impl Launch {
             why,
         };
         let driver = self.drivers()?.remove(service);
-        let mut driver =
-            driver.ok_or_else(|| failed("the agent's file does not name it".to_owned()))?;
+        let mut driver = driver
+            .ok_or_else(|| failed("the agent's configuration has no such service".to_owned()))?;
         let _locked = Directory::open(self.config.state_dir())?;
         driver
             .release()
@@ -171,8 +171,8 @@ impl Launch {
             Some(server) => Err(Error::Driver {
                 service: service.name.clone(),
                 why: format!(
-                    "other machines cannot reach its endpoint {}, and the server at {server} is on another machine: \
-                     give this machine's own address",
+                    "other machines cannot reach its endpoint {}, and the server at {server} is on another machine. \
+                     Set `endpoint` to this machine's network address",
                     service.endpoint
                 ),
             }),
@@ -191,8 +191,9 @@ impl Launch {
             let driver = match (service.driver.as_str(), brought) {
                 (EMBEDDED, Some(driver)) => driver,
                 (EMBEDDED, None) => {
-                    let why =
-                        format!("its driver is {EMBEDDED:?}, and the program provides none for it");
+                    let why = format!(
+                        "its driver is {EMBEDDED:?}, but the program provides no driver for it"
+                    );
                     return Err(Error::Driver {
                         service: name.clone(),
                         why,
@@ -211,7 +212,7 @@ impl Launch {
         match self.drivers.pop_first() {
             Some((name, _)) => Err(Error::Driver {
                 service: name,
-                why: "the program provides a driver, and the configuration has no such service"
+                why: "the program provides a driver, but the configuration has no such service"
                     .to_owned(),
             }),
             None => Ok(drivers),
@@ -223,8 +224,7 @@ fn unwanted(service: &ServiceName, kind: &str) -> Error {
     Error::Driver {
         service: service.clone(),
         why: format!(
-            "the program provides a driver, and the configuration has driver = {kind:?}: make it \
-             {EMBEDDED:?}"
+            "the program provides a driver, but the configuration has driver = {kind:?}. Change it to {EMBEDDED:?}"
         ),
     }
 }
@@ -345,7 +345,9 @@ impl Handle {
     pub async fn shut_down(mut self, within: Duration) -> Result<(), Error> {
         let hands_over = self.config.services().any(|(_, it)| it == OnStop::HandOver);
         if hands_over && !self.leave(within).await {
-            tracing::warn!("the agent stops before other nodes have taken over all of its roles");
+            tracing::warn!(
+                "the agent is stopping although other nodes have not yet taken over all of its roles"
+            );
         }
         self.stop().await
     }

@@ -72,7 +72,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "servers = [\"10.0.0.1:7400\", \"10.0.0.2:7400\"]",
         "servers = []",
-        "servers = []: name the API endpoints",
+        "servers = []: must list the API endpoints",
     ),
     (
         "\"10.0.0.2:7400\"]",
@@ -82,7 +82,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "\"10.0.0.2:7400\"]",
         "\"10.0.0.1:7400\"]",
-        "servers[1] = \"10.0.0.1:7400\": servers[0] is the same",
+        "servers[1] = \"10.0.0.1:7400\": this server is already listed as servers[0]",
     ),
     ("node = \"db-1\"", "node = \"\"", "node = \"\": a name"),
     (
@@ -98,27 +98,27 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "weight = 100",
         "weight = 100001",
-        "weight = 100001: it must be from 0 to 100000",
+        "weight = 100001: must be from 0 to 100000",
     ),
     (
         "state_dir = \"state\"",
         "state_dir = \"\"",
-        "state_dir = \"\": name a directory",
+        "state_dir = \"\": must be a directory",
     ),
     (
         "listen = \"127.0.0.1:7420\"",
         "listen = \"localhost:7420\"",
-        "listen = \"localhost:7420\": it is not IP:PORT",
+        "listen = \"localhost:7420\": must be IP:PORT",
     ),
     (
         "listen = \"127.0.0.1:7421\"",
         "listen = \"127.0.0.1:7420\"",
-        "pledge.listen = \"127.0.0.1:7420\": listen is the same",
+        "pledge.listen = \"127.0.0.1:7420\": `listen` already uses this address",
     ),
     (
         "listen = \"127.0.0.1:7421\"",
         "listen = \"0.0.0.0:7421\"",
-        "pledge.listen = \"0.0.0.0:7421\": other agents cannot reach",
+        "pledge.listen = \"0.0.0.0:7421\": other agents cannot connect",
     ),
     (
         "listen = \"127.0.0.1:7421\"",
@@ -128,7 +128,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "name = \"cache\"",
         "name = \"redis-server\"",
-        "services[1].name = \"redis-server\": services[0] is the same",
+        "services[1].name = \"redis-server\": services[0] has the same name",
     ),
     (
         "endpoint = \"10.0.0.11:6380\"",
@@ -138,7 +138,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "on_stop = \"leave\"",
         "on_stop = \"stay\"",
-        "services[0].on_stop = \"stay\": it must be \"hand-over\" or \"leave\"",
+        "services[0].on_stop = \"stay\": must be \"hand-over\" or \"leave\"",
     ),
     (
         "driver = \"peer\"",
@@ -187,11 +187,11 @@ fn a_mistake_in_a_proxy_is_named() {
     for (keys, said) in [
         (
             "listen = 'redis.sock'",
-            "neither IP:PORT nor the absolute path",
+            "must be IP:PORT or the absolute path",
         ),
         (
             "listen = '10.0.0.11:6379'",
-            "an instance or another proxy has",
+            "an instance or another proxy already uses",
         ),
         (
             "listen = '/s'\nwait = '0s'",

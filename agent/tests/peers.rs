@@ -121,7 +121,7 @@ async fn a_web_server_serves_while_its_status_says_so() {
     web.status.store(503, Ordering::Relaxed);
     let seen = see_health(&mut *driver, Health::Failing).await;
     assert!(
-        seen.note.as_str().contains("/ready is answered with 503"),
+        seen.note.as_str().contains("/ready returned 503"),
         "{seen:?}"
     );
     assert_eq!(seen.presence, Presence::Running);
@@ -141,7 +141,7 @@ async fn the_check_of_a_silent_server_times_out() {
     let hasty = format!("{READY}\nwithin = '50ms'\nevery = '10ms'\nfall = 1");
     let mut driver = parse(&BUILT_IN, "peer", instance, hasty.parse().unwrap()).unwrap();
     let seen = see_health(&mut *driver, Health::Failing).await;
-    assert_eq!(seen.note.as_str(), "no answer within 50 ms");
+    assert_eq!(seen.note.as_str(), "the health check timed out after 50 ms");
     assert_eq!(seen.presence, Presence::Unknown);
 }
 

@@ -268,7 +268,7 @@ async fn the_output_must_be_valid_and_bounded() {
     let mut non_member = store("#!/bin/sh\necho colour=red\n", "");
     let said = non_member.fails(Action::Measure).await;
     assert!(
-        said.contains("\"colour\" is not one of: history, offset"),
+        said.contains("\"colour\" is not one of the keys history, offset"),
         "{said}"
     );
     std::fs::remove_file(non_member.directory.path().join("store")).unwrap();
@@ -305,7 +305,7 @@ const HANGING: &str = "#!/bin/sh\ncd \"$(dirname \"$0\")\"\nsleep 600 &\n\
 async fn a_program_that_times_out_is_killed_with_its_children() {
     let mut store = store(HANGING, "within = { measure = '300ms' }");
     let said = store.fails(Action::Measure).await;
-    assert!(said.contains("was not answered within 300 ms"), "{said}");
+    assert!(said.contains("timed out after 300 ms"), "{said}");
     all_gone(&store.directory.path().join("ids")).await;
 }
 

@@ -28,6 +28,8 @@ pub mod clock;
 pub mod copies;
 #[cfg(feature = "tls")]
 mod credentials;
+#[doc(hidden)]
+pub mod describe;
 mod discovery;
 mod error;
 mod follow;

@@ -82,7 +82,7 @@ pub(super) fn answer(
         let seen = inner.seen.get(&name)?;
         Some((name, seen))
     }) else {
-        return Answer::unknown(format!("no service {service:?} on this node"));
+        return Answer::unknown(format!("this node has no service {service:?}"));
     };
     if let Err(why) = usable(seen, now, pace) {
         return Answer::no(format!("{name}: {why}"));
@@ -93,7 +93,9 @@ pub(super) fn answer(
     {
         return Answer {
             is_draining: true,
-            ..Answer::no(format!("{name}: the lifecycle of this node is {stage}"))
+            ..Answer::no(format!(
+                "{name}: this node takes no traffic, because its state is {stage}"
+            ))
         };
     }
     let role = seen.observation.role;
@@ -107,16 +109,18 @@ pub(super) fn answer(
             }
         }
         Check::Replica => match role {
-            Observed::Following { linked: true } => Answer::yes(format!("{name}: follows")),
-            Observed::Following { linked: false } => {
-                Answer::no(format!("{name}: its link to the primary is down"))
+            Observed::Following { linked: true } => {
+                Answer::yes(format!("{name}: replica, connected to the primary"))
             }
+            Observed::Following { linked: false } => Answer::no(format!(
+                "{name}: the replication link to the primary is down"
+            )),
             Observed::Nothing | Observed::Writable | Observed::Fenced | Observed::Peer => {
                 Answer::no(format!("{name}: is not a replica"))
             }
         },
         Check::Peer => match role {
-            Observed::Peer => Answer::yes(format!("{name}: serves")),
+            Observed::Peer => Answer::yes(format!("{name}: healthy peer")),
             Observed::Nothing
             | Observed::Writable
             | Observed::Fenced
@@ -148,13 +152,13 @@ fn usable(seen: &TimedObservation, now: Moment, pace: Millis) -> Result<(), Stri
     } = &seen.observation;
     let age = now.since(seen.at);
     if seen.at == Moment(0) {
-        return Err("was not observed yet".to_owned());
+        return Err("has not been checked yet".to_owned());
     }
     if Duration::from_millis(age.0) > fresh_for(pace) {
-        return Err(format!("was last observed {age} ago"));
+        return Err(format!("was last checked {age} ago"));
     }
     if *presence != Presence::Running && !seen.observation.is_unseen() {
-        return Err(format!("is not running: {note}"));
+        return Err(format!("is not running ({note})"));
     }
     if health.serves() {
         return Ok(());
@@ -162,6 +166,6 @@ fn usable(seen: &TimedObservation, now: Moment, pace: Millis) -> Result<(), Stri
     Err(if note.as_str().is_empty() {
         format!("is {health}")
     } else {
-        format!("is {health}: {note}")
+        format!("is {health} ({note})")
     })
 }

@@ -41,7 +41,7 @@ const PLEDGED: Name = (
 );
 const FENCES: Name = (
     "agent_fences_total",
-    "Fences started: switchover, lease_expired, deposed or not_primary.",
+    "Fences started, by reason (switchover, lease_expired, deposed or not_primary).",
 );
 const PROBE: Name = (
     "agent_probe_duration_seconds",
@@ -49,7 +49,7 @@ const PROBE: Name = (
 );
 const OPEN: Name = (
     "proxy_connections",
-    "Open connections of a proxy, with those that wait.",
+    "Open connections of a proxy, including those that wait for an instance.",
 );
 const ACCEPTED: Name = (
     "proxy_accepted_total",
@@ -57,7 +57,7 @@ const ACCEPTED: Name = (
 );
 const REFUSED: Name = (
     "proxy_refused_total",
-    "Connections beyond the proxy's limit.",
+    "Connections that were refused because the proxy had reached connections_max.",
 );
 const CUT: Name = (
     "proxy_cut_total",
@@ -69,11 +69,11 @@ const TIMED_OUT: Name = (
 );
 const UNCONFIRMED: Name = (
     "proxy_unconfirmed_total",
-    "Connections that were reset because the replicas did not confirm an answer.",
+    "Connections that were reset because the replicas did not acknowledge a write in time.",
 );
 const WAITS: Name = (
     "proxy_wait_seconds",
-    "Histogram of the waits for an instance.",
+    "Histogram of how long connections waited for an instance.",
 );
 
 /// The samples of one scrape.

@@ -171,7 +171,7 @@ async fn respond<B>(
     }
     if path == "/metrics" {
         if !context.shows(Page::Metrics, caller) {
-            let line = "ask over loopback, or add \"metrics\" to anonymous_may_see";
+            let line = "metrics are served only over loopback, unless you add \"metrics\" to anonymous_may_see";
             return plain(&Answer {
                 status: 403,
                 ..Answer::no(line)
@@ -224,7 +224,7 @@ impl CheckContext {
     fn check(&self, path: &str) -> Answer {
         let Some((check, service)) = Check::of(path) else {
             return Answer::unknown(
-                "ask for /primary/SERVICE, /replica/SERVICE, /peer/SERVICE, /metrics or /status",
+                "unknown path; use /primary/SERVICE, /replica/SERVICE, /peer/SERVICE, /metrics or /status",
             );
         };
         let Some(joined) = self.joined.get() else {
@@ -262,7 +262,8 @@ impl CheckContext {
         let inner = joined.shared.lock();
         if let Some(why) = &inner.unkept {
             status.errors.push(format!(
-                "the agent cannot save its state, so it takes no new role and pledges nothing: {why}"
+                "the agent cannot save its state ({why}), so it accepts no new role and gives no pledges. Check the \
+                 disk of its state_dir"
             ));
         }
         status.services = status::services(&inner, clock::now());

@@ -143,16 +143,20 @@ async fn a_check_says_yes_or_why_not() {
         ("/replica/a", 503, "a: is not a replica"),
         ("/peer/a", 503, "a: is not a peer"),
         ("/primary/b", 503, "b: becoming primary in epoch 4"),
-        ("/replica/b", 200, "b: follows"),
+        ("/replica/b", 200, "b: replica, connected to the primary"),
         ("/primary/c", 503, "c: is not primary"),
-        ("/replica/c", 503, "c: its link to the primary is down"),
-        ("/peer/d", 200, "d: serves"),
-        ("/peer/e", 503, "e: is failing: status 500"),
-        ("/peer/f", 503, "f: was not observed yet"),
-        ("/primary/g", 404, "no service \"g\" on this node"),
-        ("/primary/", 404, "no service \"\" on this node"),
-        ("/", 404, "ask for /primary/SERVICE"),
-        ("/secondary/a", 404, "ask for /primary/SERVICE"),
+        (
+            "/replica/c",
+            503,
+            "c: the replication link to the primary is down",
+        ),
+        ("/peer/d", 200, "d: healthy peer"),
+        ("/peer/e", 503, "e: is failing (status 500)"),
+        ("/peer/f", 503, "f: has not been checked yet"),
+        ("/primary/g", 404, "this node has no service \"g\""),
+        ("/primary/", 404, "this node has no service \"\""),
+        ("/", 404, "unknown path; use /primary/SERVICE"),
+        ("/secondary/a", 404, "unknown path; use /primary/SERVICE"),
     ];
     for (path, status, line) in table {
         let answer = get(at, path).await;
@@ -197,7 +201,7 @@ async fn a_stale_observation_does_not_count() {
     let (at, serving) = serving(context(Some(shared(&[("a", writable)], long_ago)))).await;
     let (status, line) = get(at, "/primary/a").await;
     assert_eq!(status, 503);
-    assert!(line.starts_with("a: was last observed "), "{line}");
+    assert!(line.starts_with("a: was last checked "), "{line}");
     serving.abort();
 }
 

@@ -26,7 +26,7 @@ pub(super) fn check(path: &Path, file: File) -> Checked<AgentConfig> {
         return checker.wrong("cluster", quoted(&file.cluster), error.to_string());
     }
     if file.state_dir.as_os_str().is_empty() {
-        let why = "name a directory that only this agent uses and that survives a reboot";
+        let why = "must be a directory that only this agent uses and that survives a reboot";
         return checker.wrong("state_dir", "\"\"", why);
     }
     let listen = match &file.listen {
@@ -98,15 +98,15 @@ impl Checker<'_> {
             Err(_) => self.wrong(
                 key,
                 quoted(text),
-                "it is not IP:PORT, like \"127.0.0.1:7420\" or \"0.0.0.0:7420\"",
+                "must be IP:PORT, such as \"127.0.0.1:7420\" or \"0.0.0.0:7420\"",
             ),
         }
     }
 
     fn servers(&self, servers: &[String]) -> Checked<Vec<Endpoint>> {
         if servers.is_empty() {
-            let why = "name the API endpoints of the cluster's servers, as \"HOST:PORT\"; all of them, so \
-                       that the agent can start while one is down";
+            let why = "must list the API endpoints of the cluster's servers as \"HOST:PORT\". List all of them, so that \
+                 the agent can start while one is down";
             return self.wrong("servers", "[]", why);
         }
         let mut endpoints = Vec::new();
@@ -114,7 +114,7 @@ impl Checker<'_> {
             let key = format!("servers[{at}]");
             let endpoint = self.named(&key, text, Endpoint::new(text))?;
             if let Some(before) = endpoints.iter().position(|known| *known == endpoint) {
-                let why = format!("servers[{before}] is the same");
+                let why = format!("this server is already listed as servers[{before}]");
                 return self.wrong(&key, quoted(text), why);
             }
             endpoints.push(endpoint);
@@ -133,7 +133,7 @@ impl Checker<'_> {
     fn weight(&self, weight: Option<u32>) -> Checked<Option<u32>> {
         match weight {
             Some(weight) if weight > WEIGHT_MAX => {
-                let why = format!("it must be from 0 to {WEIGHT_MAX}; 100 is usual");
+                let why = format!("must be from 0 to {WEIGHT_MAX}; 100 is usual");
                 self.wrong("weight", weight, why)
             }
             Some(_) | None => Ok(weight),
@@ -144,7 +144,7 @@ impl Checker<'_> {
         let key = "pledge.listen";
         let listen = self.address(key, &pledge.listen)?;
         if listen.port() != 0 && Some(listen) == checks {
-            let why = "listen is the same: give each a different port";
+            let why = "`listen` already uses this address. Give each a different port";
             return self.wrong(key, quoted(&pledge.listen), why);
         }
         let advertise = match &pledge.advertise {
@@ -152,8 +152,8 @@ impl Checker<'_> {
             None => None,
         };
         if advertise.is_none() && listen.ip().is_unspecified() {
-            let why =
-                "other agents cannot reach that address: set pledge.advertise to one that they can";
+            let why = "other agents cannot connect to a wildcard address. Set pledge.advertise to an address that they can \
+                 reach";
             return self.wrong(key, quoted(&pledge.listen), why);
         }
         Ok(PledgeAddress { listen, advertise })
@@ -170,11 +170,12 @@ impl Checker<'_> {
             let key = |name: &str| format!("proxies[{at}].{name}");
             let (listen, service) = (&proxy.listen, &proxy.service);
             if !listen.starts_with('/') && listen.parse::<SocketAddr>().is_err() {
-                let why = "it is neither IP:PORT nor the absolute path of a Unix socket";
+                let why = "must be IP:PORT or the absolute path of a Unix socket";
                 return self.wrong(&key("listen"), quoted(listen), why);
             }
             if taken.contains(&listen) {
-                let why = "an instance or another proxy has this address: choose another one";
+                let why =
+                    "an instance or another proxy already uses this address. Choose another one";
                 return self.wrong(&key("listen"), quoted(listen), why);
             }
             taken.push(listen);
@@ -187,7 +188,7 @@ impl Checker<'_> {
                 return self.wrong(
                     &key("connections_max"),
                     connections,
-                    "it must be from 1 to 500000",
+                    "must be from 1 to 500000",
                 );
             }
             checked.push(ProxyConfig {
@@ -233,8 +234,9 @@ impl Checker<'_> {
             let service = self.service(&key, state_dir, service)?;
             let same = |it: &ServiceConfig| it.name == service.name;
             if let Some(before) = checked.iter().position(same) {
-                let why =
-                    format!("services[{before}] is the same: a node has one instance of each");
+                let why = format!(
+                    "services[{before}] has the same name, and a node can have only one instance of a service"
+                );
                 return self.wrong(&format!("{key}.name"), quoted(service.name.as_str()), why);
             }
             checked.push(service);
@@ -256,7 +258,7 @@ impl Checker<'_> {
             "hand-over" => OnStop::HandOver,
             "leave" => OnStop::Leave,
             other => {
-                let why = "it must be \"hand-over\" or \"leave\"";
+                let why = "must be \"hand-over\" or \"leave\"";
                 return self.wrong(&format!("{key}.on_stop"), quoted(other), why);
             }
         };

@@ -31,7 +31,7 @@ pub enum AgentConfigError {
         why: String,
     },
     /// The file holds a password, and other users have access to it.
-    #[error("the configuration holds a password: {0}")]
+    #[error("the configuration contains a password, so it must be private. {0}")]
     Exposed(String),
     /// The file is not TOML, lacks a key, or has an unknown one.
     #[error("{}: {why}", path.display())]

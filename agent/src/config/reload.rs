@@ -2,8 +2,7 @@
 
 use super::{AgentConfig, ProxyConfig, ServiceConfig};
 
-const OF_THE_NODE: &str =
-    "zone, labels or weight (these even need a reboot; `tenure node set` changes them now)";
+const OF_THE_NODE: &str = "zone, labels or weight (read only after a reboot of the machine; `tenure node set` changes them now)";
 const OF_A_SERVICE: &str = "a removed service, or its driver or endpoint";
 
 impl AgentConfig {

@@ -13,7 +13,7 @@ use tenure_core::{Millis, Note, agent::ActionError};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DriverError {
     /// The instance cannot be reached.
-    #[error("{endpoint} cannot be reached: {why}")]
+    #[error("{endpoint} cannot be reached ({why})")]
     Unreachable {
         /// The address of the instance, or a name for the connection.
         endpoint: String,
@@ -21,7 +21,7 @@ pub enum DriverError {
         why: String,
     },
     /// No answer came in time. The action may have been carried out.
-    #[error("{what} was not answered within {within}; it may have been done")]
+    #[error("{what} timed out after {within}, and may still have taken effect")]
     TimedOut {
         /// The action, and where it was sent.
         what: String,
@@ -37,7 +37,7 @@ pub enum DriverError {
         answer: String,
     },
     /// This build cannot read the instance's answer.
-    #[error("the answer to {what} cannot be read: {why}")]
+    #[error("the reply to {what} cannot be read ({why})")]
     Unreadable {
         /// The action or command that the instance answered.
         what: String,
@@ -45,7 +45,7 @@ pub enum DriverError {
         why: String,
     },
     /// The action is still running, and has outlasted the timeout of one call. A retry waits for the same action.
-    #[error("under way: {what}")]
+    #[error("{what}")]
     UnderWay {
         /// The action and its progress.
         what: String,
@@ -59,7 +59,7 @@ pub enum DriverError {
         why: String,
     },
     /// Nothing was done, because an operator has to decide first.
-    #[error("blocked: {0}")]
+    #[error("{0}")]
     Blocked(String),
     /// The action was refused or held after it had changed something.
     #[error(transparent)]

@@ -16,8 +16,8 @@ const KEPT: usize = 32;
 const REPORTED_FOR: u64 = 600_000;
 
 /// What operators read about a lost journal.
-pub(super) const LOST: &str = "its agent could not read its journal, so the instance may lack writes, and counts in no \
-    failover: check or replace its data, then put the node into maintenance and activate it";
+pub(super) const LOST: &str = "the agent could not read its journal, so this instance may lack writes and does not count in a failover. Check \
+     or replace its data, then run `tenure node maintenance NODE` and `tenure node activate NODE`";
 
 /// What a step is about to destroy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +113,8 @@ impl<N: Notes> Journal<N> {
     /// The latest act with its reason and its time, if it is recent.
     pub(super) fn recent(&self) -> Option<String> {
         let (Intent { what, why, .. }, at) = (self.entries.begun.last()?, self.entries.begun_at?);
-        (now().0.abs_diff(at.0) < REPORTED_FOR).then(|| format!("{what} at {at}, because {why}"))
+        (now().0.abs_diff(at.0) < REPORTED_FOR)
+            .then(|| format!("the agent began {what} at {at}, because {why}"))
     }
 
     /// Forgets how often each act was done, and a lost journal, because an operator has looked at the instance.
@@ -136,7 +137,7 @@ impl<N: Notes> Journal<N> {
     pub(super) async fn begin(&mut self, intent: &Intent) -> Result<bool, DriverError> {
         if self.is_lost() {
             return Err(DriverError::Blocked(format!(
-                "{} is needed, but {LOST}",
+                "the instance cannot be repaired by {}, because {LOST}",
                 intent.what
             )));
         }
@@ -144,8 +145,8 @@ impl<N: Notes> Journal<N> {
         let is_new = !self.open().is_some_and(is_same);
         if is_new && self.entries.begun.iter().filter(|it| is_same(it)).count() >= TIMES_MAX {
             return Err(DriverError::Blocked(format!(
-                "{} has not helped {TIMES_MAX} times ({}): find the cause; to let the agent try again, put the node \
-                 into maintenance and activate it",
+                "the agent stopped {} after {TIMES_MAX} attempts that did not help ({}). Find the cause. To let the \
+                 agent try again, run `tenure node maintenance NODE` and `tenure node activate NODE`",
                 intent.what, intent.why
             )));
         }

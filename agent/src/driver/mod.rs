@@ -220,7 +220,7 @@ pub fn parse(
             .map(|kind| format!("{:?}", kind.name))
             .collect();
         return Err(SettingsError(format!(
-            "driver = {name:?} is not known: use one of {}",
+            "driver = {name:?} is not known. Use one of {}",
             known.join(", ")
         )));
     };

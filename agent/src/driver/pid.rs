@@ -58,13 +58,33 @@ impl LocalProcess {
     }
 
     /// Kills the process, and waits until it has exited.
-    pub async fn kill(&self, within: Duration) -> Result<(), String> {
+    pub async fn kill(&self, within: Duration) -> Result<(), KillError> {
+        let id = self.id;
         pidfd_send_signal(self.handle.get_ref(), Signal::KILL)
-            .map_err(|error| format!("process {} cannot be killed: {error}", self.id))?;
+            .map_err(|source| KillError::Signal { id, source })?;
         tokio::time::timeout(within, self.gone())
             .await
-            .map_err(|_| format!("process {} was killed but does not exit", self.id))
+            .map_err(|_| KillError::StillRuns { id })
     }
+}
+
+/// Why a process still runs after [`LocalProcess::kill`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum KillError {
+    /// The system refused to send the signal.
+    #[error("SIGKILL cannot be sent to process {id} ({source})")]
+    Signal {
+        /// The process id.
+        id: i32,
+        /// The system's error.
+        source: rustix::io::Errno,
+    },
+    /// The process did not exit in time.
+    #[error("process {id} was sent SIGKILL but has not exited")]
+    StillRuns {
+        /// The process id.
+        id: i32,
+    },
 }
 
 /// A unique name for a process. Unlike its id, the name is never used again. None if there is no such

@@ -10,7 +10,7 @@
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
+use std::fmt::{self, Debug, Display};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +58,20 @@ pub enum StoreGoal {
     Detached,
     /// Its position is known.
     Measured,
+}
+
+impl Display for StoreGoal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Primary { epoch, .. } => write!(f, "promoting the instance in epoch {epoch}"),
+            Self::Members(_) => f.write_str("setting which replicas may attach"),
+            Self::Paused(_) => f.write_str("pausing writes"),
+            Self::Resumed => f.write_str("resuming writes"),
+            Self::Replica { primary, .. } => write!(f, "setting up replication from {primary}"),
+            Self::Detached => f.write_str("stopping replication"),
+            Self::Measured => f.write_str("reading the replication position"),
+        }
+    }
 }
 
 /// What the loop must do next.
@@ -155,7 +169,8 @@ pub trait ReconciledStore: Send + 'static {
     /// All that [`Self::next_step`] may know: what was just read, and the notes of the journal.
     type Facts: Send + Sync;
     /// One request to the store, which is safe to repeat. Its `Debug` form goes into the log, so it must hide secrets.
-    type Step: Debug + Send + Sync;
+    /// Its `Display` form is for operators, and names an activity, such as "stopping replication".
+    type Step: Debug + Display + Send + Sync;
     /// What the store cannot tell after a restart of the agent.
     type Notes: Notes;
 
@@ -384,18 +399,20 @@ impl<S: ReconciledStore> Reconciler<S> {
                 }
                 Next::Step(step) => step,
                 Next::Destroy(Intent { what, .. }, _) if self.in_maintenance => {
-                    let what = format!("{what} waits until its node leaves maintenance");
+                    let what = format!("{what} is postponed until the node leaves maintenance");
                     return Err(DriverError::UnderWay { what });
                 }
                 Next::Destroy(intent, step) => {
                     let is_new = self.store.journal().begin(&intent).await?;
-                    logged = is_new.then(|| format!("{}, because {}", intent.what, intent.why));
+                    logged = is_new.then(|| {
+                        format!("the agent began {}, because {}", intent.what, intent.why)
+                    });
                     step
                 }
             };
             if attempt.taken.len() == STEPS_MAX {
                 return Err(DriverError::UnderWay {
-                    what: format!("{step:?} has no effect so far"),
+                    what: format!("{step} has had no effect so far"),
                 });
             }
             tracing::debug!(?step, after_us = attempt.waited.as_micros(), "step");

@@ -25,7 +25,7 @@ pub fn program(key: &str, argv: Vec<String>) -> Result<Vec<String>, SettingsErro
     match argv.first() {
         Some(program) if !program.is_empty() => Ok(argv),
         Some(_) | None => Err(SettingsError(format!(
-            "{key} = {argv:?} names no program: use [\"PROGRAM\", \"ARGUMENT\", ...]"
+            "{key} = {argv:?} names no program. Use [\"PROGRAM\", \"ARGUMENT\", ...]"
         ))),
     }
 }
@@ -34,7 +34,7 @@ pub fn program(key: &str, argv: Vec<String>) -> Result<Vec<String>, SettingsErro
 pub fn read(key: &str, path: &Path) -> Result<Vec<u8>, SettingsError> {
     std::fs::read(path).map_err(|error| {
         let path = path.display().to_string();
-        SettingsError(format!("{key} = {path:?} cannot be read: {error}"))
+        SettingsError(format!("{key} = {path:?} cannot be read ({error})"))
     })
 }
 

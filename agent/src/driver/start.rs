@@ -1,25 +1,42 @@
 //! Starts an instance that does not run, if the operator has set a start program.
 
+use std::process::ExitStatus;
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 use tokio::time::Instant;
 
+use super::DriverError;
 use super::run::{CommandSpec, run};
 
 const PAUSE_LEAST: Duration = Duration::from_secs(1);
 const PAUSE_MOST: Duration = Duration::from_secs(30);
 const OUTPUT_MAX: usize = 64 * 1024;
 
+/// Why the start program has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StartError {
+    #[error(transparent)]
+    Run(#[from] DriverError),
+    #[error(transparent)]
+    Task(#[from] JoinError),
+    #[error("`{command}` ended with {status}. {complaint}")]
+    Failed {
+        command: String,
+        status: ExitStatus,
+        complaint: String,
+    },
+}
+
 /// Runs the start program, again and again with growing pauses, until the instance answers.
 #[derive(Debug)]
 pub(super) struct Starter {
     argv: Option<Vec<String>>,
     within: Duration,
-    running: Option<JoinHandle<Result<(), String>>>,
+    running: Option<JoinHandle<Result<(), StartError>>>,
     not_before: Instant,
     pause: Duration,
-    failed: Option<String>,
+    failed: Option<StartError>,
 }
 
 impl Drop for Starter {
@@ -54,7 +71,7 @@ impl Starter {
             self.failed = match running.await {
                 Ok(Ok(())) => None,
                 Ok(Err(why)) => Some(why),
-                Err(error) => Some(error.to_string()),
+                Err(error) => Some(error.into()),
             };
         }
         let Some(argv) = self.argv.clone() else {
@@ -70,12 +87,12 @@ impl Starter {
     }
 
     /// Why the latest start failed.
-    pub(super) fn failed(&self) -> Option<&str> {
-        self.failed.as_deref()
+    pub(super) fn failed(&self) -> Option<&StartError> {
+        self.failed.as_ref()
     }
 }
 
-async fn start(argv: Vec<String>, within: Duration) -> Result<(), String> {
+async fn start(argv: Vec<String>, within: Duration) -> Result<(), StartError> {
     let ran = run(CommandSpec {
         argv: &argv,
         verb: None,
@@ -83,9 +100,13 @@ async fn start(argv: Vec<String>, within: Duration) -> Result<(), String> {
         within,
         output_max: OUTPUT_MAX,
     });
-    let ran = ran.await.map_err(|error| error.to_string())?;
+    let ran = ran.await?;
     if ran.status.success() {
         return Ok(());
     }
-    Err(format!("{:?}: {}: {}", argv, ran.status, ran.complaint))
+    Err(StartError::Failed {
+        command: argv.join(" "),
+        status: ran.status,
+        complaint: ran.complaint,
+    })
 }

@@ -8,14 +8,15 @@ pub(crate) use slot::{Order, Slot};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::agent::{ActionError, ActionResult, Observation, Observed};
+use tenure_client::describe;
+use tenure_core::agent::{Action, ActionError, ActionResult, Observation, Observed};
 use tenure_core::{Epoch, Health, Millis, Note, Presence, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::{Instrument, Span};
 
 use crate::clock;
-use crate::driver::{Driver, PresenceWatch};
+use crate::driver::{Driver, DriverError, PresenceWatch};
 
 /// A message from the task about its instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,7 +86,7 @@ impl TaskContext {
             role: Observed::Nothing,
             stalled: Millis(0),
             writes: tenure_core::Writes::Unknown,
-            note: Note::new("its process has exited").unwrap_or_default(),
+            note: Note::new("the store's process has exited").unwrap_or_default(),
             ..self.seen.clone()
         };
         self.tell_seen(gone).await;
@@ -181,7 +182,7 @@ impl Instance {
 
     /// Carries out an order, and reports the result. Returns the order that interrupted it, if one did.
     async fn carry_out(&mut self, order: Order) -> Option<Order> {
-        let (action, name) = (order.action, format!("{:?}", order.what));
+        let action = order.action;
         if let Some(why) = self.too_late(&order) {
             let result = Err(ActionError::Refused(Note::truncated(why)));
             self.context
@@ -194,7 +195,7 @@ impl Instance {
         let gives_way = order.gives_way();
         let began = Instant::now();
         let context = &mut self.context;
-        let doing = self.driver.act(order.what);
+        let doing = self.driver.act(order.what.clone());
         tokio::pin!(doing);
         let ended = loop {
             match beside(context, doing.as_mut(), gives_way).await {
@@ -203,24 +204,18 @@ impl Instance {
                 ended @ (Ended::Returned(_) | Ended::Preempted(_)) => break ended,
             }
         };
-        let took_us = began.elapsed().as_micros();
+        let service = &self.context.service;
         let result = match ended {
             Ended::Returned(result) => result,
             Ended::Preempted(next) => {
-                tracing::info!(what = name, by = ?next.what, "interrupted");
+                let abandoned = describe::intention(service, &order.what);
+                let urgent = describe::intention(service, &next.what);
+                tracing::info!("stopped trying to {abandoned}, in order to {urgent}");
                 return Some(next);
             }
             Ended::Exited => return None,
         };
-        match &result {
-            Ok(ActionResult::Sees(_) | ActionResult::Permits(_)) => {
-                tracing::debug!(what = name, took_us, "done");
-            }
-            Ok(action_result) => {
-                tracing::info!(what = name, took_us, ?action_result, "done")
-            }
-            Err(why) => tracing::warn!(what = name, took_us, %why, "not done"),
-        }
+        log_result(service, &order.what, &result, began.elapsed());
         let result = result.map_err(|why| ActionError::from(&why));
         self.context
             .tell(InstanceEvent::Done { action, result })
@@ -235,6 +230,26 @@ impl Instance {
         }
         let is_restarted = order.run != 0 && order.run != self.context.seen.run;
         is_restarted.then_some("the instance was restarted since this action was issued")
+    }
+}
+
+/// Logs how an action has ended. A failure has no duration, so that the log recognizes its repeats.
+fn log_result(
+    service: &ServiceName,
+    action: &Action,
+    result: &Result<ActionResult, DriverError>,
+    took: Duration,
+) {
+    let took_us = took.as_micros();
+    match result {
+        Ok(routine @ (ActionResult::Sees(_) | ActionResult::Permits(_))) => {
+            tracing::debug!(took_us, "{}", describe::outcome(service, action, routine));
+        }
+        Ok(result) => tracing::info!(took_us, "{}", describe::outcome(service, action, result)),
+        Err(why @ DriverError::UnderWay { .. }) => {
+            tracing::warn!(%why, "could not yet {}", describe::intention(service, action));
+        }
+        Err(why) => tracing::warn!(%why, "could not {}", describe::intention(service, action)),
     }
 }
 

@@ -32,8 +32,22 @@ const AGAIN_AFTER: Duration = Duration::from_millis(100);
 const STALLED_AFTER: Duration = Duration::from_secs(3);
 const WARNS_FOR: Duration = Duration::from_secs(10);
 
-const NO_BARRIER: &str = "no agent has said which store the primary is, so a durable proxy cannot know what its answers \
-    must wait for: start the primary's agent, or set durable = false";
+const NO_BARRIER: &str = "the durable proxy cannot check that writes are replicated, because no agent has reported which kind of store \
+     the primary is. Start the primary's agent, or set durable = false, with which a failover can lose writes";
+
+/// Why a connection cannot be forwarded to an instance.
+#[derive(Debug, thiserror::Error)]
+enum ConnectError {
+    #[error(transparent)]
+    Unreachable(#[from] crate::driver::store::StoreError),
+    #[error("the instance lost its role or its health")]
+    Dropped,
+    #[error(
+        "a durable proxy needs the driver {0}, which this program lacks. Add the driver, or set durable = false, with \
+         which a failover can lose writes"
+    )]
+    NoDriver(String),
+}
 
 /// The counters of one proxy since the agent started. `/status` shows them.
 #[derive(Debug, Serialize)]
@@ -86,7 +100,7 @@ impl Counters {
         let stalled = crate::lock(&self.stalled);
         let (_, why) = stalled.as_ref().filter(|it| it.0.elapsed() < WARNS_FOR)?;
         Some(format!(
-            "its proxy at {} answers nobody: {why}",
+            "the proxy at {} cannot serve clients, because {why}",
             self.listen
         ))
     }
@@ -106,7 +120,7 @@ impl Counters {
     fn note_failure(&self, counter: &AtomicU64, why: &str) {
         let count = counter.fetch_add(1, Relaxed) + 1;
         if count.is_power_of_two() {
-            tracing::warn!(listen = self.listen, service = %self.service, count, "a proxy reset a connection: {why}");
+            tracing::warn!(listen = self.listen, service = %self.service, count, "the proxy reset a client's connection ({why})");
         }
     }
 }
@@ -184,7 +198,7 @@ impl Proxy {
             output_commit,
         }) = connected
         else {
-            let why = obstacle.as_deref().unwrap_or("no instance answers");
+            let why = obstacle.as_deref().unwrap_or("no instance responds");
             self.counters.note_failure(&self.counters.timed_out, why);
             return None;
         };
@@ -221,7 +235,7 @@ impl Proxy {
                     *obstacle = Some(NO_BARRIER.to_owned());
                     self.counters.note_stall(NO_BARRIER.to_owned());
                 }
-                obstacle.get_or_insert_with(|| format!("no {} serves", self.config.role));
+                obstacle.get_or_insert_with(|| format!("no {} is available", self.config.role));
                 tokio::select! {
                     Ok(()) = routes.changed() => {}
                     () = sleep(AGAIN_AFTER) => {}
@@ -232,7 +246,7 @@ impl Proxy {
             let driver = durability.as_ref().map(|it| it.driver.as_str());
             let connected = tokio::select! {
                 connected = self.connect_to(&target, driver, obstacle) => connected,
-                () = self.dropped(&target, driver.is_some()) => Err("it no longer serves".to_owned()),
+                () = self.dropped(&target, driver.is_some()) => Err(ConnectError::Dropped),
             };
             match connected {
                 Ok(upstream) => return upstream,
@@ -248,7 +262,7 @@ impl Proxy {
         target: &Endpoint,
         driver: Option<&str>,
         obstacle: &mut Option<String>,
-    ) -> Result<Upstream, String> {
+    ) -> Result<Upstream, ConnectError> {
         let output_commit = match driver {
             Some(driver) => Some(self.passed_output_commit(target, driver, obstacle).await?),
             None => None,
@@ -269,10 +283,11 @@ impl Proxy {
         target: &Endpoint,
         driver: &str,
         obstacle: &mut Option<String>,
-    ) -> Result<Arc<OutputCommit>, String> {
-        let barriers = self.barriers.get(driver).ok_or_else(|| {
-            format!("its answers need barriers, and this program lacks the driver {driver}: add it, or set durable = false")
-        })?;
+    ) -> Result<Arc<OutputCommit>, ConnectError> {
+        let barriers = self
+            .barriers
+            .get(driver)
+            .ok_or_else(|| ConnectError::NoDriver(driver.to_owned()))?;
         loop {
             let output_commit = {
                 let mut latest = crate::lock(&self.output_commit);
@@ -368,7 +383,7 @@ impl Proxy {
                 Ok(None) => "the primary was restarted or replaced".to_owned(),
                 Err(_) => output_commit.error(),
             };
-            let why = format!("an answer is not confirmed: {why}");
+            let why = format!("a reply was withheld, because {why}");
             self.counters.note_failure(&self.counters.unconfirmed, &why);
             Err(io::Error::other(why))
         })

@@ -91,7 +91,7 @@ impl Follower {
                 }
                 Ok(news) => (routes, early_until) = (news, Instant::now() + EARLY_FOR),
                 Err(why) => {
-                    tracing::warn!(%service, %why, "a proxy cannot watch its service");
+                    tracing::warn!(%service, %why, "the proxy cannot get routing updates from the servers; it keeps trying");
                     sleep(RETRY_AFTER).await;
                     mirror = client.mirror(&filter);
                     continue;
@@ -101,9 +101,11 @@ impl Follower {
                 self.publish.borrow().durability.is_some(),
                 routes.durability.is_some(),
             ) {
-                (false, true) => tracing::info!(%service, "a proxy is durable now"),
+                (false, true) => {
+                    tracing::info!(%service, "the proxy is durable now, so it delays replies until the writes are replicated")
+                }
                 (true, false) => {
-                    tracing::warn!(%service, "a proxy is no longer durable: the policy has changed")
+                    tracing::warn!(%service, "the proxy is no longer durable, because the service's policy has changed")
                 }
                 (true, true) | (false, false) => {}
             }
@@ -164,14 +166,14 @@ impl Follower {
                     });
                 }
                 Ok(_) | Err(_) => {
-                    tracing::warn!(service = %self.service, "a proxy knows no instance yet")
+                    tracing::warn!(service = %self.service, "the proxy knows no instance yet, so clients have to wait")
                 }
             }
         }
         loop {
             let (file, now) = (self.file.clone(), routes.borrow_and_update().clone());
             if let Ok(Err(why)) = tokio::task::spawn_blocking(move || save(&file, &now)).await {
-                tracing::warn!(%why, "cannot save the routes of a proxy");
+                tracing::warn!(%why, "cannot save the proxy's routes for the next start of the agent");
             }
             let _never_closed = routes.changed().await;
         }

@@ -102,7 +102,7 @@ fn make_room(wanted: u64) -> u64 {
     let possible = wanted.min(files.saturating_sub(RESERVED_FILES).max(files / 4) / 2);
     if possible < wanted {
         tracing::warn!(
-            "the proxies take only {possible} connections: raise the limit of open files to {needed}"
+            "the limit of open files allows the proxies only {possible} connections. Raise it to {needed}"
         );
     }
     possible

@@ -102,7 +102,9 @@ impl OutputCommit {
     /// Why answers wait.
     pub(super) fn error(&self) -> String {
         let error = lock(&self.shared.error).clone();
-        error.unwrap_or_else(|| "the primary has not confirmed a barrier".to_owned())
+        error.unwrap_or_else(|| {
+            "the primary has not reported that the latest writes are replicated".to_owned()
+        })
     }
 }
 

@@ -82,7 +82,7 @@ impl EffectRunner {
 
     /// Why the agent cannot save its state. None if it can.
     pub(crate) fn error(&self) -> Option<String> {
-        let silent = || self.behind.then(|| "the disk does not answer".to_owned());
+        let silent = || self.behind.then(|| "the disk does not respond".to_owned());
         self.effects.writer.error().or_else(silent)
     }
 

@@ -23,7 +23,7 @@ impl Directory {
     /// [`StateError`] if the directory cannot be created, or if another agent uses it.
     pub(crate) fn open(path: &Path) -> Result<Self, StateError> {
         crate::driver::store::create_private_directory(path)
-            .map_err(|why| StateError::disk("make the directory", path, why))?;
+            .map_err(|why| StateError::disk("create the directory", path, why))?;
         restrict(path)?;
         let lock = path.join("lock");
         let file = OpenOptions::new()
@@ -74,7 +74,7 @@ impl Directory {
 /// # Errors
 /// [`StateError::Exposed`] if another user owns a file.
 fn restrict(path: &Path) -> Result<(), StateError> {
-    let failed = |why| StateError::disk("restrict the mode of", path, why);
+    let failed = |why| StateError::disk("restrict the permissions of", path, why);
     let found = fs::symlink_metadata(path).map_err(failed)?;
     if found.is_symlink() {
         return Ok(());
@@ -152,6 +152,6 @@ mod tests {
         let error = Directory::open(&file.join("state"))
             .unwrap_err()
             .to_string();
-        assert!(error.starts_with("cannot make the directory "), "{error}");
+        assert!(error.starts_with("cannot create the directory "), "{error}");
     }
 }

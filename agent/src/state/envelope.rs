@@ -24,10 +24,19 @@ pub(super) enum Decoded<T> {
     Blank,
 }
 
+/// Why a record cannot be encoded.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EncodeError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("the record is larger than 4 GiB")]
+    TooLarge(#[from] std::num::TryFromIntError),
+}
+
 /// The bytes of a record.
-pub(super) fn encode(kind: Kind, body: &impl Serialize) -> Result<Vec<u8>, String> {
-    let body = serde_json::to_vec(body).map_err(|why| why.to_string())?;
-    let length = u32::try_from(body.len()).map_err(|why| why.to_string())?;
+pub(super) fn encode(kind: Kind, body: &impl Serialize) -> Result<Vec<u8>, EncodeError> {
+    let body = serde_json::to_vec(body)?;
+    let length = u32::try_from(body.len())?;
     let mut bytes = Vec::with_capacity(HEAD + body.len());
     bytes.extend_from_slice(&kind.magic);
     bytes.extend_from_slice(&kind.version.to_le_bytes());
@@ -52,13 +61,13 @@ pub(super) fn decode<T: DeserializeOwned>(
     };
     let Some((head, rest)) = bytes.split_at_checked(HEAD) else {
         let length = bytes.len();
-        let why = format!("it is truncated: {length} bytes, but the header needs {HEAD}");
+        let why = format!("it is truncated to {length} of the {HEAD} bytes of its header");
         return Err(damaged(why));
     };
     if head[..8] != kind.magic {
         let (found, expected) = (head[..8].escape_ascii(), kind.magic.escape_ascii());
         return Err(damaged(format!(
-            "it begins with \"{found}\", which should be \"{expected}\""
+            "it begins with \"{found}\" instead of \"{expected}\""
         )));
     }
     let version = u16::from_le_bytes([head[8], head[9]]);
@@ -79,17 +88,17 @@ pub(super) fn decode<T: DeserializeOwned>(
     let Some(body) = body else {
         let there = rest.len();
         return Err(damaged(format!(
-            "its body is truncated: {there} of {length} bytes"
+            "its body is truncated to {there} of {length} bytes"
         )));
     };
     let expected = u32::from_le_bytes([head[14], head[15], head[16], head[17]]);
     let found = crc32c::crc32c(body);
     if found != expected {
         return Err(damaged(format!(
-            "the checksum says {expected:08x}, the body has {found:08x}"
+            "its checksum is {found:08x} instead of {expected:08x}"
         )));
     }
     let read = serde_json::from_slice(body);
-    let read = read.map_err(|why| damaged(format!("its body cannot be read: {why}")))?;
+    let read = read.map_err(|why| damaged(format!("its body cannot be read ({why})")))?;
     Ok(Decoded::Complete(read))
 }

@@ -97,7 +97,10 @@ impl StateFile {
         let bytes = bytes.map_err(|why| StateError::disk("write", &self.path, why))?;
         let length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         if length > self.place {
-            let why = format!("the record has {length} bytes, its place {}", self.place);
+            let why = format!(
+                "the record needs {length} bytes, but the file has room for only {}",
+                self.place
+            );
             return Err(StateError::disk("write", &self.path, why));
         }
         Ok(bytes)
@@ -159,7 +162,7 @@ fn make_room(directory: &Directory, place: u64) -> Result<(), StateError> {
     match fallocate(&file, FallocateFlags::empty(), 0, whole) {
         // Some file systems cannot reserve space. There, the written zeroes have to be enough.
         Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => Ok(()),
-        Err(why) => Err(StateError::disk("make room in", &path, why)),
+        Err(why) => Err(StateError::disk("reserve disk space for", &path, why)),
     }
 }
 

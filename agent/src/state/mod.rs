@@ -22,7 +22,7 @@ pub enum StateError {
     /// The system returned an error.
     #[error("cannot {what} {}: {why}", path.display())]
     Disk {
-        /// The operation that failed, such as "make the directory".
+        /// The operation that failed, such as "create the directory".
         what: &'static str,
         /// The file or directory on which the operation failed.
         path: PathBuf,
@@ -31,8 +31,7 @@ pub enum StateError {
     },
     /// Another agent uses the directory.
     #[error(
-        "{} is in use by another agent: every agent needs a state_dir of its own, and one is enough \
-         for a node", path.display()
+        "{} is in use by another agent. A node needs only one agent, and each agent needs its own state_dir", path.display()
     )]
     InUse {
         /// The `state_dir` that the other agent has locked.
@@ -40,8 +39,8 @@ pub enum StateError {
     },
     /// Other users can read a file, and the agent has no right to change that.
     #[error(
-        "other users can read {}, and the agent may not change that: another user owns it. Give the \
-         whole state_dir to the user that runs the agent (`chown -R`)", path.display()
+        "other users can read {}, and the agent cannot change that, because another user owns it. Give the whole \
+         state_dir to the user that runs the agent (`chown -R`)", path.display()
     )]
     Exposed {
         /// The file or directory that another user owns.
@@ -49,8 +48,8 @@ pub enum StateError {
     },
     /// A file is damaged.
     #[error(
-        "{} is damaged: {why}. If the node's agent is the only one of its name, remove the file: the \
-         agent then joins as a new incarnation", path.display()
+        "{} is damaged: {why}. Make sure that no other agent uses this node's name, then remove the file. The agent \
+         then joins the cluster again", path.display()
     )]
     Damaged {
         /// The path of the file.
@@ -60,7 +59,7 @@ pub enum StateError {
     },
     /// A file was written by another version.
     #[error(
-        "{} has format version {found}, this build knows {known}: use the version of the agent that \
+        "{} has format version {found}, but this program reads version {known}. Use the version of the agent that \
          wrote it, or a newer one", path.display()
     )]
     UnknownVersion {
@@ -73,8 +72,7 @@ pub enum StateError {
     },
     /// The directory belongs to another cluster.
     #[error(
-        "{} belongs to cluster {found:?}, the configuration says {expected:?}: correct cluster or \
-         state_dir", path.display()
+        "{} belongs to cluster {found:?}, but the configuration says {expected:?}. Correct `cluster` or `state_dir`", path.display()
     )]
     OtherCluster {
         /// The path of the file.
@@ -86,7 +84,7 @@ pub enum StateError {
     },
     /// The directory belongs to another node.
     #[error(
-        "{} belongs to node {found:?}, the configuration says {expected:?}: correct node or state_dir",
+        "{} belongs to node {found:?}, but the configuration says {expected:?}. Correct `node` or `state_dir`",
         path.display()
     )]
     OtherNode {

@@ -141,7 +141,8 @@ fn work(mut write: impl Write, shared: &Shared, tell: &watch::Sender<u64>) {
                 if queue.error.as_ref() != Some(&why) {
                     tracing::error!(
                         %why,
-                        "the agent cannot save its state: it takes no new role and pledges nothing"
+                        "the agent cannot save its state, so it accepts no new role and gives no pledges. Check the \
+                         disk of its state_dir"
                     );
                 }
                 queue.error = Some(why);
@@ -233,7 +234,12 @@ mod tests {
         };
         let number = writer.keep(huge);
         assert!(!writer.is_kept(number, Duration::from_secs(30)));
-        assert!(writer.error().unwrap().contains("its place"));
+        assert!(
+            writer
+                .error()
+                .unwrap()
+                .contains("the file has room for only")
+        );
         let number = writer.keep(kept(2));
         let bound = std::time::Instant::now() + Duration::from_secs(30);
         while !writer.is_kept(number, Duration::from_millis(1)) {

@@ -121,7 +121,8 @@ impl Instance {
         let result = self.carry_out(&what, lease).await;
         let result = result.map_err(|why| ActionError::Unknown(Note::truncated(&why.to_string())));
         if let Err(failure) = &result {
-            tracing::warn!(service = %self.service, ?what, why = %failure.why(), "not done");
+            let intention = crate::describe::intention(&self.service, &what);
+            tracing::warn!(service = %self.service, why = %failure.why(), "could not {intention}");
         }
         let service = self.service.clone();
         // Before the result, the core must know of a new run. Otherwise it could promote that run in the old epoch.
@@ -142,7 +143,7 @@ impl Instance {
         what: &Action,
         lease: Option<Validity>,
     ) -> io::Result<ActionResult> {
-        let not_primary = || io::Error::other("the lease has ended");
+        let not_primary = || io::Error::other("the primary's lease has expired");
         Ok(match what {
             Action::Promote {
                 write_acks, strict, ..
@@ -150,7 +151,9 @@ impl Instance {
                 let chosen = self.seen.run;
                 // Promise 3: a restarted store may lack the writes for which the leader chose it.
                 if self.read().await?.run != chosen {
-                    return Err(io::Error::other("the store was restarted"));
+                    return Err(io::Error::other(
+                        "the store restarted after it was chosen as primary, so it may lack writes",
+                    ));
                 }
                 let lease = lease.filter(Validity::is_valid).ok_or_else(not_primary)?;
                 let write_acks = if *strict { *write_acks as usize } else { 0 };
@@ -229,7 +232,8 @@ impl Instance {
             | (Goal::Replica { .. }, Mode::Replica { .. })
             | (Goal::Idle { .. }, Mode::Idle) => ran.map(|()| facts),
             (_, mode) => ran.and(Err(io::Error::other(format!(
-                "the store took its goal, but is {mode:?}"
+                "the store accepted its new role, but reports that it is {}",
+                name_of(mode)
             )))),
         }
     }
@@ -273,7 +277,7 @@ impl Instance {
             .filter(|_| !facts.has_resigned)
             .map(|it| format!(": {it}"));
         (facts.mode, facts.position) = (Mode::Gone, Position::Unknown);
-        let facts = facts.failing(format!("its node has left{}", why.unwrap_or_default()));
+        let facts = facts.failing(format!("the node has stopped{}", why.unwrap_or_default()));
         self.seen = observation(&facts, false);
         self.seen.facts.ended = true;
         self.tell(vec![self.observed()]);
@@ -298,8 +302,23 @@ fn idle() -> Goal {
     }
 }
 
+/// A mode as the words that follow "it is".
+fn name_of(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Primary { .. } => "primary",
+        Mode::Replica { .. } => "a replica",
+        Mode::Idle => "idle",
+        Mode::Gone => "not running",
+    }
+}
+
 async fn within<T>(bound: Duration, call: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let late = |_| io::Error::other(format!("the store did not answer within {bound:?}"));
+    let late = |_| {
+        io::Error::other(format!(
+            "the store did not answer within {}",
+            Millis::from(bound)
+        ))
+    };
     timeout(bound, call).await.map_err(late)?
 }
 
@@ -307,7 +326,7 @@ fn fate_of_tail(rejoin: Rejoin) -> Note {
     match rejoin {
         Rejoin::Identical | Rejoin::Behind => Note::default(),
         Rejoin::Ahead | Rejoin::Diverged => {
-            Note::truncated("Tenure has not saved the writes that only this instance had")
+            Note::truncated("Tenure kept no copy of the writes that only this instance had")
         }
     }
 }

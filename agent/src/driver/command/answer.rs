@@ -69,7 +69,7 @@ impl Answer {
             let attribute = verb == "observe" && key.starts_with(ATTRIBUTE);
             if !attribute && !known(verb).contains(&key) {
                 let known = known(verb).join(", ");
-                return Err(answer.unreadable(format!("{key:?} is not one of: {known}")));
+                return Err(answer.unreadable(format!("{key:?} is not one of the keys {known}")));
             }
             if answer
                 .fields
@@ -84,7 +84,7 @@ impl Answer {
 
     fn unreadable(&self, why: String) -> DriverError {
         DriverError::Unreadable {
-            what: format!("the verb {}", self.verb),
+            what: format!("the driver script's verb `{}`", self.verb),
             why,
         }
     }
@@ -97,9 +97,9 @@ impl Answer {
         let Some(text) = self.get(key) else {
             return Ok(None);
         };
-        let number = text
-            .parse()
-            .map_err(|_| self.unreadable(format!("{key}={text} is not a number in range")))?;
+        let number = text.parse().map_err(|_| {
+            self.unreadable(format!("{key}={text} is not a number, or is out of range"))
+        })?;
         Ok(Some(number))
     }
 
@@ -115,7 +115,10 @@ impl Answer {
         let found = words.iter().find(|(word, _)| *word == text);
         found.map(|(_, value)| Some(*value)).ok_or_else(|| {
             let words: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-            self.unreadable(format!("{key}={text} is not one of: {}", words.join(", ")))
+            self.unreadable(format!(
+                "{key}={text} is not one of the values {}",
+                words.join(", ")
+            ))
         })
     }
 
@@ -333,18 +336,18 @@ mod tests {
             (
                 "observe",
                 "role=king",
-                "role=king is not one of: writable, fenced, following, peer",
+                "role=king is not one of the values writable, fenced, following, peer",
             ),
             ("observe", "role=peer\nrole=peer", "\"role\" appears twice"),
             (
                 "observe",
                 "role=peer\nage=1",
-                "\"age\" is not one of: presence, health",
+                "\"age\" is not one of the keys presence, health",
             ),
             (
                 "observe",
                 "role=peer\nstalled_ms=-1",
-                "stalled_ms=-1 is not a number in range",
+                "stalled_ms=-1 is not a number, or is out of range",
             ),
             ("measure", "offset=1", "offset is given without history"),
             ("measure", "history=a", "history is given without offset"),
@@ -359,13 +362,17 @@ mod tests {
                 "parent is given without history",
             ),
             ("probe", "", "sees is missing"),
-            ("probe", "sees=maybe", "sees=maybe is not one of: yes, no"),
+            (
+                "probe",
+                "sees=maybe",
+                "sees=maybe is not one of the values yes, no",
+            ),
             (
                 "follow",
                 "rejoin=lost",
-                "rejoin=lost is not one of: identical, behind",
+                "rejoin=lost is not one of the values identical, behind",
             ),
-            ("promote", "done=yes", "\"done\" is not one of: "),
+            ("promote", "done=yes", "\"done\" is not one of the keys "),
         ];
         for (verb, text, sentence) in table {
             let answer = Answer::read(verb, text);

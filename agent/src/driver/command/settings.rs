@@ -65,7 +65,7 @@ impl Settings {
             if !DEFAULTS.iter().any(|(known, _)| known == verb) {
                 let known: Vec<&str> = DEFAULTS.iter().map(|(known, _)| *known).collect();
                 return Err(SettingsError(format!(
-                    "within.{verb} is not a verb: use {}",
+                    "within.{verb} is not a verb of a driver script. Use one of {}",
                     known.join(", ")
                 )));
             }

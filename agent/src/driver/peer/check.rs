@@ -47,7 +47,10 @@ pub(super) async fn check(settings: &Settings) -> Result<Checked, Failed> {
     };
     let within = settings.within;
     timeout(within, checking).await.unwrap_or_else(|_| {
-        let why = format!("no answer within {} ms", within.as_millis());
+        let why = format!(
+            "the health check timed out after {}",
+            tenure_core::Millis::from(within)
+        );
         Err(Failed::new(Presence::Unknown, why))
     })
 }
@@ -88,7 +91,7 @@ async fn get(
     if !status.is_success() && !status.is_redirection() {
         return Err(Failed::new(
             Presence::Running,
-            format!("{path} is answered with {status}"),
+            format!("the health check {path} returned {status}"),
         ));
     }
     Ok(Checked {

@@ -141,7 +141,7 @@ impl Driver for Peer {
     fn act(&mut self, _: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(std::future::ready(Err(DriverError::Unsupported {
             driver: "peer",
-            why: "has no role: it cannot be promoted or fenced, and follows no primary",
+            why: "has no role, so it cannot be promoted, fenced or made a replica",
         })))
     }
 

@@ -89,7 +89,7 @@ impl Settings {
         for (key, value) in [("rise", raw.rise), ("fall", raw.fall)] {
             if !(1..=100).contains(&value) {
                 return Err(SettingsError(format!(
-                    "{key} = {value} is out of range: 1 to 100"
+                    "{key} = {value} is out of range. It must be from 1 to 100"
                 )));
             }
         }
@@ -122,7 +122,7 @@ fn check(instance: &InstanceAt, raw: RawSettings) -> Result<Check, SettingsError
             let path = raw.path.unwrap_or("/".to_owned());
             if !path.starts_with('/') || path.contains(char::is_whitespace) {
                 return Err(SettingsError(format!(
-                    "path = {path:?} does not begin with '/', or has a space in it"
+                    "path = {path:?} must begin with '/' and contain no spaces"
                 )));
             }
             Ok(Check::Http {
@@ -175,12 +175,12 @@ mod tests {
             ),
             (
                 "check = 'http'\npath = 'x'",
-                "path = \"x\" does not begin with '/'",
+                "path = \"x\" must begin with '/'",
             ),
             ("check = 'command'", "program = [] names no program"),
             (
                 "check = 'tcp'\nrise = 0",
-                "rise = 0 is out of range: 1 to 100",
+                "rise = 0 is out of range. It must be from 1 to 100",
             ),
             (
                 "check = 'tcp'\nevery = '1ms'",

@@ -140,7 +140,7 @@ async fn an_error_is_a_refusal_only_if_no_step_was_sent() {
 async fn steps_without_effect_end_the_action() {
     let directory = tempfile::tempdir().unwrap();
     let error = counter(&directory, 4).act(PROMOTE).await.unwrap_err();
-    assert!(error.to_string().contains("has no effect"), "{error}");
+    assert!(error.to_string().contains("has had no effect"), "{error}");
 }
 
 #[tokio::test]
@@ -194,7 +194,12 @@ async fn a_destruction_waits_for_the_end_of_maintenance_and_a_restarted_agent_re
     assert_eq!((driver.store.value, reported().await), (0, None));
     driver.set_maintenance(false);
     driver.act(PROMOTE).await.unwrap();
-    assert!(reported().await.unwrap().starts_with("a reset at 20"));
+    assert!(
+        reported()
+            .await
+            .unwrap()
+            .starts_with("the agent began a reset at 20")
+    );
 }
 
 #[tokio::test]

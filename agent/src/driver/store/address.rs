@@ -46,7 +46,7 @@ impl Address {
     pub async fn addresses(&self, until: Instant) -> Result<Vec<IpAddr>, StoreError> {
         let within = until.saturating_duration_since(Instant::now());
         let found = dns::addresses(&self.host, within).await;
-        found.map_err(|why| StoreError::Denied(Denial::Own(why)))
+        found.map_err(|why| StoreError::Denied(Denial::Own(why.to_string())))
     }
 
     /// Notes that a connection to this address has worked.
@@ -77,9 +77,8 @@ impl Address {
 }
 
 /// Opens a TCP connection to an instance, also while the name server is down. The error says why not.
-pub(crate) async fn connect(endpoint: &Endpoint, until: Instant) -> Result<TcpStream, String> {
-    let connected = Address::of(endpoint).connect(until).await;
-    connected.map_err(|why| why.to_string())
+pub(crate) async fn connect(endpoint: &Endpoint, until: Instant) -> Result<TcpStream, StoreError> {
+    Address::of(endpoint).connect(until).await
 }
 
 /// Why the connection failed. If this machine lacks something, the store is not at fault.

@@ -87,8 +87,8 @@ impl ConnectionLimit {
                 false => String::new(),
             };
             format!(
-                "{taken} connections are open and {name} is {set}{raised}: find the clients that hold them, \
-                 or raise {name}"
+                "the store is running out of connections. {taken} are open and {name} is {set}{raised}. Find the \
+                 clients that keep them open, or raise {name}"
             )
         });
     }

@@ -54,11 +54,31 @@ impl Name {
     }
 }
 
+/// A host name has no known address.
+#[derive(Debug, thiserror::Error)]
+#[error("the host name {host} cannot be resolved ({source})")]
+pub(super) struct ResolveError {
+    host: String,
+    source: LookupError,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum LookupError {
+    #[error("the name server returned no address")]
+    NoAddress,
+    #[error("the name server did not respond in time")]
+    Timeout,
+    #[error(transparent)]
+    Failed(#[from] std::io::Error),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
 /// The addresses of a host. If the name server does not answer in time, these are the last known ones.
 ///
 /// # Errors
 /// Why the name cannot be resolved. Only for a name that has never had an address. A retry is safe.
-pub(super) async fn addresses(host: &str, within: Duration) -> Result<Vec<IpAddr>, String> {
+pub(super) async fn addresses(host: &str, within: Duration) -> Result<Vec<IpAddr>, ResolveError> {
     if let Ok(address) = host.parse() {
         return Ok(vec![address]);
     }
@@ -68,26 +88,27 @@ pub(super) async fn addresses(host: &str, within: Duration) -> Result<Vec<IpAddr
         true => within,
         false => within / TIME_LIMIT,
     };
-    let why = match Arc::clone(&name.asking).try_lock_owned() {
+    let source = match Arc::clone(&name.asking).try_lock_owned() {
         Ok(alone) => {
             let asking = tokio::spawn(ask(Arc::clone(&name), host.to_owned(), alone));
             match timeout(time_limit, asking).await {
-                Ok(Ok(Ok(()))) => String::new(),
-                Ok(Ok(Err(error))) => error.to_string(),
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => "no answer in time".to_owned(),
+                Ok(Ok(Ok(()))) => LookupError::NoAddress,
+                Ok(Ok(Err(error))) => error.into(),
+                Ok(Err(error)) => error.into(),
+                Err(_) => LookupError::Timeout,
             }
         }
         Err(_) if before.is_empty() => {
             // Another task asks the name server already.
             let _answered = timeout(time_limit, name.asking.lock()).await;
-            "no answer in time".to_owned()
+            LookupError::Timeout
         }
-        Err(_) => String::new(),
+        Err(_) => LookupError::NoAddress,
     };
     let addresses = name.addresses();
     if addresses.is_empty() {
-        return Err(format!("the name {host} cannot be resolved: {why}"));
+        let host = host.to_owned();
+        return Err(ResolveError { host, source });
     }
     Ok(addresses)
 }
@@ -159,14 +180,18 @@ mod tests {
         let host = "db-1.names.invalid";
         let endpoint = Endpoint::new(&format!("{host}:6379")).unwrap();
         let error = addresses(host, LONG).await.unwrap_err();
-        assert!(error.contains("db-1.names.invalid cannot be resolved"));
+        assert!(
+            error
+                .to_string()
+                .contains("db-1.names.invalid cannot be resolved")
+        );
         assert_eq!(numeric(&endpoint, LONG).await, endpoint);
         let (one, other) = ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
         known(host).learn(vec![one, other]);
-        assert_eq!(addresses(host, LONG).await, Ok(vec![one, other]));
+        assert_eq!(addresses(host, LONG).await.unwrap(), vec![one, other]);
         works(host, other);
         known(host).learn(vec![one, other]);
-        assert_eq!(addresses(host, LONG).await, Ok(vec![other, one]));
+        assert_eq!(addresses(host, LONG).await.unwrap(), vec![other, one]);
         assert_eq!(numeric(&endpoint, LONG).await.as_str(), "10.0.0.2:6379");
     }
 
@@ -178,6 +203,6 @@ mod tests {
         assert!(addresses(host, Duration::from_millis(5)).await.is_err());
         let address = "10.0.0.3".parse().unwrap();
         known.learn(vec![address]);
-        assert_eq!(addresses(host, LONG).await, Ok(vec![address]));
+        assert_eq!(addresses(host, LONG).await.unwrap(), vec![address]);
     }
 }

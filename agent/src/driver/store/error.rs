@@ -24,19 +24,25 @@ impl std::fmt::Display for Denial {
         match self {
             Self::Login(why) if why.starts_with("TLS") => write!(
                 f,
-                "{why}; check its certificate and the agent's table `tls`"
+                "{why}. Check the store's certificate and the agent's `tls` settings"
             ),
             Self::Login(why) => write!(
                 f,
-                "it refuses the agent's login: {why}; put the right password into the agent's password_file"
+                "the store refuses the agent's login ({why}). Put the right password into the agent's password_file"
             ),
             Self::Full(why) => write!(
                 f,
-                "it has no connection left for the agent: {why}; find the clients that hold them, or raise \
-                 its limit"
+                "the store has no connection left for the agent ({why}). Find the clients that keep connections \
+                 open, or raise the store's limit"
             ),
-            Self::Rights(why) => write!(f, "the agent's user lacks a right: {why}"),
-            Self::Own(why) => write!(f, "the agent cannot connect: {why}"),
+            Self::Rights(why) => write!(
+                f,
+                "the agent's account in the store lacks a privilege ({why})"
+            ),
+            Self::Own(why) => write!(
+                f,
+                "the agent cannot connect because of a problem on its own machine ({why})"
+            ),
         }
     }
 }
@@ -80,7 +86,7 @@ impl StoreError {
         match self {
             Self::Refused => DriverError::Unreachable {
                 endpoint,
-                why: "no process listens there".to_owned(),
+                why: "connection refused".to_owned(),
             },
             Self::Unreachable(why) => DriverError::Unreachable { endpoint, why },
             Self::Timeout(within) => {
@@ -92,20 +98,26 @@ impl StoreError {
             },
             Self::Server { code, message } => DriverError::Refused {
                 what: format!("{what} at {endpoint}"),
-                answer: format!("error {code}: {message}"),
+                answer: format!("{message} (error {code})"),
             },
         }
     }
 }
 
+impl std::error::Error for StoreError {}
+
 impl std::fmt::Display for StoreError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Refused => write!(f, "no process listens there"),
+            Self::Refused => write!(f, "connection refused"),
             Self::Unreachable(why) => write!(f, "{why}"),
-            Self::Timeout(within) => write!(f, "no answer within {} ms", within.as_millis()),
+            Self::Timeout(within) => write!(
+                f,
+                "no response within {}",
+                tenure_core::Millis::from(*within)
+            ),
             Self::Denied(denial) => write!(f, "{denial}"),
-            Self::Server { code, message } => write!(f, "error {code}: {message}"),
+            Self::Server { code, message } => write!(f, "{message} (error {code})"),
         }
     }
 }

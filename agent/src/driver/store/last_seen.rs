@@ -150,9 +150,9 @@ impl LastSeen {
         let busy = self.busy_since.get_or_insert_with(Instant::now).elapsed();
         (busy < self.time_limit).then(|| {
             format!(
-                "no answer for {} s, and its process is busy: a long command blocks \
-                 all others",
-                busy.as_secs()
+                "the store has not responded for {}, but its process is busy, probably with a long command that \
+                 blocks all others",
+                tenure_core::Millis(busy.as_secs() * 1_000)
             )
         })
     }

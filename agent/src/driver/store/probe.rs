@@ -192,7 +192,7 @@ impl Progress {
             (
                 ProbeOutcome::Written | ProbeOutcome::Buffered(_) | ProbeOutcome::Untested(_),
                 None,
-            ) if overdue => status(stalled, &format!("{write} is not answered")),
+            ) if overdue => status(stalled, &format!("{write} gets no reply")),
             (ProbeOutcome::Buffered(why) | ProbeOutcome::Untested(why), _) => {
                 status(Duration::ZERO, why)
             }
@@ -367,14 +367,14 @@ impl<W: ProbeWriter> Task<W> {
                         self.conn = conn;
                         outcome
                     }
-                    None => ProbeOutcome::Stuck(format!("{} is not answered", W::WRITE)),
+                    None => ProbeOutcome::Stuck(format!("{} gets no reply", W::WRITE)),
                 }
             }
             // The store refused the probe, not the clients. Their writes may work.
             Err(error @ StoreError::Denied(_)) => {
-                ProbeOutcome::Untested(format!("{} cannot be sent: {error}", W::WRITE))
+                ProbeOutcome::Untested(format!("{} cannot be sent ({error})", W::WRITE))
             }
-            Err(error) => ProbeOutcome::Stuck(format!("{} cannot be sent: {error}", W::WRITE)),
+            Err(error) => ProbeOutcome::Stuck(format!("{} cannot be sent ({error})", W::WRITE)),
         };
         // Replicas that do not confirm are no fault of the primary. So that wait must not count as a stall.
         lock(&self.progress).end_write(&outcome);

@@ -15,7 +15,7 @@ const EVERY: Duration = Duration::from_secs(4);
 
 /// The name by which an agent marks the instance that it manages. The mark ends with the agent's connection.
 pub const MARK: &str = "tenure-agent";
-const TAKEN: &str = "another agent manages the store at this endpoint; give this agent the address of its own store";
+const TAKEN: &str = "another agent manages the store at this endpoint. Give this agent the address of its own store";
 
 /// The result of the latest check.
 #[derive(Debug, Default)]
@@ -42,7 +42,9 @@ impl Readiness {
     /// Notes that a new connection failed. Open connections outlive a change of the password, so only a new one shows it.
     pub fn not_connected(&mut self, error: &StoreError) {
         if matches!(error, StoreError::Denied(Denial::Login(_))) {
-            self.unfit = Some(format!("a new connection of its agent fails: {error}"));
+            self.unfit = Some(format!(
+                "the agent cannot open new connections, because {error}"
+            ));
         }
     }
 

@@ -53,7 +53,7 @@ impl<P> RestartRecovery<P> {
             return Ok(());
         }
         Err(DriverError::Refused {
-            what: "a command for its earlier data".to_owned(),
+            what: "an action that was planned for the replica's earlier data".to_owned(),
             answer: "the replica has lost writes since the agent last observed it".to_owned(),
         })
     }

@@ -95,7 +95,7 @@ pub fn read_secret(
 ) -> Result<Option<Secret>, SettingsError> {
     match (given, file) {
         (Some(_), Some(path)) => Err(SettingsError(format!(
-            "{key} and {key}_file = {:?} are both set: keep one",
+            "{key} and {key}_file = {:?} are both set. Keep only one",
             path.display().to_string()
         ))),
         (Some(secret), None) => Ok(Some(Secret::given(secret))),
@@ -107,13 +107,13 @@ pub fn read_secret(
 fn load(key: &str, path: &Path) -> Result<String, SettingsError> {
     let text = String::from_utf8(read_private(key, path)?).map_err(|_| {
         let path = path.display().to_string();
-        SettingsError(format!("{key} = {path:?} does not hold UTF-8 text"))
+        SettingsError(format!("{key} = {path:?} does not contain UTF-8 text"))
     })?;
     let text = text.trim_end_matches(['\r', '\n']);
     // A failed rotation may leave the file empty. Anybody could compute the passwords that derive from that.
     if text.is_empty() {
         return Err(SettingsError(format!(
-            "{key} = {path:?} is empty: write the password into it"
+            "{key} = {path:?} is empty. Write the password into that file"
         )));
     }
     Ok(text.to_owned())
@@ -141,7 +141,7 @@ impl<Name> StoreLogin<Name> {
         match read.transpose() {
             Ok(changed) => changed.unwrap_or(false),
             Err(why) => {
-                tracing::warn!(%why, "the password's file cannot be read again");
+                tracing::warn!(%why, "cannot reload the password file, so the agent keeps the previous password");
                 false
             }
         }

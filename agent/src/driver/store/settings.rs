@@ -40,7 +40,7 @@ pub enum Treatment {
     Honoured,
     /// The agent sets the right value again.
     Repaired,
-    /// The agent names a wrong value, and the operator must change it.
+    /// The agent warns about a wrong value, and the operator must change it.
     Named,
 }
 
@@ -58,9 +58,13 @@ pub struct StoreSetting {
 /// The table of settings as the documentation has it, in Markdown.
 pub fn settings_table(settings: impl IntoIterator<Item = StoreSetting>) -> String {
     let row = |it: StoreSetting| {
-        let treatment = format!("{:?}", it.treatment).to_lowercase();
+        let treatment = match it.treatment {
+            Treatment::Honoured => "accepts it",
+            Treatment::Repaired => "corrects it",
+            Treatment::Named => "warns about it",
+        };
         format!("| `{}` | {treatment} | {} |\n", it.name, it.what)
     };
     let rows: String = settings.into_iter().map(row).collect();
-    format!("| setting | it is | what that means |\n|---|---|---|\n{rows}")
+    format!("| Setting | The agent | Details |\n|---|---|---|\n{rows}")
 }

@@ -26,7 +26,7 @@ enum Unreadable {
     Io(#[from] std::io::Error),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    #[error("it has version {0}, and this program reads version {VERSION}")]
+    #[error("the file has format version {0}, but this program reads version {VERSION}")]
     Version(u32),
 }
 
@@ -66,7 +66,7 @@ impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> State
         let path = directory.join(format!("{service}.{ending}"));
         let found = read(&path);
         if let Err(error) = &found {
-            tracing::warn!(path = %path.display(), %error, "cannot read what an earlier agent has saved");
+            tracing::warn!(path = %path.display(), %error, "cannot read the state that the agent saved before its restart");
         }
         Self {
             was_unreadable: found.is_err(),
@@ -117,7 +117,7 @@ impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> State
             // gets a warning.
             if let Some(Err(error)) = memory.map(|memory| write(&memory, &path)) {
                 let path = path.display();
-                tracing::warn!(%path, %error, "the instance's role cannot be saved: free space on the disk");
+                tracing::warn!(%path, %error, "cannot save the instance's role. Check that the disk has free space");
             }
         });
     }

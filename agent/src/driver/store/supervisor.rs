@@ -167,7 +167,7 @@ impl Supervisor {
     /// Reports an instance whose process is gone.
     pub fn exited(&mut self) -> Observation {
         let why = match self.starter.failed() {
-            Some(why) => format!("not running; its start failed: {why}"),
+            Some(why) => format!("the store is not running, and its start failed. {why}"),
             None => format!("nothing listens at {}", self.endpoint),
         };
         self.unanswered(0, Presence::Exited, &why)
@@ -231,15 +231,15 @@ impl Supervisor {
         if !self.settings.kill_when_stuck {
             return Err(failed);
         }
-        let killed = match self.tasks().exit.process() {
-            Some(process) => process.kill(GONE_WITHIN).await,
-            None => Err(format!(
-                "its process was not found on this machine ({failed})"
-            )),
+        let what = format!("cannot kill the instance at {}", self.endpoint);
+        let Some(process) = self.tasks().exit.process() else {
+            let why = format!("its process was not found on this machine ({failed})");
+            return Err(DriverError::Local { what, why });
         };
+        let killed = process.kill(GONE_WITHIN).await;
         killed.map_err(|why| DriverError::Local {
-            what: format!("cannot kill the instance at {}", self.endpoint),
-            why,
+            what,
+            why: why.to_string(),
         })
     }
 

@@ -81,12 +81,15 @@ impl<W: Clone + PartialEq, T: Clone> TailSaver<W, T> {
         let unit = self.unit;
         let Ok(ended) = timeout(time_limit, &mut running.task).await else {
             let bytes = running.bytes.load(Ordering::Relaxed);
-            let what = format!("saving the {unit} that exist only here, {bytes} bytes so far");
+            let what = format!(
+                "the agent is saving the {unit} that exist only on this instance ({} so far)",
+                tenure_core::wording::size(bytes)
+            );
             return Err(DriverError::UnderWay { what });
         };
         self.running = None;
         let tail = ended.map_err(|error| DriverError::Local {
-            what: format!("cannot save the {unit} that exist only here"),
+            what: format!("cannot save the {unit} that exist only on this instance"),
             why: error.to_string(),
         })??;
         self.done = Some((wanted, tail.clone()));

@@ -96,7 +96,7 @@ impl Tls {
     /// help.
     pub fn has_changed(&self) -> bool {
         self.read_again().unwrap_or_else(|why| {
-            tracing::warn!(%why, "changed certificates cannot be used");
+            tracing::warn!(%why, "cannot reload the TLS files, so the agent keeps the previous certificates");
             false
         })
     }
@@ -143,7 +143,7 @@ impl TlsSettings {
 
     fn refused(&self, kind: &str, why: impl std::fmt::Display) -> SettingsError {
         let (_, path) = self.files().find(|it| it.0 == kind).unwrap_or_default();
-        SettingsError(format!("tls.{kind}_file = {path:?} cannot be used: {why}"))
+        SettingsError(format!("tls.{kind}_file = {path:?} cannot be used ({why})"))
     }
 
     fn connector(&self, pem: &Pem) -> Result<TlsConnector, SettingsError> {
@@ -174,16 +174,25 @@ impl TlsSettings {
 
 fn lonely(assigned: &str, missing: &str) -> SettingsError {
     SettingsError(format!(
-        "tls.{assigned} is set without tls.{missing}: set both or neither"
+        "tls.{assigned} is set without tls.{missing}. Set both or neither"
     ))
 }
 
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match found {
-        Ok(found) if found.is_empty() => Err("it holds no certificate in PEM".to_owned()),
-        found => found.map_err(|why| why.to_string()),
+/// Why a file yields no certificates.
+#[derive(Debug, thiserror::Error)]
+enum CertificatesError {
+    #[error("it contains no certificate in PEM format")]
+    Empty,
+    #[error(transparent)]
+    Pem(#[from] tokio_rustls::rustls::pki_types::pem::Error),
+}
+
+fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, CertificatesError> {
+    let found: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
+    if found.is_empty() {
+        return Err(CertificatesError::Empty);
     }
+    Ok(found)
 }
 
 /// The whole days until a certificate expires; negative afterwards. None if it cannot be read.
@@ -236,18 +245,21 @@ impl TlsCheck {
     /// Records the result of a new connection: the days until the instance's certificate expires.
     pub fn connected(&mut self, days: Result<Option<i64>, StoreError>) {
         if let Err(StoreError::Denied(Denial::Login(why))) = &days {
-            self.remarks.push(format!("new connections fail: {why}"));
+            self.remarks.push(format!("new connections fail ({why})"));
         }
-        self.expiry("its certificate", days.ok().flatten());
+        self.expiry("the store's certificate", days.ok().flatten());
     }
 
     fn expiry(&mut self, what: &str, days: Option<i64>) {
         let when = match days {
             Some(..0) => "has expired".to_owned(),
-            Some(days @ 0..WARNED_DAYS) => format!("expires within {} day(s)", days + 1),
+            Some(days @ 0..WARNED_DAYS) => format!(
+                "expires within {}",
+                tenure_core::wording::counted(days + 1, "day")
+            ),
             Some(_) | None => return,
         };
-        self.remarks.push(format!("{what} {when}: renew it"));
+        self.remarks.push(format!("{what} {when}. Renew it"));
     }
 
     /// The warnings of the latest check.

@@ -1,0 +1,49 @@
+//! The steps in words, for notes and the log. No description has a statement or a value, which may contain a password.
+
+use std::fmt::{self, Display};
+
+use super::Step;
+
+impl Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Run(statements) | Self::RunUnlogged(statements) => {
+                let first = statements.first();
+                f.write_str(first.map_or("running statements", |statement| statement.what.as_str()))
+            }
+            Self::EndConnections(_) => f.write_str("disconnecting replicas that are not members"),
+            Self::EndClients => f.write_str("disconnecting clients"),
+            Self::Fence => f.write_str("fencing the instance"),
+            Self::Close { .. } => f.write_str("making the instance read-only"),
+            Self::Assume(_) => f.write_str("recording the role of primary"),
+            Self::Open(_) => f.write_str("promoting the instance"),
+            Self::WriteEpoch(_) => f.write_str("recording the new epoch in tenure.epochs"),
+            Self::WaitForReplicas(_) | Self::PauseAndWait(..) => {
+                f.write_str("turning on semi-synchronous replication")
+            }
+            Self::CommitOnceMore(_) => f.write_str("committing a write to release waiting commits"),
+            Self::ListEvents(_) => f.write_str("recording which scheduled events are enabled"),
+            Self::TurnEventsOff(_) => f.write_str("disabling scheduled events"),
+            Self::Pause(_) => f.write_str("pausing writes"),
+            Self::Resume => f.write_str("resuming writes"),
+            Self::StopReceiver => f.write_str("stopping the replication I/O thread"),
+            Self::StopApplier => f.write_str("stopping replication"),
+            Self::StartApplier(_) => f.write_str("starting the replication SQL thread"),
+            Self::RestartReceiver => f.write_str("restarting the replication I/O thread"),
+            Self::AwaitApplied(..) => f.write_str("waiting for the relay log to be applied"),
+            Self::RemoveChannel(name) => write!(f, "removing the replication channel '{name}'"),
+            Self::CreateAccountAt(primary) => {
+                write!(f, "creating the replication account on {primary}")
+            }
+            Self::Attach { primary, .. } => write!(f, "setting up replication from {primary}"),
+            Self::SaveTail(..) => f.write_str("saving errant transactions"),
+            Self::CommitEmpty(primary, _) => {
+                write!(f, "committing empty transactions on {primary}")
+            }
+            Self::Rewind(..) => f.write_str("removing errant GTIDs that changed no data"),
+            Self::SetPosition(_) => f.write_str("setting the GTID position"),
+            Self::Reset => f.write_str("resetting the binary log of an empty instance"),
+            Self::Copy(primary, _) => write!(f, "copying all data from {primary}"),
+        }
+    }
+}
