@@ -236,6 +236,6 @@ async fn a_proxy_that_cannot_log_in_is_named() {
         TcpStream::connect(address).await.ok()
     })
     .await;
-    deployment.warns_of("answers nobody").await;
+    deployment.warns_of("cannot serve clients").await;
     deployment.stop().await;
 }

@@ -51,9 +51,9 @@ pub(crate) fn add_making(pipe: &mut Pipeline, account: &str) {
 /// Adds the remedy to an error of a command on accounts.
 pub(crate) fn without_right(error: DriverError) -> DriverError {
     DriverError::Refused {
-        what: "making an account for each replica".to_owned(),
+        what: "creating an ACL user for each replica".to_owned(),
         answer: format!(
-            "{error}; allow +acl|setuser, +acl|deluser and +acl|users, or set replication_username"
+            "{error}. Grant the agent's user +acl|setuser, +acl|deluser and +acl|users, or set replication_username"
         ),
     }
 }
@@ -62,7 +62,7 @@ pub(crate) fn without_right(error: DriverError) -> DriverError {
 pub(crate) fn fresh_secret() -> Result<String, DriverError> {
     let mut bytes = [0; SECRET_BYTES];
     getrandom::fill(&mut bytes).map_err(|error| DriverError::Local {
-        what: "cannot make a password for the replica".to_owned(),
+        what: "cannot generate a password for the replica".to_owned(),
         why: error.to_string(),
     })?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())

@@ -38,7 +38,8 @@ pub(crate) fn name(command: &redis::Cmd) -> String {
 pub(crate) fn refusal(error: &ServerError) -> String {
     match error.details() {
         Some(details) if details.starts_with("unknown command") => format!(
-            "{} {details}; the agent needs it: give its new name in the setting `renamed`, or remove its rename-command",
+            "{} {details}. The agent needs this command, so give its new name in the setting `renamed`, or remove \
+             its rename-command",
             error.code()
         ),
         Some(details) => format!("{} {details}", error.code()),
@@ -72,7 +73,7 @@ impl Answers {
             Some(value) => Ok(value),
             None => Err(DriverError::Unreadable {
                 what: self.what(index),
-                why: "there is no answer".to_owned(),
+                why: "the reply is missing".to_owned(),
             }),
         }
     }
@@ -80,13 +81,13 @@ impl Answers {
     /// The text that answers one command.
     pub(crate) fn text(&self, index: usize) -> Result<String, DriverError> {
         let value = self.get(index)?;
-        text(value).ok_or_else(|| self.unreadable(index, "a text"))
+        text(value).ok_or_else(|| self.unreadable(index, "a string"))
     }
 
     /// The texts that answer one command as a list.
     pub(crate) fn texts<T: FromIterator<String>>(&self, index: usize) -> Result<T, DriverError> {
         let listed = self.get(index)?.as_sequence();
-        let listed = listed.ok_or_else(|| self.unreadable(index, "a list of texts"))?;
+        let listed = listed.ok_or_else(|| self.unreadable(index, "a list of strings"))?;
         Ok(listed.iter().filter_map(text).collect())
     }
 
@@ -138,15 +139,30 @@ pub(crate) fn text(value: &Value) -> Option<String> {
     matches!(value, Value::Okay).then(|| "OK".to_owned())
 }
 
-fn shown(value: Option<&Value>) -> String {
-    let text = format!("{value:?}");
-    text.chars().take(80).collect()
+/// An unexpected reply, for a message.
+pub(crate) fn shown(value: Option<&Value>) -> String {
+    let Some(value) = value.filter(|it| **it != Value::Nil) else {
+        return "nothing".to_owned();
+    };
+    if let Some(items) = value.as_sequence() {
+        return format!(
+            "a list of {}",
+            tenure_core::wording::counted(items.len(), "value")
+        );
+    }
+    match text(value) {
+        Some(text) => format!(
+            "\"{}\"",
+            text.chars().take(80).collect::<String>().escape_debug()
+        ),
+        None => "a reply of another type".to_owned(),
+    }
 }
 
 pub(crate) fn another_run(seen: &str, there: &str) -> DriverError {
     DriverError::Refused {
-        what: "a command for an earlier run".to_owned(),
-        answer: format!("the instance was restarted: run {seen} is gone, run {there} answers"),
+        what: "a command for the previous Redis process".to_owned(),
+        answer: format!("Redis was restarted (its run_id changed from {seen} to {there})"),
     }
 }
 

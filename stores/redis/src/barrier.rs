@@ -149,11 +149,11 @@ impl Message {
         }
         // A replica has the id of its primary.
         if now.upstream.is_some() {
-            return Err(not_yet("it is a replica"));
+            return Err(not_yet("the instance is a replica"));
         }
         // After a switchover, a replica without an agent may stay attached here while the successor takes writes.
         if answers.parameter(FENCE).map_err(not_yet)? == FENCED {
-            return Err(not_yet("it is fenced"));
+            return Err(not_yet("the instance is fenced"));
         }
         if let Err(error) = answers.get(MESSAGE) {
             if error.to_string().contains("unknown command") {
@@ -166,7 +166,7 @@ impl Message {
         let (&[Value::Int(have)] | &[Value::Int(1..), Value::Int(have)]) =
             counts.as_sequence().unwrap_or(std::slice::from_ref(counts))
         else {
-            return Err(not_yet("it has not synced its append-only file"));
+            return Err(not_yet("the primary has not synced its append-only file"));
         };
         let (have, listing) = (
             u32::try_from(have).unwrap_or(0),
@@ -179,17 +179,18 @@ impl Message {
         let have = self
             .acknowledgers
             .members_among(have, &listing, &now.attached, is_instance);
-        let have = have.ok_or_else(|| not_yet("its replicas have changed"))?;
+        let have = have.ok_or_else(|| not_yet("the primary's replicas have changed"))?;
         if have < acks {
             let outsiders = match self.acknowledgers.outsiders() {
                 0 => String::new(),
                 count => format!(
-                    "; {count} more did not log in with a member's account (if the agents have a replication_username, \
-                     proxies.settings needs it too)"
+                    "; {count} more did not log in with a member's account (if the agents have a \
+                     replication_username, set it in proxies.settings too)"
                 ),
             };
             return Err(not_yet(format!(
-                "{have} of {acks} replica(s) confirm{outsiders}"
+                "only {have} of {} acknowledged the write{outsiders}",
+                tenure_core::wording::counted(acks, "required replica")
             )));
         }
         self.history.get_or_insert(now.track.history);
@@ -221,7 +222,7 @@ fn not_yet(why: impl ToString) -> Unconfirmed {
     let is_denied = ["NOAUTH", "NOPERM", "WRONGPASS", "uthentication"];
     Unconfirmed::NotYet(match is_denied.iter().any(|it| why.contains(it)) {
         true => format!(
-            "{why}; give the proxy a login in proxies.settings, as docs/guides/proxy.md says"
+            "{why}. Give the proxy a Redis login in proxies.settings (see docs/guides/proxy.md)"
         ),
         false => why,
     })

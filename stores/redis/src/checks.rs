@@ -73,7 +73,8 @@ impl Checks {
         warn(seen, self.slow.as_ref().map(|(said, _)| said.clone()));
         for name in &self.missing_commands {
             let said = format!(
-                "the agent needs {name}, which this Redis does not have: give its new name in the setting `renamed`, or remove its rename-command"
+                "the agent needs the command {name}, which this Redis does not have. Give its new name in the \
+                 setting `renamed`, or remove its rename-command"
             );
             warn(seen, Some(said));
         }
@@ -96,7 +97,8 @@ impl Checks {
         let [before, now] = &self.direct;
         let named = Vec::from_iter(before.intersection(now).take(3).map(String::as_str)).join(", ");
         (!named.is_empty()).then(|| {
-            format!("clients at {named} go past the durable proxy, so a failover can lose their last writes: connect them through a proxy")
+            format!("clients at {named} bypass the durable proxy, so a failover can lose their last writes. Connect them \
+                 through a proxy")
         })
     }
 
@@ -142,10 +144,10 @@ impl Checks {
             .ok()
             .as_ref()
             .and_then(slowest)
-            .unwrap_or("one command".to_owned());
+            .unwrap_or("a slow command".to_owned());
         let said = format!(
-            "it did not answer for {} s: {named} blocked it",
-            busy.as_secs()
+            "Redis did not respond for {}, because {named} blocked it",
+            tenure_core::Millis(busy.as_secs() * 1_000)
         );
         self.slow = Some((said, Instant::now()));
     }
@@ -161,8 +163,7 @@ impl Checks {
             .ask(&commands(&["CONFIG GET tls-replication"]))
             .await;
         if answers.is_ok_and(|it| it.parameter(0).is_ok_and(|it| it == "no")) {
-            let said =
-                "it cannot follow a primary over TLS: set \"tls-replication yes\" in redis.conf";
+            let said = "this instance cannot replicate over TLS. Set \"tls-replication yes\" in redis.conf";
             self.tls.remarks.push(said.to_owned());
         }
     }
@@ -252,7 +253,8 @@ pub(crate) async fn check_readiness(connections: &mut Connections, supervisor: &
         }
     };
     readiness.unfit = missing_right(&answers).map(|said| {
-        format!("its agent could not change its role: {said}; see docs/guides/redis.md")
+        format!("the agent would be unable to change this instance's role ({said}). See docs/guides/redis.md for the \
+             permissions that it needs")
     });
     let answers = Answers::new(&pipe, answers);
     let users: Option<Vec<String>> = answers.texts(4).or_else(|_| answers.texts(5)).ok();

@@ -124,7 +124,8 @@ fn path(process: Option<&LocalProcess>, file: &str) -> Result<PathBuf, String> {
     if file.is_empty() {
         return Err("does not exist".to_owned());
     }
-    let process = process.ok_or("cannot be read: the agent does not see the Redis process")?;
+    let process =
+        process.ok_or("cannot be read, because the agent does not see the Redis process")?;
     let inner = Path::new(file).strip_prefix("/").unwrap_or(Path::new(file));
     Ok(PathBuf::from(format!("/proc/{}/root", process.id)).join(inner))
 }
@@ -155,7 +156,7 @@ fn look_at(path: &Path, writes: bool, known: Option<FileCheck>) -> FileCheck {
         // again.
         Ok((restart, appended)) => FileCheck::now(restart, before.filter(|_| !appended)),
         Err(error) => FileCheck::now(
-            Restart::Unfenced(format!("cannot be read: {error}")),
+            Restart::Unfenced(format!("cannot be read ({error})")),
             before,
         ),
     }
@@ -179,8 +180,8 @@ fn check(path: &Path, writes: bool) -> io::Result<(Restart, bool)> {
     }
     let why = match writes.then(|| append(path, &bytes, &missing)) {
         Some(Ok(())) => return Ok((Restart::Fenced, true)),
-        Some(Err(error)) => format!("cannot be changed: {error}"),
-        None => "is left alone: on_restart = \"leave\"".to_owned(),
+        Some(Err(error)) => format!("cannot be changed ({error})"),
+        None => "is not edited under on_restart = \"leave\"".to_owned(),
     };
     // The fence alone is enough. Redis itself may have written it.
     if refuses_writes(&text) {
@@ -207,16 +208,16 @@ pub(crate) fn clean(
     settings: &BTreeMap<&str, String>,
 ) -> Result<(), String> {
     let path = path(process, file)?;
-    let old = std::fs::read(&path).map_err(|why| format!("cannot be read: {why}"))?;
+    let old = std::fs::read(&path).map_err(|why| format!("cannot be read ({why})"))?;
     let new = cleaned(&old, primary, settings);
     let has_secret = |text: &[u8]| last_word(&String::from_utf8_lossy(text), "masterauth");
     let is_public = std::fs::metadata(&path).is_ok_and(|it| it.mode() & 0o004 != 0);
     if is_public && has_secret(&new).is_some_and(|it| Some(it) != has_secret(&old)) {
-        return Err("needs masterauth, and every user may read it (chmod o-r)".to_owned());
+        return Err("needs masterauth but is world-readable (run chmod o-r on it)".to_owned());
     }
     match new == old {
         true => Ok(()),
-        false => replace(&path, &old, &new).map_err(|why| format!("cannot be changed: {why}")),
+        false => replace(&path, &old, &new).map_err(|why| format!("cannot be changed ({why})")),
     }
 }
 
@@ -286,7 +287,7 @@ fn quoted(value: &str) -> String {
 fn replace(path: &Path, old: &[u8], content: &[u8]) -> io::Result<()> {
     let about = std::fs::symlink_metadata(path)?;
     if !about.is_file() {
-        return Err(io::Error::other("it is a link"));
+        return Err(io::Error::other("it is a symbolic link"));
     }
     // The right to write the directory must not replace the right to write the file.
     OpenOptions::new().append(true).open(path)?;
@@ -303,7 +304,7 @@ fn replace(path: &Path, old: &[u8], content: &[u8]) -> io::Result<()> {
         file.write_all(content)?;
         file.sync_all()?;
         if std::fs::read(path)? != old {
-            return Err(io::Error::other("somebody else has just changed it"));
+            return Err(io::Error::other("another program has just changed it"));
         }
         tenure_proto::durable::rename(&file, &new, path)
     };

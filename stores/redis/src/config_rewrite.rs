@@ -72,8 +72,8 @@ impl RestartFence {
         let asked = self.on_restart == OnRestart::Fence;
         asked.then(|| {
             format!(
-                "if restarted without its agent, it takes writes at once: {file} {why}; let the agent or \
-                 Redis write it, or add \"min-replicas-to-write {FENCED}\" there"
+                "if Redis is restarted without its agent, it takes writes at once, because {file} {why}. Make the \
+                 file writable for the agent or Redis, or add \"min-replicas-to-write {FENCED}\" to it"
             )
         })
     }
@@ -110,7 +110,7 @@ impl RestartFence {
             Some(Rewritten {
                 result: Err(refused),
                 ..
-            }) => Restart::Unfenced(format!("{why}; CONFIG REWRITE failed: {refused}")),
+            }) => Restart::Unfenced(format!("{why}, and CONFIG REWRITE failed ({refused})")),
             // The agent read the file after Redis wrote it, and the fence is missing. So an operator has
             // replaced the file.
             Some(last) if self.disk.was_read_since(last.written) => known,
@@ -161,7 +161,10 @@ async fn rewrite(connections: &mut Connections) -> Result<(), String> {
     match done.as_sequence().and_then(|all| all.get(1)) {
         Some(Value::ServerError(error)) => Err(refusal(error)),
         Some(answer) if text(answer).as_deref() == Some("OK") => Ok(()),
-        other => Err(format!("it answered {other:?}")),
+        other => Err(format!(
+            "Redis replied with {}",
+            super::answer::shown(other)
+        )),
     }
 }
 

@@ -127,7 +127,8 @@ impl Connections {
         }
         pipe.cmd("CLIENT").arg("SETNAME").arg(STEPS);
         if answers.has("BUSY") || Answers::new(&pipe, conn.ask(&pipe, within).await?).has("BUSY") {
-            let message = "BUSY: a script blocks all other commands".to_owned();
+            let message =
+                "Redis replies BUSY, because a script blocks all other commands".to_owned();
             return Err(StoreError::Server { code: 0, message });
         }
         Ok((

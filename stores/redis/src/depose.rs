@@ -13,6 +13,13 @@ use super::connections::Connections;
 use super::facts::Status;
 use super::pause::Pause;
 
+/// What every attempt needs.
+struct Target {
+    connections: Connections,
+    history: String,
+    fence: Pipeline,
+}
+
 /// `history` is the replication id of the epoch that has ended. The task leaves any other alone. `fence` are the commands
 /// of a whole fence.
 pub(crate) fn start(
@@ -27,10 +34,14 @@ pub(crate) fn start(
         pipe.add_command(command.clone());
     }
     let endpoint = former.endpoint.clone();
-    let shared = Arc::new((Connections::new(former, within), history, pipe));
+    let shared = Arc::new(Target {
+        connections: Connections::new(former, within),
+        history,
+        fence: pipe,
+    });
     Deposing::start(endpoint, move || {
         let shared = shared.clone();
-        async move { depose(&shared.0, &shared.1, &shared.2).await }
+        async move { depose(&shared.connections, &shared.history, &shared.fence).await }
     })
 }
 
@@ -44,7 +55,7 @@ async fn depose(
     let found = read(&mut conn, history, connections.within).await?;
     if found == Former::Still {
         sleep(Pause::Still.time_limit() * 2).await;
-        // One that epochs again has got its role back.
+        // One that takes writes again has got its role back.
         if read(&mut conn, history, connections.within).await? != Former::Still {
             return Ok(false);
         }
@@ -64,7 +75,7 @@ async fn depose(
 
 #[derive(PartialEq, Eq)]
 enum Former {
-    Epochs,
+    Primary,
     /// Its writers are paused. If its agent has died in the switchover, they would wait for ever.
     Still,
     Ended,
@@ -82,7 +93,7 @@ async fn read(
         () if now.replication.upstream.is_some() || now.replication.track.history != history => {
             Former::Ended
         }
-        () if !now.is_fenced() => Former::Epochs,
+        () if !now.is_fenced() => Former::Primary,
         () if now.get("min-replicas-max-lag") == "0" => Former::Still,
         () => Former::Ended,
     })

@@ -34,8 +34,10 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     let missing = missing_right(&values);
     let answers = Answers::new(&pipe, values);
     if answers.has("NOAUTH") || answers.has("DENIED") {
-        return InspectionFinding::critical("it wants a password: give the agent's in a file")
-            .into();
+        return InspectionFinding::critical(
+            "Redis requires a password. Give the agent its password in a file",
+        )
+        .into();
     }
     let info = answers.text(TRIED.len()).unwrap_or_default();
     let (process, replication) = (Process::read(&info), answers.replication(TRIED.len()).ok());
@@ -49,7 +51,7 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     if answers.parameter(TRIED.len() + 1).is_ok_and(|it| it == "0") {
         let allowing = vec!["CONFIG SET replica-priority 100".to_owned()];
         lacks.push(
-            InspectionFinding::warning("its replica-priority is 0, so it is never promoted")
+            InspectionFinding::warning("replica-priority is 0, so this instance is never promoted")
                 .repaired_by(allowing),
         );
     }
@@ -58,7 +60,8 @@ pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> 
     }
     if is_watched(connector).await {
         lacks.push(InspectionFinding::warning(
-            "a Sentinel watches it, and would fight the agent: stop the Sentinels before the first primary is named (docs/guides/sentinel.md)",
+            "a Sentinel monitors this instance, and its failovers would conflict with Tenure's. Stop the Sentinels \
+             before Tenure gets its first primary (see docs/guides/sentinel.md)",
         ));
     }
     let upstream = replication.as_ref().and_then(|it| it.upstream.as_ref());
@@ -86,8 +89,8 @@ async fn of_replica(
     let mut lacks = Vec::new();
     if !upstream.read_only {
         lacks.push(InspectionFinding::critical(
-            "it is a replica that takes writes, so its keys may differ from the primary's: set `replica-read-only yes`, and \
-             copy it anew if anybody has written there",
+            "this replica accepts writes, so its keys may differ from the primary's. Set `replica-read-only yes`. If \
+             clients have written to it, force a full resynchronization, which discards those writes",
         ));
     }
     let Some(primary) = endpoint_of(&upstream.host, upstream.port).filter(|_| upstream.linked)
@@ -102,7 +105,7 @@ async fn of_replica(
     let refused = theirs.lacks.first().filter(|_| theirs.version.is_none());
     lacks.extend(refused.map(|it| {
         InspectionFinding::critical(format!(
-            "the agent needs the same login at its primary {primary}: {}",
+            "the agent needs the same login on the primary {primary}, but cannot inspect it ({})",
             it.what
         ))
     }));
@@ -119,8 +122,10 @@ fn without_rights(why: &str, user: &str, release: (u32, u32)) -> InspectionFindi
     let granting = rules
         .filter(|_| why.contains("NOPERM"))
         .map(|it| format!("ACL SETUSER {user} {it}"));
-    InspectionFinding::critical(format!("the agent could not change its role: {why}"))
-        .repaired_by(granting.collect())
+    InspectionFinding::critical(format!(
+        "the agent would be unable to change this instance's role ({why})"
+    ))
+    .repaired_by(granting.collect())
 }
 
 fn of_info(info: &str, process: &Process, release: (u32, u32)) -> Vec<InspectionFinding> {
@@ -131,13 +136,14 @@ fn of_info(info: &str, process: &Process, release: (u32, u32)) -> Vec<Inspection
     );
     if !info.is_empty() && release < OLDEST {
         lacks.push(InspectionFinding::critical(format!(
-            "version {} is too old: upgrade it to 6.2 or newer",
+            "Redis {} is too old. Upgrade it to 6.2 or newer",
             process.version
         )));
     }
     if info.contains("cluster_enabled:1") || info.contains("_mode:sentinel") {
         lacks.push(InspectionFinding::critical(
-            "it is a Sentinel or part of a Redis Cluster: Tenure manages only plain instances",
+            "this is a Sentinel or a node of a Redis Cluster, and Tenure manages only standalone primaries and \
+             replicas",
         ));
     }
     lacks
@@ -151,7 +157,10 @@ fn unreadable(error: StoreError) -> InspectionFinding {
         | StoreError::Timeout(_)
         | StoreError::Denied(_)
         | StoreError::Server { .. } => {
-            format!("{error}: check that it runs, its setting `bind`, and the firewall")
+            format!(
+                "cannot connect to Redis ({error}). Check that it is running, and check its `bind` setting and the \
+                 firewall"
+            )
         }
     })
 }
@@ -160,7 +169,8 @@ fn unreadable(error: StoreError) -> InspectionFinding {
 fn of_file(file: &str) -> Option<InspectionFinding> {
     if file.is_empty() {
         return Some(InspectionFinding::warning(
-            "it runs without a configuration file, so after a restart it takes writes until its agent fences it: give it one",
+            "Redis runs without a configuration file, so after a restart it takes writes until its agent fences it. \
+             Start it with a configuration file",
         ));
     }
     let text = std::fs::read_to_string(file).unwrap_or_default();
@@ -169,7 +179,8 @@ fn of_file(file: &str) -> Option<InspectionFinding> {
         .any(|it| it.trim_start().to_lowercase().starts_with("include "));
     (includes || std::path::Path::new(file).is_symlink()).then(|| {
         InspectionFinding::warning(format!(
-            "{file} is a link or has `include`, and CONFIG REWRITE would flatten it: let the agent edit it (docs/guides/install.md)"
+            "{file} is a symbolic link or uses `include`, and CONFIG REWRITE would flatten it. Allow the agent to \
+             edit the file (see docs/guides/install.md)"
         ))
     })
 }
@@ -196,7 +207,8 @@ async fn of_users(own: &Connector, primary: &Endpoint) -> Option<InspectionFindi
         .iter()
         .find(|(name, rules)| here.get(*name) != Some(rules))?;
     Some(InspectionFinding::warning(format!(
-        "the user {name} differs from that at its primary, so a failover may lock clients out: compare ACL LIST at both"
+        "the ACL user {name} differs between this replica and its primary, so a failover may lock clients out. \
+         Compare ACL LIST on both"
     )))
 }
 

@@ -5,23 +5,23 @@ use tenure_agent::driver::store::{self, StoreSetting};
 
 #[rustfmt::skip]
 const SETTINGS: [(&str, Treatment, &str); 17] = [
-    ("min-replicas-to-write", Repaired, "It is `write_acks` at the primary under `never`, and the fence everywhere else."),
+    ("min-replicas-to-write", Repaired, "On the primary it equals `write_acks` under the loss policy `never`. On other instances it is the fence."),
     ("min-replicas-max-lag", Repaired, "With 0 Redis would ignore the fence."),
     ("replica-read-only", Repaired, "A replica takes no writes."),
     ("replica-announce-ip", Repaired, "The primary's agent knows a replica by its endpoint."),
-    ("replica-announce-port", Repaired, "As for `replica-announce-ip`."),
+    ("replica-announce-port", Repaired, "The agent needs it for the same reason as `replica-announce-ip`."),
     ("masteruser", Repaired, "The login works only once, so that no replica copies a restarted primary by itself."),
-    ("replicaof", Repaired, "The agent names the primary. The file has a dead address, or a primary after `CONFIG REWRITE`."),
+    ("replicaof", Repaired, "The agent sets the primary at run time. The file has an unreachable address, or the primary's after `CONFIG REWRITE`."),
     ("replica-ignore-maxmemory", Repaired, "A replica must not evict what it has acknowledged."),
-    ("maxclients", Repaired, "The agent raises it a little while few connections are free, and says so."),
+    ("maxclients", Repaired, "The agent raises it slightly when few connections are free, and warns about that."),
     ("replica-priority", Honoured, "With 0 the instance is never promoted. For other values, set its `preference` in Tenure."),
-    ("repl-diskless-sync-delay", Honoured, "A replica that waits for its resync counts as starting, for a minute at most."),
-    ("repl-rdb-channel", Honoured, "The login stays open until the resync ends. Valkey has `dual-channel-replication-enabled`."),
-    ("client-output-buffer-limit", Named, "The third full resync in a row names it."),
+    ("repl-diskless-sync-delay", Honoured, "A replica that waits for its full resynchronization counts as starting, for a minute at most."),
+    ("repl-rdb-channel", Honoured, "The login stays open until the resynchronization ends. Valkey has `dual-channel-replication-enabled`."),
+    ("client-output-buffer-limit", Named, "The agent points to it after the third full resynchronization in a row."),
     ("maxmemory", Named, "A replica at its limit is promoted last. The comparison warns if that limit is below its primary's."),
     ("databases", Named, "A replica that has rejected a command of its primary is never promoted. An older release can cause that too."),
     ("tls-replication", Named, "It must be `yes` if the agent uses TLS."),
-    ("rename-command", Named, "The agent names each command that it misses. Give it the new names in `renamed`."),
+    ("rename-command", Named, "The agent warns about each command that it needs and cannot find. Give it the new names in `renamed`."),
 ];
 
 /// The table of these settings in `docs/guides/redis.md`, as Markdown.

@@ -101,7 +101,7 @@ impl Attachments {
                 if !is_trusted && !it.kill.contains(&connection.id) {
                     it.kill.push(connection.id);
                     it.non_members
-                        .insert(format!("a replica of user {}", connection.user));
+                        .insert(format!("a replica logged in as {}", connection.user));
                 }
             }
             return it;
@@ -132,7 +132,7 @@ impl Attachments {
                 it.non_members
                     .insert(match connection.user.starts_with(PREFIX) {
                         true => replica_of(&connection.user).to_owned(),
-                        false => format!("a replica of user {}", connection.user),
+                        false => format!("a replica logged in as {}", connection.user),
                     });
             }
         }

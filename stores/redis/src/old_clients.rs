@@ -69,7 +69,9 @@ impl OldClients {
             let answers = connections.send(&pipe).await?;
             answers.all_done()?;
             refused = refused_writes(&answers.text(2)?);
-            tracing::info!("ended the connections of the former primary's clients");
+            tracing::info!(
+                "disconnected the former primary's clients, so that they reconnect to the new primary"
+            );
         }
         (self.refused, self.check_at) = (Some(refused), now + CHECK_EVERY);
         Ok(())

@@ -5,6 +5,7 @@
 //! another login as soon as the link is up: [`CLOSED`](super::CLOSED), which every primary refuses. When the link
 //! breaks, the agent compares the histories before it attaches the replica again.
 
+mod describe;
 #[cfg(test)]
 mod tests;
 
@@ -13,7 +14,7 @@ use std::time::Duration;
 use tenure_agent::driver::reconcile::{Attempt, Intent, Next, Repair, StoreGoal};
 use tenure_agent::driver::store::{OnDiverged, RejoinResult, host_and_port};
 use tenure_core::agent::ActionResult;
-use tenure_core::{Endpoint, Epoch, Millis, Rejoin};
+use tenure_core::{Endpoint, Epoch, Millis, Rejoin, wording};
 
 use super::FENCED;
 use super::facts::{Facts, Fork, Primary};
@@ -83,7 +84,7 @@ pub(crate) fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>
             }
         }
         StoreGoal::Members(_) | StoreGoal::Paused(_) if is_replica => {
-            Next::Blocked("it is a replica".to_owned())
+            Next::Blocked("this instance is a replica, not the primary".to_owned())
         }
         StoreGoal::Members(_) => with_members_alone(facts, attempt),
         StoreGoal::Paused(lasting) if is_first => Next::Step(Step::Pause(*lasting)),
@@ -121,7 +122,8 @@ fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
     }
     let non_members = Vec::from_iter(admission.non_members).join(", ");
     Next::NotYet(format!(
-        "detaching {non_members}: it reconnects each time, because it does not log in with its own account"
+        "the agent cannot detach {non_members}, which keeps reconnecting because it does not log in with its own \
+         account"
     ))
 }
 
@@ -158,7 +160,8 @@ fn as_replica(
     }
     if attempt.in_maintenance && own.replication.upstream.is_none() && !facts.was_primary() {
         return Next::Blocked(
-            "its replication was stopped, and its node is in maintenance".to_owned(),
+            "replication was stopped, and stays stopped while the node is in maintenance"
+                .to_owned(),
         );
     }
     match &facts.primary {
@@ -166,7 +169,7 @@ fn as_replica(
             before_attach(facts, epoch, primary, theirs, attempt)
         }
         Some(_) | None => Next::NotYet(format!(
-            "following {primary}: that instance is a replica and not promoted yet"
+            "waiting to replicate from {primary}, which is still a replica and not promoted yet"
         )),
     }
 }
@@ -183,7 +186,8 @@ fn before_attach(
         return match attempt.waited < facts.settings.link_within {
             true => Next::Wait((attempt.waited / 4).max(READ_EVERY)),
             false => Next::NotYet(format!(
-                "following {primary}: no agent has let this instance in since that process was started; this instance keeps its data"
+                "waiting to replicate from {primary}, where no agent has admitted this replica since Redis started. \
+                 This instance keeps its data"
             )),
         };
     }
@@ -191,8 +195,8 @@ fn before_attach(
     let here = &facts.settings.endpoint;
     if let Some(why) = has_lost_data(facts, epoch, primary, theirs) {
         return Next::Blocked(format!(
-            "{primary} {why} and has less data than its replica {here}, which keeps its data: fail over to it, or \
-             discard its data with REPLICAOF {host} {port}"
+            "the primary {primary} {why} and has less data than its replica {here}, which keeps its data. Fail over \
+             to the replica, or discard the replica's data by running REPLICAOF {host} {port} on it"
         ));
     }
     let attaching = |rejoin, said: &str| Step::Attach {
@@ -224,7 +228,7 @@ fn before_attach(
         // Saving may ask the instance for all its data, which only its own failover justifies in maintenance.
         return match attempt.in_maintenance && !facts.was_primary() {
             true => Next::NotYet(format!(
-                "comparing {here} with {primary} waits until its node leaves maintenance"
+                "comparing {here} with the primary {primary} is postponed until the node leaves maintenance"
             )),
             false => Next::Step(Step::SaveTail(fork)),
         };
@@ -232,12 +236,17 @@ fn before_attach(
     let is_harmless = tail.counted.is_some_and(|counted| counted.changes == 0);
     if !is_harmless && facts.settings.on_diverged == OnDiverged::Block {
         let what = match tail.counted {
-            Some(counted) => format!("{} changes ({} bytes)", counted.changes, tail.bytes),
-            None => "data of another history".to_owned(),
+            Some(counted) => format!(
+                "{} ({})",
+                wording::counted(counted.changes, "change"),
+                wording::size(tail.bytes)
+            ),
+            None => "data from another replication history".to_owned(),
         };
         return Next::Blocked(format!(
-            "{here} has {what} that {primary} lacks, and on_diverged is \"hold\": copy what is wanted, then discard it \
-             with REPLICAOF {host} {port}, or set on_diverged = \"save-and-resync\""
+            "{here} has {what} that the primary {primary} lacks, and on_diverged is \"block\". Save what you need, \
+             then discard the rest by running REPLICAOF {host} {port} on {here}, or set on_diverged = \
+             \"save-and-resync\""
         ));
     }
     let has_moved_on = fork.offset.is_none_or(|fork| track.offset > fork);
@@ -308,15 +317,15 @@ fn has_lost_data(
 fn said_of(tail: &Tail) -> String {
     match (&tail.path, tail.counted) {
         (Some(path), Some(counted)) => format!(
-            "{} changes ({} bytes) saved to {}",
-            counted.changes,
-            tail.bytes,
+            "{} ({}) saved to {}",
+            wording::counted(counted.changes, "change"),
+            wording::size(tail.bytes),
             path.display()
         ),
         (Some(path), None) => {
             format!(
-                "all its data ({} bytes) saved to {}",
-                tail.bytes,
+                "all its data ({}) saved to {}",
+                wording::size(tail.bytes),
                 path.display()
             )
         }
@@ -326,7 +335,7 @@ fn said_of(tail: &Tail) -> String {
 
 pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
     if facts.is_fence_due {
-        return vec![Repair::new("it was restarted, and is not fenced", Step::Fence).of_fence()];
+        return vec![Repair::new("Redis was restarted and is not fenced", Step::Fence).of_fence()];
     }
     if !facts.is_managed {
         return Vec::new();
@@ -338,28 +347,28 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
     let is_ready =
         is_ready && !admission(facts).is_some_and(|it| facts.would_lose_adopted_links(&it));
     if is_ready || facts.paused == Some((Pause::Early, false)) {
-        repairs.push(Repair::new("its promotion still pauses writers", Step::Unpause).of_fence());
+        repairs.push(
+            Repair::new("writes are still paused after the promotion", Step::Unpause).of_fence(),
+        );
     }
     if facts.own.is_failing_over {
         let message =
-            "the agent has aborted a FAILOVER: use `tenure switchover` instead".to_owned();
-        let abort = Repair::new("a FAILOVER holds writes back", Step::AbortFailover);
+            "the agent has aborted a FAILOVER command. Use `tenure switchover` instead".to_owned();
+        let abort = Repair::new("a FAILOVER command is pausing writes", Step::AbortFailover);
         repairs.push(abort.of_fence().telling([message]));
     }
     if let Some(admission) = admission(facts).filter(|it| !it.is_done() || !it.accounts.is_empty())
     {
-        let missing = admission
-            .missing
-            .iter()
-            .map(|it| format!("the account of the replica {it} was missing: recreated"));
-        let non_members = admission
-            .non_members
-            .iter()
-            .map(|it| format!("detached {it}: it is not a member"));
+        let missing = admission.missing.iter().map(|it| {
+            format!("the ACL user of the replica {it} was missing, so the agent recreated it")
+        });
+        let non_members = admission.non_members.iter().map(|it| {
+            format!("the agent detached {it}, because it is not a member of the service")
+        });
         let message: Vec<String> = missing.chain(non_members).collect();
         repairs.push(
             Repair::new(
-                "replicas that are not members may acknowledge",
+                "replicas that are not members of the service could acknowledge writes",
                 Step::Admit(admission),
             )
             .of_fence()
@@ -369,7 +378,7 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
     if facts.own.has_spare_login() {
         repairs.push(
             Repair::new(
-                "it could follow a restarted primary by itself",
+                "this replica could resynchronize from a restarted, empty primary by itself",
                 Step::CloseLogin,
             )
             .of_fence(),
@@ -379,7 +388,7 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
         let found = facts.own.get(name);
         if found != wanted {
             let found = if found.is_empty() { "empty" } else { found };
-            let message = format!("{name} was {found}: the agent set it to {wanted} again");
+            let message = format!("{name} was {found}, so the agent set it back to {wanted}");
             let repair = Repair::new(
                 format!("{name} is {found} and must be {wanted}"),
                 Step::Set(name, wanted),

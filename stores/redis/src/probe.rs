@@ -65,7 +65,7 @@ impl KeyWriter {
             Ok(values) => Answers::new(&pipe, values),
             Err(error) => {
                 return Some(ProbeOutcome::Untested(format!(
-                    "WAIT is not answered: {error}"
+                    "WAIT got no reply ({error})"
                 )));
             }
         };
@@ -79,7 +79,7 @@ impl KeyWriter {
                 }
                 (Ok(_), ..) => {
                     return Some(ProbeOutcome::Untested(
-                        "the answer to WAIT is no number".to_owned(),
+                        "the reply to WAIT is not a number".to_owned(),
                     ));
                 }
             };
@@ -92,7 +92,10 @@ impl KeyWriter {
         }
         let has_waited_in_vain = confirmed < awaited;
         has_waited_in_vain.then(|| {
-            ProbeOutcome::Buffered(format!("{members} of {acks} replica(s) confirm a write"))
+            ProbeOutcome::Buffered(format!(
+                "only {members} of {} acknowledged the test write",
+                tenure_core::wording::counted(acks, "required replica")
+            ))
         })
     }
 }
@@ -107,7 +110,7 @@ pub(crate) fn test_write(value: &str) -> Option<TestWrite> {
 }
 
 impl ProbeWriter for KeyWriter {
-    const WRITE: &'static str = "a write";
+    const WRITE: &'static str = "the test write";
 
     type Connection = Connection;
 
@@ -135,7 +138,7 @@ impl ProbeWriter for KeyWriter {
             Ok(answers) => (classify(answers.first()), Some(conn)),
             Err(error) => {
                 let error = self.connector.explained(error).await;
-                let said = format!("a write is not answered: {error}");
+                let said = format!("the test write gets no reply ({error})");
                 let outcome = match matches!(error, StoreError::Denied(_)) {
                     true => ProbeOutcome::Untested(said),
                     false => ProbeOutcome::Stuck(said),
@@ -157,7 +160,10 @@ impl ProbeWriter for KeyWriter {
                 return outcome;
             }
         }
-        ProbeOutcome::Untested("its replicas keep changing".to_owned())
+        ProbeOutcome::Untested(
+            "the attached replicas keep changing, so their acknowledgements cannot be counted"
+                .to_owned(),
+        )
     }
 
     fn is_open(conn: &Connection) -> bool {
@@ -178,10 +184,14 @@ fn classify(answer: Option<&Value>) -> ProbeOutcome {
     let said = refusal(error);
     match error.code() {
         _ if said.contains(TOO_MANY) => ProbeOutcome::Untested(said),
-        "NOREPLICAS" => ProbeOutcome::Buffered(format!("too few replicas acknowledge: {said}")),
+        "NOREPLICAS" => ProbeOutcome::Buffered(format!(
+            "Redis refuses writes, because too few replicas are in sync ({said})"
+        )),
         "READONLY" | "LOADING" | "OOM" => ProbeOutcome::Buffered(said),
-        "MISCONF" => ProbeOutcome::Stuck(format!("writes are refused after a disk error: {said}")),
-        "BUSY" => ProbeOutcome::Stuck(format!("a script blocks all other commands: {said}")),
-        _ => ProbeOutcome::Untested(format!("the probe's write is refused: {said}")),
+        "MISCONF" => {
+            ProbeOutcome::Stuck(format!("Redis refuses writes after a disk error ({said})"))
+        }
+        "BUSY" => ProbeOutcome::Stuck(format!("a script blocks all other commands ({said})")),
+        _ => ProbeOutcome::Untested(format!("Redis refused the test write ({said})")),
     }
 }

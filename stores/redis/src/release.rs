@@ -79,7 +79,8 @@ impl Redis {
             .and_then(|it| endpoint_of(&it.host, it.port));
         if primary.is_none() && (upstream.is_some() || own.is_fenced()) {
             return Err(DriverError::Blocked(
-                "it is fenced, and follows no primary: start the agent until `tenure status` shows its role".to_owned(),
+                "this instance is fenced and replicates from no primary. Run the agent until `tenure status` shows \
+                 the instance's role, then try again".to_owned(),
             ));
         }
         let needed = own.get("min-replicas-to-write").parse().unwrap_or(0);
@@ -110,9 +111,11 @@ impl Redis {
             }
         }
         said.push(self.clean_file(&own, &settings).await?);
-        said.push(primary.map_or("it stays the primary".to_owned(), |it| {
-            format!("it follows {it} by itself")
-        }));
+        said.push(
+            primary.map_or("this instance stays the primary".to_owned(), |it| {
+                format!("this instance keeps replicating from {it}")
+            }),
+        );
         Ok(said)
     }
 
@@ -137,7 +140,8 @@ impl Redis {
         if let Some(secret) = login.secret().filter(|_| settings["masterauth"].is_empty()) {
             settings.insert("masteruser", login.username.clone().unwrap_or_default());
             settings.insert("masterauth", secret);
-            said.push("it had no login for replication, so it gets the agent's; that needs +psync +replconf +ping".to_owned());
+            said.push("Redis had no login for replication, so it now uses the agent's, which needs the permissions +psync \
+                 +replconf +ping".to_owned());
         }
         (settings, said)
     }
@@ -148,7 +152,8 @@ impl Redis {
         let answers = self.connections.ask_primary(primary, &asking).await?;
         if clients(&answers.text(1)?).iter().any(|it| it.name == MARK) {
             return Err(DriverError::Blocked(format!(
-                "the agent of its primary {primary} runs, and would detach it: release the primary first"
+                "the agent of the primary {primary} is still running, and would detach this replica. Stop that agent \
+                 and release the primary first"
             )));
         }
         let (host, port) = host_and_port(&self.instance.endpoint);
@@ -186,7 +191,8 @@ impl Redis {
             sleep(LOOK_EVERY).await;
         }
         Err(DriverError::Blocked(format!(
-            "it does not link to {primary} with its former login: its log says why; allow that login there, and repeat this"
+            "this replica cannot connect to {primary} with its former login; the Redis log says why. Allow that \
+             login on the primary, then try again"
         )))
     }
 
@@ -197,7 +203,9 @@ impl Redis {
     ) -> Result<String, DriverError> {
         let file = &own.process.file;
         if file.is_empty() {
-            return Ok("it has no configuration file, so a restart loses its role".to_owned());
+            return Ok(
+                "Redis has no configuration file, so it loses its role at a restart".to_owned(),
+            );
         }
         let process = own
             .process
@@ -210,11 +218,11 @@ impl Redis {
             .map(|it| (it.host.as_str(), it.port));
         match config_file::clean(process.as_ref(), file, primary, settings) {
             Ok(()) => Ok(format!(
-                "{file} has its role, and none of the agent's lines"
+                "{file} now has the instance's role, and the agent's lines are removed"
             )),
             Err(why) => Err(DriverError::Blocked(format!(
-                "it runs with its former settings, but {file} {why}: repeat this as a user who may change the file, \
-                 or send CONFIG REWRITE"
+                "Redis runs with its former settings again, but {file} {why}. Try again as a user who may change the \
+                 file, or run CONFIG REWRITE"
             ))),
         }
     }

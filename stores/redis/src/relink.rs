@@ -85,7 +85,12 @@ async fn ask(
     pipe: &Pipeline,
 ) -> Result<super::answer::Answers, DriverError> {
     let answers = connections.ask(pipe).await;
-    answers.map_err(|error| error.about(&connections.connector.endpoint, "lending a login"))
+    answers.map_err(|error| {
+        error.about(
+            &connections.connector.endpoint,
+            "reconnecting a replica that has no agent",
+        )
+    })
 }
 
 /// Whether the replica has lost its link to this epoch, and has nothing that the primary lacks.
@@ -163,7 +168,7 @@ impl Loan {
                 break;
             }
         }
-        tracing::warn!(replica = %self.replica.connector.endpoint, "lent a login to a replica whose agent is gone");
+        tracing::warn!(replica = %self.replica.connector.endpoint, "gave a temporary login to a replica whose agent is down, so that it can reconnect");
         Ok(())
     }
 

@@ -23,10 +23,9 @@ use super::probe::KEY_PREFIX;
 /// How often the agent checks the account of each connection while all members are attached. Redis walks
 /// through all its clients for each check.
 const ATTACHMENTS_EVERY: Duration = Duration::from_secs(1);
-const SCRIPT_RUNS: &str =
-    "BUSY: a script runs; if it has written, only the end of Redis stops it (kill_when_stuck)";
-pub(crate) const MEMORY_FULL: &str =
-    "its memory is full, and a primary then refuses writes (OOM) or evicts keys: raise maxmemory";
+const SCRIPT_RUNS: &str = "Redis replies BUSY, because a script is running. If the script has written, only killing Redis stops it (see \
+     kill_when_stuck)";
+pub(crate) const MEMORY_FULL: &str = "Redis has reached maxmemory, so as a primary it refuses writes (OOM) or evicts keys. Raise maxmemory";
 
 impl Redis {
     pub(crate) async fn look_at(&mut self) -> Result<Facts, Box<Observation>> {
@@ -254,14 +253,17 @@ impl Redis {
             probe_status.why,
             own.persistence
                 .failing
-                .then(|| "its latest save to disk failed".to_owned()),
+                .then(|| "the latest save to disk failed".to_owned()),
             own.memory.is_full().then(|| MEMORY_FULL.to_owned()),
             self.resync.see(is_syncing || is_waiting),
-            is_syncing.then(|| "a full resync is running".to_owned()),
-            is_waiting.then(|| "it waits until its primary begins a full resync".to_owned()),
+            is_syncing.then(|| "a full resynchronization is running".to_owned()),
+            is_waiting.then(|| {
+                "this replica is waiting for its primary to begin a full resynchronization"
+                    .to_owned()
+            }),
             upstream
                 .filter(|it| !it.linked && !it.is_nowhere())
-                .map(|it| format!("its link to {}:{} is down", it.host, it.port)),
+                .map(|it| format!("the replication link to {}:{} is down", it.host, it.port)),
         ];
         let errors: Vec<String> = errors.into_iter().flatten().collect();
         self.recovery.report(self.run_number());
@@ -298,16 +300,16 @@ fn add_bars(facts: &Facts, reported: &mut InstanceFacts, remarks: &mut Vec<Strin
     let has_rejected = facts.notes.rejected > 0;
     if has_rejected {
         let said = format!(
-            "it has rejected {} commands of its primary, so it lacks writes and is never promoted: repair the cause \
-                 that its log names, and start it without data",
-            facts.notes.rejected
+            "this replica has rejected {} from its primary, so it lacks writes and is never promoted. Fix the cause \
+             that the Redis log names, then restart the replica without its data",
+            tenure_core::wording::counted(facts.notes.rejected, "command")
         );
         reported.warning = Some(Note::truncated(&said));
         remarks.push(said);
     }
     reported.never_primary = has_rejected || own.get("replica-priority") == "0";
     if own.get("replica-priority") == "0" {
-        remarks.push("replica-priority is 0, so it is never promoted".to_owned());
+        remarks.push("replica-priority is 0, so this instance is never promoted".to_owned());
     }
 }
 

@@ -98,10 +98,13 @@ impl Resync {
         }
         self.began.retain(|at| now - *at < REPEATS_WITHIN);
         let is_recent = self.seen_at.is_some_and(|at| now - at < COUNTS_FOR);
-        (is_recent && self.began.len() >= REPEATS).then(|| format!(
-            "{} full resyncs in a row: see its log and the primary's; often the primary's client-output-buffer-limit for replicas is too low",
-            self.began.len()
-        ))
+        (is_recent && self.began.len() >= REPEATS).then(|| {
+            format!(
+                "this replica has begun {} full resynchronizations in a row. Often the primary's \
+             client-output-buffer-limit for replicas is too low; see the Redis logs of both",
+                self.began.len()
+            )
+        })
     }
 }
 

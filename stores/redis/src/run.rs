@@ -439,7 +439,7 @@ impl Redis {
         if set != FENCED {
             return Err(DriverError::Refused {
                 what: "CONFIG SET min-replicas-to-write".to_owned(),
-                answer: format!("the value is {set} afterwards, not {FENCED}"),
+                answer: format!("the value is still {set} instead of {FENCED}"),
             });
         }
         self.supervisor.fence_due = false;

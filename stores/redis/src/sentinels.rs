@@ -57,7 +57,7 @@ pub async fn ask_sentinel(
             .get(0)
             .ok()
             .and_then(record)
-            .ok_or("its answer names no primary")?,
+            .ok_or("the Sentinel's reply names no primary")?,
         replicas: list(1),
         sentinels: list(2),
     })

@@ -123,7 +123,7 @@ impl Settings {
         )?;
         if lag.subsec_millis() != 0 {
             return Err(SettingsError(format!(
-                "min_replicas_max_lag = \"{}\": use whole seconds, because Redis has no smaller unit",
+                "min_replicas_max_lag = \"{}\" must be in whole seconds, because Redis has no smaller unit",
                 raw.min_replicas_max_lag
             )));
         }
@@ -170,7 +170,7 @@ pub(crate) fn login(
     let password = read_secret(&key, password, file.as_ref())?;
     match (&username, &password) {
         (Some(name), None) => Err(SettingsError(format!(
-            "{prefix}username = {name:?} is set without {key}: set {key} or {key}_file too"
+            "{prefix}username = {name:?} is set without {key}. Set {key} or {key}_file too"
         ))),
         (Some(_) | None, _) => Ok(Login { username, password }),
     }
@@ -220,7 +220,7 @@ mod tests {
             ),
             (
                 "on_diverged = 'merge'",
-                "unknown variant, expected `save-and-resync` or `blocker` in `on_diverged`",
+                "unknown variant, expected `save-and-resync` or `block` in `on_diverged`",
             ),
             ("start = []", "start = [] names no program"),
             ("username = 'a'", "username = \"a\" is set without password"),
@@ -238,7 +238,7 @@ mod tests {
             ),
             (
                 "[tls]\nca_file = '/nowhere/ca'",
-                "tls.ca_file = \"/nowhere/ca\" cannot be read: No such file",
+                "tls.ca_file = \"/nowhere/ca\" cannot be read (No such file",
             ),
             (
                 "[tls]\nca = '/nowhere/ca'",

@@ -130,8 +130,13 @@ struct Source {
 
 impl Source {
     async fn open(connector: &Connector) -> Result<Self, DriverError> {
-        let name = format!("the tail of {}", connector.endpoint);
-        let about = |error: StoreError| error.about(&connector.endpoint, "reading the tail");
+        let name = format!("the replication stream of {}", connector.endpoint);
+        let about = |error: StoreError| {
+            error.about(
+                &connector.endpoint,
+                "reading the writes that the primary lacks",
+            )
+        };
         let mut source = Self {
             wire: BufReader::new(connector.wire().await.map_err(about)?),
             name,
@@ -262,7 +267,7 @@ impl Source {
 fn ended(name: &str) -> DriverError {
     DriverError::Unreachable {
         endpoint: name.to_owned(),
-        why: "the connection closed before the end of the tail".to_owned(),
+        why: "the connection closed before all writes were read".to_owned(),
     }
 }
 
@@ -297,7 +302,7 @@ impl Sink {
         };
         if let Some(directory) = stem.parent() {
             tenure_agent::driver::store::create_private_directory(directory).map_err(|error| {
-                DriverError::file("cannot make the directory", directory, error)
+                DriverError::file("cannot create the directory", directory, error)
             })?;
         }
         let part = ending(stem, "part");

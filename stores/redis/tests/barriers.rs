@@ -20,10 +20,13 @@ async fn only_the_epoch_of_the_first_barrier_confirms_more() {
     let all = &Vec::from_iter(servers.iter().map(endpoint));
     let not_yet = |why: &str| Err(Unconfirmed::NotYet(why.to_owned()));
     assert_eq!(first.confirm(1, all).await, Ok(()));
-    assert_eq!(at_replica.confirm(1, all).await, not_yet("it is a replica"));
+    assert_eq!(
+        at_replica.confirm(1, all).await,
+        not_yet("the instance is a replica")
+    );
     let no_instance = first.confirm(1, &all[..1]).await;
     assert!(
-        matches!(&no_instance, Err(Unconfirmed::NotYet(why)) if why.starts_with("0 of 1 replica(s) confirm")),
+        matches!(&no_instance, Err(Unconfirmed::NotYet(why)) if why.starts_with("only 0 of 1 required replica acknowledged the write")),
         "{no_instance:?}"
     );
 
@@ -31,14 +34,17 @@ async fn only_the_epoch_of_the_first_barrier_confirms_more() {
     servers[1].freeze();
     assert_eq!(
         first.confirm(1, all).await,
-        not_yet("0 of 1 replica(s) confirm")
+        not_yet("only 0 of 1 required replica acknowledged the write")
     );
     servers[1].thaw();
 
     // The replica stays attached, as one without an agent would.
     position(drivers[0].act(ORDERLY).await);
     assert!(servers[0].client().ask(&["CLIENT", "UNPAUSE"]).is("OK"));
-    assert_eq!(first.confirm(1, all).await, not_yet("it is fenced"));
+    assert_eq!(
+        first.confirm(1, all).await,
+        not_yet("the instance is fenced")
+    );
 
     position(drivers[0].act(FENCE).await);
     lead(&mut *drivers[0], 2, &servers).await;

@@ -197,10 +197,7 @@ async fn an_unresponsive_instance_is_killed_only_if_allowed() {
     servers[0].freeze();
     let failed = drivers[0].act(FENCE).await.unwrap_err();
     assert!(failed.retry_helps());
-    assert!(
-        failed.to_string().contains("was not answered within"),
-        "{failed}"
-    );
+    assert!(failed.to_string().contains("timed out after"), "{failed}");
     servers[0].thaw();
 
     let deadly = format!("{hasty}\nkill_when_stuck = true");
@@ -254,7 +251,7 @@ async fn an_abandoned_promotion_does_not_run_after_a_fence() {
         for epoch in 2..4 {
             let failed = drivers[0].act(promotion(epoch)).await.unwrap_err();
             assert!(
-                failed.to_string().contains("it may have been done"),
+                failed.to_string().contains("may still have taken effect"),
                 "{failed}"
             );
         }

@@ -58,7 +58,7 @@ async fn settings_that_an_operator_changed_are_restored_and_named() {
         let seen = see(&mut *drivers[of], name, |_| setting(server, name) == right).await;
         assert_eq!(seen.health, Health::Healthy, "{seen:?}");
         if name != "masteruser" {
-            let said = format!("{name} was {value}: the agent set it to {right} again");
+            let said = format!("{name} was {value}, so the agent set it back to {right}");
             assert!(seen.note.as_str().contains(&said), "{seen:?}");
         }
     }
@@ -81,7 +81,11 @@ async fn deleted_accounts_are_recreated() {
     for round in 1..4 {
         let deleted = servers[0].client().ask(&["ACL", "DELUSER", &before[0]]);
         assert_eq!(deleted.number(), 1);
-        let said = |seen: &Observation| seen.note.as_str().contains("was missing: recreated");
+        let said = |seen: &Observation| {
+            seen.note
+                .as_str()
+                .contains("was missing, so the agent recreated it")
+        };
         see(&mut *drivers[0], "the account", said).await;
         assert_eq!(accounts(&servers[0]), before);
         let down = |seen: &Observation| seen.role == Observed::Following { linked: false };
@@ -242,7 +246,7 @@ async fn a_command_that_was_renamed_is_named() {
     server.configured_by(&file);
     server.launch();
     let seen = driver(&server, PLAIN).observe().await;
-    let said = "the agent needs REPLICAOF, which this Redis does not have";
+    let said = "the agent needs the command REPLICAOF, which this Redis does not have";
     assert!(seen.note.as_str().contains(said), "{seen:?}");
     assert_eq!(seen.health, Health::Degraded);
 }
@@ -338,7 +342,7 @@ async fn commands_work_under_the_names_that_the_settings_give() {
     let mut group = Group::of(servers, &settings).await;
     position(group.drivers[0].act(super::setup::FENCE).await);
     let seen = group.drivers[1].observe().await;
-    assert!(!seen.note.as_str().contains("the agent needs"), "{seen:?}");
+    assert!(!seen.note.as_str().contains("agent needs"), "{seen:?}");
     let refused = group.servers[0].client().ask(&["SET", "a", "1"]);
     assert!(refused.error().starts_with("READONLY"), "{refused:?}");
 }

@@ -34,7 +34,7 @@ async fn permitting_members_keeps_them_attached_and_returns_the_position() {
     assert_eq!(seen.health, Health::Healthy, "{seen:?}");
     let said = seen.note.as_str();
     assert!(
-        !said.contains("member") && !said.contains("account"),
+        !said.contains("member") && !said.contains("account") && !said.contains("ACL user"),
         "{said}"
     );
 }
@@ -185,7 +185,10 @@ async fn a_replica_refuses_the_permit_action() {
         mut drivers,
     } = Group::start(2, PLAIN).await;
     let refused = drivers[1].act(permission(&servers)).await.unwrap_err();
-    assert!(refused.to_string().contains("it is a replica"), "{refused}");
+    assert!(
+        refused.to_string().contains("this instance is a replica"),
+        "{refused}"
+    );
     lead(&mut *drivers[1], 2, &servers).await;
     assert_eq!(drivers[0].act(Action::Resume).await, Ok(ActionResult::Done));
 }

@@ -35,7 +35,7 @@ async fn a_frozen_process_counts_as_running_and_stalled_until_it_thaws() {
         (Observed::Nothing, Health::Failing)
     );
     assert!(
-        seen.note.as_str().contains("no answer within 50 ms"),
+        seen.note.as_str().contains("no response within 50 ms"),
         "{seen:?}"
     );
     assert!(seen.position.covers(&before), "its last position");
@@ -108,7 +108,8 @@ async fn a_long_script_is_named_and_no_stall_and_a_fence_ends_it() {
     drivers[0].observe().await;
     client.send(&["EVAL", "while true do end", "0"]);
     let busy = see(&mut *drivers[0], "a long script", |seen| {
-        seen.note.as_str().contains("BUSY") && seen.note.as_str().contains("no answer for 1 s")
+        seen.note.as_str().contains("BUSY")
+            && seen.note.as_str().contains("has not responded for 1 s")
     });
     let busy = busy.await;
     assert_eq!(

@@ -164,7 +164,10 @@ async fn ahead_and_diverged_are_saved_and_can_be_replayed() {
         let name = format!("redis-server.epoch-2.{history}.{}-{end}.resp", fork + 1);
         assert_eq!(path.file_name().unwrap().to_str(), Some(name.as_str()));
         assert!(
-            note.contains(&format!("3 changes ({} bytes) saved to", end - fork)),
+            note.contains(&format!(
+                "3 changes ({}) saved to",
+                tenure_core::wording::size(end - fork)
+            )),
             "{note}"
         );
         assert!(note.contains(&name), "{note}");
@@ -314,7 +317,7 @@ async fn an_interrupted_follow_forgets_neither_the_saved_writes_nor_its_primary(
 
     let (rejoin, note) = pair.follows().await;
     assert_eq!(rejoin, Rejoin::Ahead, "{note}");
-    assert!(note.contains("1 changes"), "{note}");
+    assert!(note.contains("1 change ("), "{note}");
     pair.new.kill();
     pair.new.launch();
     let primary = endpoint(&pair.new);

@@ -92,5 +92,8 @@ async fn neither_a_fenced_instance_nor_the_replica_of_a_managed_primary_is_relea
     );
     position(group.drivers[0].act(FENCE).await);
     let refused = group.drivers[0].release().await.unwrap_err();
-    assert!(refused.to_string().contains("it is fenced"), "{refused}");
+    assert!(
+        refused.to_string().contains("this instance is fenced"),
+        "{refused}"
+    );
 }

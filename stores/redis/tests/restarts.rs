@@ -82,7 +82,7 @@ async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_wa
     assert_eq!(drivers[0].act(probe).await, Ok(ActionResult::Sees(false)));
     for _ in 0..3 {
         let why = follows_no_more(&mut *drivers[0], &servers[0]).await;
-        assert!(why.contains("no agent has let this instance in"), "{why}");
+        assert!(why.contains("no agent has admitted this replica"), "{why}");
         drivers[0].observe().await;
     }
     for replica in &servers[1..] {
@@ -246,7 +246,7 @@ async fn an_unwritable_configuration_file_is_reported() {
     let seen = see(&mut *own, "the warning", warned).await;
     let said = seen.note.as_str();
     assert!(
-        said.contains("if restarted without its agent, it takes writes at once"),
+        said.contains("if Redis is restarted without its agent, it takes writes at once"),
         "{said}"
     );
     assert!(said.contains("CONFIG REWRITE failed"), "{said}");

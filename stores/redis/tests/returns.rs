@@ -157,7 +157,7 @@ async fn under_the_hold_setting_a_diverged_instance_stays_fenced_and_says_what_t
         let held = pair.follow().await.unwrap_err();
         assert!(!held.retry_helps());
         let said = held.to_string();
-        assert!(said.contains("has 1 changes"), "{said}");
+        assert!(said.contains("has 1 change ("), "{said}");
         let by_hand = format!("REPLICAOF 127.0.0.1 {}", pair.new.port);
         assert!(said.contains(&by_hand), "{said}");
         assert_eq!(pair.driver.observe().await.role, Observed::Fenced);
@@ -194,7 +194,7 @@ async fn a_fence_can_interrupt_the_wait_for_a_long_save() {
     pair.promote_by_hand().await;
     let waits = pair.follow().await.unwrap_err();
     assert!(
-        waits.retry_helps() && waits.to_string().contains("under way"),
+        waits.retry_helps() && matches!(waits, DriverError::UnderWay { .. }),
         "{waits}"
     );
     position(pair.driver.act(FENCE).await);
@@ -202,7 +202,7 @@ async fn a_fence_can_interrupt_the_wait_for_a_long_save() {
     let action_result = loop {
         match pair.follow().await {
             Ok(action_result) => break action_result,
-            Err(error) => assert!(error.to_string().contains("under way"), "{error}"),
+            Err(error) => assert!(matches!(error, DriverError::UnderWay { .. }), "{error}"),
         }
         assert!(Instant::now() < until);
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -55,7 +55,7 @@ async fn promotion_follows_the_policy_and_may_be_repeated() {
     );
     let seen = see(&mut *drivers[0], "held back", |seen| {
         // The probe's write from before the promotion may fail first, with other words.
-        seen.note.as_str().contains("too few replicas acknowledge")
+        seen.note.as_str().contains("too few replicas are in sync")
     })
     .await;
     assert_eq!(seen.health, Health::Degraded);

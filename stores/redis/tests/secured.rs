@@ -83,7 +83,7 @@ async fn the_rights_in_the_documentation_are_enough() {
     else {
         panic!("{action_result:?}");
     };
-    assert!(note.as_str().contains("1 changes"), "{note}");
+    assert!(note.as_str().contains("1 change ("), "{note}");
     see_linked(&mut *drivers[0]).await;
 }
 
@@ -190,7 +190,7 @@ async fn everything_goes_over_tls_the_tail_too() {
     let Ok(ActionResult::Follows(Some((_, note)))) = action_result else {
         panic!("{action_result:?}");
     };
-    assert!(note.as_str().contains("1 changes"), "{note}");
+    assert!(note.as_str().contains("1 change ("), "{note}");
     let seen = see_linked(&mut *first).await;
     assert_eq!(seen.role, Observed::Following { linked: true });
     assert_eq!(
@@ -229,7 +229,7 @@ async fn expiring_certificates_and_plain_replication_are_named() {
     assert_eq!(seen.health, Health::Degraded);
     for said in [
         "tls.cert_file expires within 3 day",
-        "its certificate expires within 3 day",
+        "the store's certificate expires within 3 day",
         "tls-replication yes",
     ] {
         assert!(seen.note.as_str().contains(said), "{seen:?}");

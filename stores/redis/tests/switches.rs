@@ -68,7 +68,10 @@ async fn a_replica_is_not_held_back() {
         mut drivers,
     } = Group::start(2, PLAIN).await;
     let refused = drivers[1].act(LONG).await.unwrap_err();
-    assert!(refused.to_string().contains("it is a replica"), "{refused}");
+    assert!(
+        refused.to_string().contains("this instance is a replica"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]

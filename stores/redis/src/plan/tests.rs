@@ -154,7 +154,7 @@ fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
         ("Destroy", |it| saved(it, 1)),
         ("Step(Attach", |it| saved(it, 0)),
         ("Behind", |it| saved(it, 0)),
-        ("Held", |it| { saved(it, 1); it.settings.on_diverged = OnDiverged::Block; }),
+        ("Blocked", |it| { saved(it, 1); it.settings.on_diverged = OnDiverged::Block; }),
         ("offset: None", |it| it.own.replication = at("x", 9, None)),
         ("it has no data", |it| (it.own.replication, it.own.keys) = (at("x", 9, None), 1)),
         ("SaveTail", |it| (it.own.replication, it.notes.role) = (at("x", 9, None), Some(Role::Replica))),
@@ -189,7 +189,7 @@ fn a_login_is_open_only_while_a_link_needs_it() {
         ("Attach", |it| follow(it, "connected", "by-hand")),
     ]);
     let in_maintenance = Attempt { in_maintenance: true, ..Attempt::default() };
-    check(&replica(), &in_maintenance, &[("Attach", |_| ()), ("Held", |it| it.notes.role = Some(Role::Replica))]);
+    check(&replica(), &in_maintenance, &[("Attach", |_| ()), ("Blocked", |it| it.notes.role = Some(Role::Replica))]);
 }
 
 #[test]
