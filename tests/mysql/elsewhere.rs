@@ -108,7 +108,7 @@ async fn an_operator_program_does_the_whole_copy() {
         deployment
             .until("the copy is reported", || async {
                 let said = deployment.remark(LATE).await;
-                said.contains("copying all data of").then_some(())
+                said.contains("copying all data from").then_some(())
             })
             .await;
         deployment.whole().await;

@@ -49,7 +49,7 @@ async fn replicas_that_lack_a_dump_cannot_take_over_and_are_copied_only_after_it
     deployment
         .tell(2, &["STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD"])
         .await;
-    deployment.names(2, "once the import has ended").await;
+    deployment.names(2, "Once the import has ended").await;
     deployment
         .tell(
             1,

@@ -318,6 +318,6 @@ async fn a_reader_of_the_binary_log_stays_attached_where_it_is_allowed_and_is_na
     deployment.start_agent(primary).await;
     deployment.whole().await;
     let _reader = deployment.read_log(primary);
-    deployment.names(primary, "detached cdc of ").await;
+    deployment.names(primary, "detached cdc at ").await;
     deployment.stop().await;
 }

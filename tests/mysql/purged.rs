@@ -65,7 +65,7 @@ async fn a_replica_that_needs_purged_logs_is_resynced_automatically() {
         let said = deployment
             .until("the copy is reported", || async {
                 let said = deployment.remark(late).await;
-                (said.contains("copying all data of") && said.contains(ABOUT)).then_some(said)
+                (said.contains("copying all data from") && said.contains(ABOUT)).then_some(said)
             })
             .await;
         println!("{said}");

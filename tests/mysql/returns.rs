@@ -120,7 +120,7 @@ async fn a_outcome_outlives_an_agent_that_is_restarted_while_data_are_copied() {
     deployment
         .until("its data are copied", || async {
             let said = deployment.remark(primary).await;
-            said.contains("copying all data of").then_some(())
+            said.contains("copying all data from").then_some(())
         })
         .await;
     deployment.stores[&primary].stay_away();

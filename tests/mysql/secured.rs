@@ -132,7 +132,7 @@ pub async fn everything_works_where_tls_is_required(dialect: Dialect) {
             deployment
                 .remark(1)
                 .await
-                .find("its certificate expires within 3 day")
+                .find("the store's certificate expires within 3 day")
         })
         .await;
 

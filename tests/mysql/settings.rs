@@ -9,7 +9,8 @@ use testkit::mariadb::writer::prepare;
 use super::deployment::{Deployment, Plan};
 use super::setup::shown;
 
-const TWO: &str = "write_acks is 2, but MariaDB can wait for only one replica";
+const TWO: &str =
+    "write_acks is 2, but MariaDB's semi-synchronous replication can wait for only one replica";
 
 impl Deployment {
     /// Waits until a fact of `explain` contains `what`.
@@ -116,7 +117,7 @@ pub async fn a_primary_that_lacks_one_acknowledgement_keeps_its_role(dialect: Di
     };
     lost.iter().for_each(|node| deployment.kill(*node));
     deployment
-        .explains("commits wait: too few replicas are attached")
+        .explains("commits are waiting, because too few replicas are attached")
         .await;
     lost.iter().for_each(|node| deployment.start_store(*node));
     let load = deployment.load().await;

@@ -32,7 +32,8 @@ async fn a_primary_whose_commits_all_hang_is_moved_although_it_answers() {
         let said = deployment
             .until("the hang is detected", || async {
                 let said = deployment.remark(primary).await;
-                said.contains("a commit is not answered").then_some(said)
+                said.contains("the test write gets no reply")
+                    .then_some(said)
             })
             .await;
         println!("{said}");

@@ -58,8 +58,9 @@ async fn a_weakened_wait_for_replicas_is_restored_and_nothing_is_lost() {
                     facts.contains(said).then_some(facts)
                 })
                 .await;
-            let blocked =
-                format!("writes were blocked: semi-synchronous replication is not safe: {said}");
+            let blocked = format!(
+                "made the primary read-only, because semi-synchronous replication is not safe ({said}"
+            );
             assert!(facts.contains(&blocked), "{facts}");
             deployment
                 .until("the wait is restored", || async {

@@ -149,7 +149,7 @@ fn steps(found: &[Account], wanted: &[AccountSpec], secret: &Secret, tls: bool) 
             );
             step("creating", text);
             step(
-                "granting its right to",
+                "granting privileges to",
                 format!("GRANT {} TO {name}", it.grant),
             );
             continue;
@@ -171,7 +171,7 @@ fn steps(found: &[Account], wanted: &[AccountSpec], secret: &Secret, tls: bool) 
         }
         if !known.is_granted {
             step(
-                "granting its right to",
+                "granting privileges to",
                 format!("GRANT {} TO {name}", it.grant),
             );
         }

@@ -134,11 +134,14 @@ impl AckWaits {
         if since.elapsed() < STOPS_WITHIN {
             return;
         }
-        let killed = process.kill(KILLED_WITHIN).await;
-        tracing::info!(
-            ?killed,
-            "MySQL was told to stop while commits waited for replicas, so the agent tried to kill it"
-        );
+        match process.kill(KILLED_WITHIN).await {
+            Ok(()) => tracing::info!(
+                "killed MySQL, because its shutdown hung on commits that waited for replicas"
+            ),
+            Err(why) => {
+                tracing::info!(%why, "could not kill MySQL, whose shutdown hangs on commits that wait for replicas")
+            }
+        }
         self.process = None;
     }
 }

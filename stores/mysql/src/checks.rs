@@ -63,7 +63,8 @@ impl Checks {
         };
         let remark = |filter| {
             format!(
-                "its binary log leaves transactions out ({filter}): remove this setting from its configuration, and restart it"
+                "a filter leaves transactions out of the binary log ({filter}). Remove this setting from the \
+                 instance's configuration, and restart the instance"
             )
         };
         self.log_filter = connections
@@ -122,7 +123,7 @@ pub(crate) async fn hears_each_second(
         Dialect::MySql => "SELECT Heartbeat AS value FROM mysql.slave_master_info",
     };
     let answers = connections
-        .send("reading its heartbeat period", text)
+        .send("reading the replication heartbeat period", text)
         .await?;
     Ok(rows(&answers, 0)
         .first()

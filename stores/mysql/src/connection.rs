@@ -68,7 +68,7 @@ pub(crate) fn at_login(error: StoreError) -> StoreError {
     let StoreError::Server { code, message } = error else {
         return error;
     };
-    let why = format!("error {code}: {message}");
+    let why = format!("{message} (error {code})");
     match code {
         // Too many connections in total or for this user, or too many failed connections from this host.
         1040 | 1129 | 1203 | 1226 => StoreError::Denied(Denial::Full(why)),
@@ -311,7 +311,7 @@ impl Connector {
         let said = answers.last().and_then(|rows| rows.first());
         let Some(said) = said else {
             return Err(StoreError::Unreachable(
-                "it does not report its version".to_owned(),
+                "the instance does not report its version".to_owned(),
             ));
         };
         let uptime = answers.iter().flatten().find_map(|row| row.number("value"));
@@ -404,7 +404,8 @@ async fn ask_on(conn: &mut Conn, text: &str, within: Duration) -> Result<Answers
             // The connection is now in an unknown state. Both errors below make the caller drop the connection.
             Ok(Err(error)) => {
                 return Err(StoreError::Unreachable(format!(
-                    "{refused}; then ending the transaction or turning the binary log on again failed: {error}"
+                    "{refused}. After that, the agent could not end the transaction or turn the binary log on again \
+                     ({error})"
                 )));
             }
             Err(_) => return Err(StoreError::Timeout(within)),

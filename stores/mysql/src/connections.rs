@@ -188,7 +188,7 @@ impl Connections {
             .is_some_and(|(seen, there)| !is_same(seen, there))
         {
             self.acting = None;
-            let message = "the server was restarted since the agent last looked at it".to_owned();
+            let message = "the instance was restarted since the agent last checked it".to_owned();
             return Err(StoreError::Server { code: 0, message });
         }
         self.act_on_any(text, within).await

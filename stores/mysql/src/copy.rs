@@ -91,8 +91,8 @@ impl Job {
         }
         if let Some(setting) = misplaced(&self.datadir, &self.places) {
             return Some(format!(
-                "the agent cannot copy all data, because {setting} names another directory than its data directory: set \
-                 `reclone` to a program that replaces the data"
+                "the agent cannot copy all data, because {setting} points outside the data directory. Set `reclone` \
+                 to a program that replaces the data"
             ));
         }
         if !self.beside && self.settings.backup.is_none() {
@@ -102,7 +102,8 @@ impl Job {
                 self.primary
             ));
         }
-        let start = "set `start`: after the copy the agent must start the instance again";
+        let start = "the agent must restart the instance after it has copied all data. Set `start` to a command that starts \
+             it";
         self.settings
             .process
             .start
@@ -336,7 +337,7 @@ impl Job {
         let until = Instant::now() + within;
         while !matches!(self.connector.tcp().await, Err(StoreError::Refused)) {
             if Instant::now() >= until {
-                return Err(DriverError::timed_out("the stop of the instance", within));
+                return Err(DriverError::timed_out("stopping the instance", within));
             }
             sleep(LOOK_EVERY).await;
         }

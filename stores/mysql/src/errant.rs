@@ -71,7 +71,8 @@ pub(crate) fn before_adoption(own: &Status, primary: &Status) -> Option<String> 
         Dialect::MariaDb => ErrantTransactions::beyond(&primary.data(), own.server_id())
             .among(&BinlogState::read(own.values.text("written"))?),
     };
-    (!alone.is_empty()).then(|| format!("it has transactions that its primary lacks ({alone}), so its rows may differ: see docs/guides/adopt.md"))
+    (!alone.is_empty()).then(|| format!("this replica has errant transactions that its primary lacks ({alone}), so its rows may differ. See \
+         docs/guides/adopt.md"))
 }
 
 /// Follows a log from its beginning, and notices whether transactions of the primary are missing.

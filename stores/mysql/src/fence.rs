@@ -127,7 +127,7 @@ async fn end_waits(conn: &mut Connection, agent: &str) {
     };
     // A client that is still connected would be told that its commit succeeded. So the waits must go on.
     if let Err(error) = conn.ask(cut_off, ENDED_WITHIN).await {
-        tracing::warn!(%error, "cannot disconnect clients, so commits go on waiting: {cut_off}");
+        tracing::warn!(%error, "cannot disconnect clients with `{cut_off}`, so their commits keep waiting");
         return;
     }
     // Administrators are still connected, so end their writes as well.
@@ -219,7 +219,7 @@ impl Connections {
         if !own.read_only {
             let (what, answer) = (
                 dialect.close().to_owned(),
-                "the instance is not read-only afterwards".to_owned(),
+                "the instance is still not read-only".to_owned(),
             );
             return Err(DriverError::Refused { what, answer });
         }

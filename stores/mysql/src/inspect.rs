@@ -103,14 +103,15 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
         Err(error @ StoreError::Denied(_)) => return InspectionFinding::critical(error).into(),
         Err(error) => {
             return InspectionFinding::critical(format!(
-                "{error}: check that it runs, its `bind-address`, and the firewall"
+                "cannot connect to the instance ({error}). Check that it is running, and check its `bind-address` \
+                 and the firewall"
             ))
             .into();
         }
     };
     let unread = |why| {
         InspectionFinding::critical(format!(
-            "it cannot be read: {why}; see docs/guides/mysql.md"
+            "the agent cannot inspect this instance ({why}). See docs/guides/mysql.md"
         ))
         .into()
     };
@@ -124,8 +125,8 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
     .unwrap_or_else(unread);
     if other.is_none() && starts_read_only(process).await == Some(false) {
         found.lacks.push(InspectionFinding::warning(
-            "after a restart it would take writes until its agent fences it: put `read-only = 1` into its configuration \
-             file, also at the primary; it needs no restart now",
+            "after a restart, this instance would take writes until its agent fences it. Put `read-only = 1` into \
+             its configuration file, even on the primary. No restart is needed now",
         ));
     }
     connections.log_out().await;
@@ -150,7 +151,8 @@ async fn no_account(connector: &Connector, user: &str, why: &str) -> InspectionF
     ]
     .concat();
     InspectionFinding::critical(format!(
-        "it refuses the agent's login ({why}). If the account exists, check the password. If not, run this as an administrator"
+        "the instance refuses the agent's login ({why}). If the account exists, check the password. If not, run this \
+         as an administrator"
     ))
     .repaired_by(statements)
 }
@@ -167,7 +169,7 @@ async fn of_tables(
     let left_behind = tables.left_behind_by(method, own.values.text("datadir").as_ref());
     Ok(left_behind.map(|why| {
         InspectionFinding::warning(format!(
-            "the agent could not copy all data to a replica, because {why}"
+            "the agent would be unable to rebuild a replica, because {why}"
         ))
     }))
 }
@@ -196,7 +198,7 @@ async fn read(
     );
     if dialect == Dialect::MySql && release.as_slice() < OLDEST_MYSQL.as_slice() {
         found.lacks.push(InspectionFinding::critical(format!(
-            "version {version} is too old: upgrade it to 8.0.26 or newer"
+            "MySQL {version} is too old. Upgrade it to 8.0.26 or newer"
         )));
         return Ok(found);
     }
@@ -212,7 +214,7 @@ async fn read(
         let statements = [vec![UNLOGGED.to_owned()], missing].concat();
         found.lacks.push(
             InspectionFinding::critical(
-                "the agent's account lacks rights; run this as an administrator",
+                "the agent's account lacks privileges. Run this as an administrator",
             )
             .repaired_by(statements),
         );
@@ -239,7 +241,8 @@ async fn read(
         found.lacks.extend(match status(connections, On::Other(primary), dialect).await {
             Ok(theirs) => errant::before_adoption(&own, &theirs).map(InspectionFinding::critical),
             Err(why) => Some(InspectionFinding::critical(format!(
-                "its primary {primary} cannot be read: {why}. Prepare the primary first, with the same password"
+                "the agent cannot inspect the primary {primary} ({why}). Prepare the primary first, with the same \
+                 password"
             ))),
         });
     }
@@ -316,7 +319,8 @@ async fn of_accounts(
         Vec::from_iter(all.iter().map(|it| it.first()).filter(|it| !is_usual(it))).join(", ");
     Ok((!named.is_empty()).then(|| {
         InspectionFinding::warning(format!(
-            "{named} can write past a fence: if an application logs in so, revoke SUPER, READ_ONLY ADMIN and CONNECTION_ADMIN"
+            "{named} can write despite read_only, and so past a fence. If an application uses such an account, \
+             revoke SUPER, READ_ONLY ADMIN and CONNECTION_ADMIN from it"
         ))
     }))
 }
@@ -325,7 +329,8 @@ fn of_status(own: &Status) -> Vec<InspectionFinding> {
     let wrong = manual::left_to_operator(own).map(|(name, wanted)| {
         let value = own.values.text(name);
         InspectionFinding::critical(format!(
-            "{name} is {value}: put `{name} = {wanted}` into its configuration file, and restart it"
+            "{name} is {value}. Put `{name} = {wanted}` into the instance's configuration file, and restart the \
+             instance"
         ))
     });
     let mut lacks = Vec::from_iter(wrong);
@@ -343,19 +348,22 @@ fn of_status(own: &Status) -> Vec<InspectionFinding> {
             own.dialect.start_replication(),
         ];
         lacks.push(
-            InspectionFinding::critical("it does not replicate by GTID; run this")
-                .repaired_by(statements.map(|it| format!("{it};")).into()),
+            InspectionFinding::critical(
+                "this replica does not replicate by GTID. Run this to switch it over",
+            )
+            .repaired_by(statements.map(|it| format!("{it};")).into()),
         );
     }
     if !replica.is_linked() {
         let why = [replica.receive_error.as_str(), &replica.apply_error].join(" ");
-        lacks.push(InspectionFinding::critical(format!("it does not replicate now: start it, and check that no other server has its server_id. {}",
+        lacks.push(InspectionFinding::critical(format!("replication is not running. Start it, and check that no other instance has the same server_id. {}",
             why.trim()
         )));
     }
     let filtered = |it| {
         format!(
-            "it leaves transactions out ({it}), so it can neither acknowledge nor take over: remove that, and copy it anew"
+            "a replication filter leaves transactions out ({it}), so this replica can neither acknowledge writes nor \
+             be promoted. Remove the filter, and rebuild the replica from the primary"
         )
     };
     lacks.extend(

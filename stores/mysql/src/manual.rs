@@ -38,33 +38,33 @@ const fn row(
 const VARIABLES: [Variable; 10] = [
     row(["log_bin"; 2], "1", true, Named, "It must be on."),
     row(["log_slave_updates", "log_replica_updates"], "1", true, Named, "It must be on."),
-    row(["gtid_strict_mode", ""], "1", true, Repaired, "Without it, a number does not name one transaction."),
+    row(["gtid_strict_mode", ""], "1", true, Repaired, "Without it, two different transactions could have the same sequence number."),
     row(["", "gtid_mode"], "ON", true, Named, "It must be `ON`."),
-    row(["sync_binlog"; 2], "1", true, Repaired, "A primary that ran without it counts as a new store after a restart."),
-    row(["innodb_flush_log_at_trx_commit"; 2], "1", true, Named, "As for `sync_binlog`."),
+    row(["sync_binlog"; 2], "1", true, Repaired, "It must be 1. Otherwise a crash can lose commits, so Tenure does not trust the data of a restarted primary."),
+    row(["innodb_flush_log_at_trx_commit"; 2], "1", true, Named, "It must be 1, for the same reason as `sync_binlog`."),
     row(["slave_net_timeout", "replica_net_timeout"], "5", false, Repaired, "A replica notices a dead link within 5 s."),
-    row(["slave_skip_errors", "replica_skip_errors"], "OFF", false, Named, "A replica would count a skipped transaction."),
-    row(["slave_exec_mode", "replica_exec_mode"], "STRICT", false, Named, "A replica would hide that its rows differ."),
-    row(["replicate_events_marked_for_skip", ""], "REPLICATE", false, Named, "A replica would leave transactions out."),
+    row(["slave_skip_errors", "replica_skip_errors"], "OFF", false, Named, "It must be `OFF`, or a replica would report a skipped transaction as applied."),
+    row(["slave_exec_mode", "replica_exec_mode"], "STRICT", false, Named, "It must be `STRICT`, or a replica would hide that its rows differ."),
+    row(["replicate_events_marked_for_skip", ""], "REPLICATE", false, Named, "It must be `REPLICATE`, or a replica would leave transactions out."),
 ];
 
 /// The settings that other parts of the driver deal with.
 #[rustfmt::skip]
 const OTHERS: [(&str, Treatment, &str); 14] = [
     ("read_only", Repaired, "It is the fence, with `super_read_only` in MySQL."),
-    ("rpl_semi_sync_*", Repaired, "A primary whose commits do not wait becomes read-only until they do."),
-    ("MASTER_HEARTBEAT_PERIOD", Repaired, "The agent attaches the replica again. So it does after a change of its user or its TLS."),
-    ("CHANGE MASTER 'name'", Repaired, "The agent removes a named channel from a replica. It names one at the primary."),
-    ("max_connections", Repaired, "The agent raises it a little while few connections are free, and says so."),
+    ("rpl_semi_sync_*", Repaired, "A primary whose commits do not wait for replicas becomes read-only until they do."),
+    ("MASTER_HEARTBEAT_PERIOD", Repaired, "If this, the replication user or the TLS options change, the agent sets replication up again."),
+    ("CHANGE MASTER 'name'", Repaired, "The agent removes a named channel from a replica, and warns about one on the primary."),
+    ("max_connections", Repaired, "The agent raises it slightly when few connections are free, and warns about that."),
     ("semisync_master.so", Honoured, "The agent uses MySQL's older plug-ins where they are loaded."),
-    ("MASTER_DELAY", Honoured, "A delayed replica acknowledges, and is never promoted."),
+    ("MASTER_DELAY", Honoured, "A delayed replica acknowledges writes, but is never promoted."),
     ("version", Honoured, "Among equal replicas the oldest release is promoted, so that the others can follow it."),
     ("binlog_transaction_compression", Honoured, "The agent reads compressed transactions."),
-    ("replica_preserve_commit_order", Honoured, "A replica with a hole in its GTID set has no position."),
+    ("replica_preserve_commit_order", Honoured, "A replica with a gap in its GTID set reports no position."),
     ("relay_log_recovery", Honoured, "A restarted replica counts only after it has caught up."),
     ("server_id", Named, "A replica with the id of its primary or of another replica stays detached."),
-    ("replicate_do_db", Named, "A replica with any filter is never promoted. It is copied once the filter is gone."),
-    ("binlog_do_db", Named, "An instance that filters its binary log is never promoted. So it is with `binlog_ignore_db`."),
+    ("replicate_do_db", Named, "A replica with any filter is never promoted. Once the filter is removed, the agent rebuilds the replica from the primary."),
+    ("binlog_do_db", Named, "An instance that filters its binary log is never promoted. The same applies to `binlog_ignore_db`."),
 ];
 
 fn of(dialect: Dialect) -> impl Iterator<Item = (&'static str, &'static Variable)> {

@@ -1,5 +1,6 @@
 //! Chooses each step from the facts. Nothing here reads a clock or a socket.
 
+mod describe;
 mod primary;
 mod repairs;
 mod replica;
@@ -109,7 +110,7 @@ pub(crate) fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>
             replica::as_replica(facts, *epoch, primary, attempt)
         }
         StoreGoal::Members(_) | StoreGoal::Paused(_) if facts.replica().is_some() => {
-            Next::Blocked("it is a replica".to_owned())
+            Next::Blocked("this instance is a replica, not the primary".to_owned())
         }
         StoreGoal::Members(_) => primary::with_members_alone(facts, attempt),
         StoreGoal::Paused(lasting) => match (
@@ -117,7 +118,7 @@ pub(crate) fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>
             own.pause(),
         ) {
             (true, Some(_)) => at(facts.position()),
-            (true, None) => Next::NotYet("the pause of writes has ended already".to_owned()),
+            (true, None) => Next::NotYet("the pause of writes has already ended".to_owned()),
             // An earlier pause would end too soon.
             (false, Some(_)) => Next::Step(Step::Resume),
             (false, None) => Next::Step(Step::Pause(Duration::from_millis(lasting.0))),
@@ -153,11 +154,11 @@ fn still_applying(facts: &Facts) -> Next<Step> {
     let own = &facts.own.replication;
     let stopped = own.replica.iter().filter(|it| !it.applies);
     let stopped: String = stopped
-        .map(|it| format!("; its replication has stopped: {}", it.apply_error))
+        .map(|it| format!("; replication has stopped ({})", it.apply_error))
         .collect();
     Next::NotYet(format!(
-        "applying what it has received, {} transactions left{stopped}",
-        own.lag()
+        "the replica is applying its relay log, with {} left{stopped}",
+        tenure_core::wording::counted(own.lag(), "transaction")
     ))
 }
 

@@ -20,15 +20,15 @@ const REPLICAS_MAY_TAKE: Duration = Duration::from_secs(10);
 pub(crate) fn wait(state: &str, attached: bool) -> Wait {
     let (why, excused) = match (waits_for_replicas(state), attached) {
         (true, true) => (
-            "commits wait: no attached replica acknowledges".to_owned(),
+            "commits are waiting, because no attached replica sends a semi-synchronous acknowledgement".to_owned(),
             REPLICAS_MAY_TAKE,
         ),
         // Another primary would wait for the same replicas.
         (true, false) => (
-            "commits wait: too few replicas are attached".to_owned(),
+            "commits are waiting, because too few replicas are attached for semi-synchronous replication".to_owned(),
             Duration::MAX,
         ),
-        (false, _) => (format!("a commit is not answered: {state}"), Duration::ZERO),
+        (false, _) => (format!("the test write gets no reply (its thread's state is \"{state}\")"), Duration::ZERO),
     };
     Wait { why, excused }
 }
@@ -46,7 +46,7 @@ pub(crate) fn writing(row: u8, epoch: Epoch) -> String {
 pub(crate) struct RowWriter(pub(crate) Connector);
 
 impl ProbeWriter for RowWriter {
-    const WRITE: &'static str = "a commit";
+    const WRITE: &'static str = "the test write";
 
     type Connection = Connection;
 
@@ -66,11 +66,11 @@ impl ProbeWriter for RowWriter {
             Err(StoreError::Unreachable(why))
                 if matches!(self.0.open().await, Ok(_) | Err(StoreError::Denied(_))) =>
             {
-                let why = format!("the probe's connection was ended: {why}");
+                let why = format!("the connection of the test write was closed ({why})");
                 (ProbeOutcome::Untested(why), None)
             }
             Err(error) => {
-                let why = format!("a commit is not answered: {error}");
+                let why = format!("the test write gets no reply ({error})");
                 (ProbeOutcome::Stuck(why), None)
             }
         }
@@ -94,14 +94,16 @@ impl ProbeWriter for RowWriter {
 fn classify(code: u16, message: &str) -> ProbeOutcome {
     match code {
         // Either `read_only` or MySQL's `super_read_only` is on.
-        1290 | 1836 => ProbeOutcome::Buffered("it is read-only".to_owned()),
-        1205 => ProbeOutcome::Stuck(format!("a write waits for a lock: {message}")),
+        1290 | 1836 => ProbeOutcome::Buffered("the instance is read-only".to_owned()),
+        1205 => ProbeOutcome::Stuck(format!(
+            "the test write timed out waiting for a lock ({message})"
+        )),
         // The disk is full or fails. The server and its storage engine have different errors for this.
         3 | 1021 | 1026 | 1030 | 1114 | 1180 | 1598 | 1950 => ProbeOutcome::Stuck(format!(
-            "commits fail because of the disk: error {code}: {message}"
+            "commits fail because of the disk (error {code}, {message})"
         )),
         _ => ProbeOutcome::Untested(format!(
-            "the probe's write is refused: error {code}: {message}"
+            "the test write was refused (error {code}, {message})"
         )),
     }
 }

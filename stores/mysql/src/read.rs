@@ -121,7 +121,7 @@ impl Mysql {
         let (done, has_shrunk) = (&own.replication.done, self.has_shrunk(own));
         self.earlier.done = Some(done.clone());
         if has_shrunk {
-            tracing::warn!(%done, "the server's GTID set has shrunk");
+            tracing::warn!(%done, "the instance's GTID set has shrunk, as after a reset or a restore");
             // In maintenance an operator may restore a backup, together with its GTIDs.
             let is_restored = self.earlier.in_maintenance && own.read_only;
             self.supervisor.fence_due |= !is_restored;
@@ -182,13 +182,13 @@ impl Mysql {
             self.step_down(*epoch);
             if self.await_copy(COPY_TIMEOUT).await? {
                 return Err(DriverError::UnderWay {
-                    what: "all data is copied, and the instance starts".to_owned(),
+                    what: "all data is copied, and the instance is starting".to_owned(),
                 });
             }
         }
         let dialect = self.connections.dialect().await;
         let dialect =
-            dialect.map_err(|error| self.connections.about("the query for its version", error))?;
+            dialect.map_err(|error| self.connections.about("the query for the version", error))?;
         let (mut setup, mut non_members) = (Vec::new(), Vec::new());
         if let StoreGoal::Members(members) = goal {
             self.members = Some(members.values().cloned().collect());
@@ -198,8 +198,10 @@ impl Mysql {
             setup = self.read_setup(dialect, false).await?;
         }
         let own = self.connections.status(On::Acting, dialect).await;
-        let own =
-            own.map_err(|error| self.connections.about("the query for its state", error))??;
+        let own = own.map_err(|error| {
+            self.connections
+                .about("the query for the replication status", error)
+        })??;
         let mut facts = Facts {
             setup,
             non_members,
@@ -208,7 +210,10 @@ impl Mysql {
         if matches!(goal, StoreGoal::Primary { .. } | StoreGoal::Replica { .. })
             && facts.own.lineage.epoch().is_none()
         {
-            let answers = self.connections.send("looking for data", SCHEMAS).await?;
+            let answers = self
+                .connections
+                .send("listing the schemas", SCHEMAS)
+                .await?;
             facts.schemas = Some(
                 rows(&answers, 0)
                     .iter()
@@ -406,7 +411,10 @@ impl Mysql {
         if dialect == Dialect::MySql && !self.checks.is_set_up {
             let text = "SELECT 1 FROM information_schema.PLUGINS WHERE PLUGIN_NAME = 'clone'";
             if rows(
-                &self.connections.send("looking for a plug-in", text).await?,
+                &self
+                    .connections
+                    .send("looking for the clone plugin", text)
+                    .await?,
                 0,
             )
             .is_empty()
@@ -443,8 +451,10 @@ impl Mysql {
         let mut may_read = true;
         if others.iter().any(|it| is_reader(it.text("user"))) {
             let status = self.connections.status(On::Acting, dialect).await;
-            let status = status
-                .map_err(|error| self.connections.about("the query for its state", error))??;
+            let status = status.map_err(|error| {
+                self.connections
+                    .about("the query for the replication status", error)
+            })??;
             may_read = usize::try_from(status.semi.clients).is_ok_and(|it| it <= own.len());
         }
         let non_members = others
@@ -453,7 +463,7 @@ impl Mysql {
         let non_member = |it: &super::connection::Row| {
             Some(NonMember {
                 id: it.number("id")?,
-                name: format!("{} of {}", it.text("user"), it.text("host")),
+                name: format!("{} at {}", it.text("user"), it.text("host")),
             })
         };
         Ok(non_members.filter_map(non_member).collect())

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenure_core::Endpoint;
+use tenure_core::{Millis, wording::size};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
@@ -36,13 +37,17 @@ impl Copying {
         let bytes = self.progress.bytes.load(Ordering::Relaxed);
         let about = self.progress.about.load(Ordering::Relaxed);
         let elapsed = self.since.elapsed();
-        let (from, seconds) = (&self.from, elapsed.as_secs());
+        let from = &self.from;
+        let spent = Millis(elapsed.as_secs() * 1_000);
         if bytes == 0 {
             // MySQL copies by itself, so the agent does not see how many bytes.
-            return format!("copying all data of {from} for {seconds} s");
+            return format!("the agent has been copying all data from {from} for {spent}");
         }
         let estimate = estimate(bytes, about, elapsed);
-        format!("copying all data of {from}: {bytes} bytes in {seconds} s{estimate}")
+        format!(
+            "the agent is copying all data from {from} ({} in {spent}{estimate})",
+            size(bytes)
+        )
     }
 }
 
@@ -54,7 +59,11 @@ fn estimate(bytes: u64, about: u64, elapsed: Duration) -> String {
     }
     let per_byte = elapsed.as_secs_f64() / bytes as f64;
     let seconds = (left as f64 * per_byte).ceil();
-    format!(" of about {about}, about {seconds} s left")
+    format!(
+        ", of about {}; about {} left",
+        size(about),
+        Millis((seconds as u64).saturating_mul(1_000))
+    )
 }
 
 /// The running copy, and the latest one that failed.
@@ -78,7 +87,7 @@ impl Copier {
             .filter(|(_, at)| at.elapsed() < AGAIN_AFTER)
         {
             return Err(DriverError::UnderWay {
-                what: format!("the latest copy failed: {why}"),
+                what: format!("the latest copy failed, and the agent will try again ({why})"),
             });
         }
         self.original = Some(original);
@@ -131,8 +140,8 @@ mod tests {
     #[test]
     fn an_estimate_is_given_when_there_is_one() {
         let elapsed = Duration::from_secs(2);
-        assert_eq!(estimate(10, 40, elapsed), " of about 40, about 6 s left");
+        assert_eq!(estimate(10, 40, elapsed), ", of about 40 B; about 6 s left");
         assert_eq!(estimate(0, 40, elapsed), "");
-        assert_eq!(estimate(50, 40, elapsed), " of about 40, about 0 s left");
+        assert_eq!(estimate(50, 40, elapsed), ", of about 40 B; about 0 s left");
     }
 }

@@ -34,15 +34,21 @@ impl Default for Former {
 const RESTORED_WITHIN: Duration = Duration::from_secs(10);
 
 const LEFT: &str = "remove read-only from the primary's option file, and skip-slave-start or skip-replica-start from each \
-     replica's; the accounts tenure-replica-* carry the replication; drop the agent's account and the schema tenure when you like";
+     replica's. Keep the accounts tenure-replica-*, because replication uses them. You may drop the agent's account \
+     and the schema `tenure`";
 
 impl Mysql {
     async fn own_status(&mut self) -> Result<Status, DriverError> {
         let dialect = self.connections.dialect().await;
-        let dialect =
-            dialect.map_err(|error| self.connections.about("reading its state", error))?;
+        let dialect = dialect.map_err(|error| {
+            self.connections
+                .about("reading the replication status", error)
+        })?;
         let own = self.connections.status(On::Acting, dialect).await;
-        own.map_err(|error| self.connections.about("reading its state", error))?
+        own.map_err(|error| {
+            self.connections
+                .about("reading the replication status", error)
+        })?
     }
 
     pub(crate) async fn give_back(&mut self) -> Result<Vec<String>, DriverError> {
@@ -54,7 +60,8 @@ impl Mysql {
             .and_then(|it| it.primary());
         if own.read_only && primary.is_none() {
             return Err(DriverError::Blocked(
-                "it is fenced, and follows no primary: start the agent until `tenure status` shows its role".to_owned(),
+                "this instance is fenced and replicates from no primary. Run the agent until `tenure status` shows \
+                 the instance's role, then try again".to_owned(),
             ));
         }
         if primary.is_none() && own.semi.enabled && own.semi.clients == 0 {
@@ -66,21 +73,23 @@ impl Mysql {
                 .connections
                 .status(On::Other(primary), own.dialect)
                 .await;
-            let theirs = theirs.map_err(|error| error.about(primary, "reading its state"))??;
+            let theirs = theirs
+                .map_err(|error| error.about(primary, "reading the replication status"))??;
             if theirs.semi.gap(1).is_none() && !former.acknowledges {
                 return Err(DriverError::Blocked(format!(
-                    "the commits of its primary {primary} wait for it: release the primary first"
+                    "commits on the primary {primary} wait for this replica's acknowledgements. Release the primary \
+                     first"
                 )));
             }
         }
         let mut all = vec![Statement::new(
-            "restoring its former settings",
+            "restoring the former semi-synchronous settings",
             own.semi.restoring(former),
         )];
         // A primary that was a replica once would follow its old primary again after a restart.
         if primary.is_none() && own.replica().is_some() {
             all.push(Statement::new(
-                "forgetting its old primary",
+                "removing old replication settings",
                 own.dialect.forget_primary().to_owned(),
             ));
         }
@@ -88,13 +97,13 @@ impl Mysql {
             let done = self.connections.act(text, RESTORED_WITHIN).await;
             done.map_err(|error| self.connections.about(what, error))?;
         }
-        let role = primary.map_or("it stays the primary".to_owned(), |it| {
-            format!("it follows {it} by itself")
+        let role = primary.map_or("this instance stays the primary".to_owned(), |it| {
+            format!("this instance keeps replicating from {it}")
         });
         let wait = if former.enabled { "on" } else { "off" };
         Ok(vec![
             role,
-            format!("its wait for replicas is {wait}"),
+            format!("waiting for semi-synchronous replicas is {wait}"),
             LEFT.to_owned(),
         ])
     }

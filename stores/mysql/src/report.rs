@@ -30,8 +30,8 @@ const CUT_OFF_FOR: Duration = Duration::from_secs(5);
 const DELAYED_FOR: Duration = Duration::from_secs(60);
 /// The longest value of an attribute, in characters. With a longer one the agent would report no attribute at all.
 const VALUE_MAX: usize = 1_000;
-const SEMI_SYNC_IN_FILE: &str = "its configuration file sets rpl_semi_sync_slave_enabled: remove that line, or a restart \
-    after a crash can discard transactions";
+const SEMI_SYNC_IN_FILE: &str = "the configuration file sets rpl_semi_sync_slave_enabled, so a restart after a crash can discard transactions. \
+     Remove that line";
 
 impl Mysql {
     pub(crate) async fn look_at(
@@ -42,7 +42,7 @@ impl Mysql {
         if let Err(error @ (DriverError::Local { .. } | DriverError::Refused { .. })) =
             self.await_copy(Duration::ZERO).await
         {
-            tracing::warn!(%error, "cannot copy all data");
+            tracing::warn!(%error, "cannot copy all data from the primary");
         }
         let (run, theirs) = (
             self.journal.notes().run,
@@ -364,7 +364,9 @@ impl Mysql {
             let ended = self.connections.end_applications().await;
             ended.map_err(|error| self.connections.about("ending old connections", error))?;
             times.retain(|due| now < *due);
-            tracing::info!("ended the connections of the former primary's clients");
+            tracing::info!(
+                "disconnected the former primary's clients, so that they reconnect to the new primary"
+            );
         }
         Ok(())
     }
@@ -403,7 +405,7 @@ impl Mysql {
         match &facts.notes.suspicion {
             Some(Suspicion::Shrunk) => {
                 return Some(
-                    "somebody has reset its GTID set, so it needs a copy of all data".to_owned(),
+                    "this instance's GTID set was reset, so it needs a copy of all data from the primary".to_owned(),
                 );
             }
             Some(Suspicion::BadCopy(why)) => return Some(why.clone()),
@@ -412,13 +414,15 @@ impl Mysql {
         // The agent does not begin the copy by itself. One that is made during an import would lack the rest of it unnoticed.
         if let Some(gtids) = &facts.notes.lacks_for_good {
             return Some(format!(
-                "it cannot take over, because its primary has transactions that are in no binary log, as after loading a dump with \
-                 GTID_PURGED; once that has ended, run `STOP REPLICA` here, and the agent copies all data (it lacks {gtids})"
+                "this replica cannot be promoted, because its primary has transactions that are in no binary log, as \
+                 after loading a dump with GTID_PURGED. Once the import has ended, run `STOP REPLICA` on this \
+                 replica, and the agent copies all data (it lacks {gtids})"
             ));
         }
         if facts.has_hole() {
             return Some(
-                "its GTID set has a hole: it lacks transactions of its primary".to_owned(),
+                "this replica's GTID set has a gap, so it lacks transactions of its primary"
+                    .to_owned(),
             );
         }
         let source = facts.source.as_ref()?;
@@ -426,7 +430,7 @@ impl Mysql {
         let written = BinlogState::read(own.values.text("written")).unwrap_or_default();
         let alone = alone.with(&source.strays.among(&written));
         (!alone.is_empty()).then(|| {
-            format!("it has logged transactions by itself ({alone}); the agent removes them")
+            format!("this replica has errant transactions ({alone}), which the agent will remove")
         })
     }
 
@@ -443,7 +447,9 @@ impl Mysql {
         );
         let channel = own.replication.channel.as_ref().filter(|_| !own.read_only);
         advice.extend(channel.map(|(name, _)| {
-            format!("its replication channel '{name}' would not move to the next primary")
+            format!(
+                "the replication channel '{name}' would not move to the next primary in a failover"
+            )
         }));
         advice.extend(checks.remarks.clone());
         advice.extend(
@@ -555,12 +561,16 @@ fn attributes(facts: &Facts) -> Attributes {
 
 fn unlinked(replica: &Replica) -> Option<String> {
     if !replica.by_gtid {
-        return Some("it follows by file and offset, not by GTID".to_owned());
+        return Some(
+            "this replica replicates by binary log file and position, not by GTID".to_owned(),
+        );
     }
     let (host, port) = (&replica.host, replica.port);
     match (replica.receives(), replica.receive_error.as_str()) {
         (true, _) => None,
-        (false, "") => Some(format!("its link to {host}:{port} is down")),
-        (false, error) => Some(format!("its link to {host}:{port} is down: {error}")),
+        (false, "") => Some(format!("the replication link to {host}:{port} is down")),
+        (false, error) => Some(format!(
+            "the replication link to {host}:{port} is down ({error})"
+        )),
     }
 }

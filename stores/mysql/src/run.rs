@@ -83,7 +83,10 @@ impl Mysql {
             Step::WaitForReplicas(primary_role) => {
                 return self.wait_for_replicas(*primary_role, own).await;
             }
-            Step::CommitOnceMore(epoch) => ("one more commit", self.commit_once_more(*epoch).await),
+            Step::CommitOnceMore(epoch) => (
+                "a commit to release waiting commits",
+                self.commit_once_more(*epoch).await,
+            ),
             Step::ListEvents(listing) => {
                 self.run(&listing.what, &listing.text).await?;
                 self.checks.listed_events_in = facts.notes.primary_role().map(|it| it.epoch);
@@ -109,7 +112,7 @@ impl Mysql {
             }
             Step::Resume => return self.resume(own).await,
             Step::StopReceiver => (
-                "stopping the receiver",
+                "stopping the replication I/O thread",
                 self.connections.stop_receiver(dialect).await,
             ),
             Step::StopApplier => {
@@ -125,9 +128,15 @@ impl Mysql {
             }
             Step::RestartReceiver => {
                 let stopped = self.connections.stop_receiver(dialect).await;
-                stopped.map_err(|error| self.connections.about("stopping the receiver", error))?;
+                stopped.map_err(|error| {
+                    self.connections
+                        .about("stopping the replication I/O thread", error)
+                })?;
                 return self
-                    .run("restarting the receiver", dialect.start_replication())
+                    .run(
+                        "restarting the replication I/O thread",
+                        dialect.start_replication(),
+                    )
                     .await;
             }
             Step::AwaitApplied(within, _) => {
@@ -136,7 +145,7 @@ impl Mysql {
                     *within,
                 );
                 (
-                    "applying what it has received",
+                    "applying the relay log",
                     self.connections
                         .act(&text, self.connections.within + *within)
                         .await
@@ -196,14 +205,14 @@ impl Mysql {
             Step::SetPosition(gtids) => {
                 let done = self.set_gtids(own, &gtids.to_string(), gtids).await;
                 (
-                    "setting its position",
+                    "setting the GTID position",
                     done.map(|()| swap::forget_copy(Path::new(own.values.text("datadir")))),
                 )
             }
             Step::Reset => {
                 self.keep_logs_if_readable(own).await?;
                 (
-                    "deleting an empty server's log",
+                    "resetting the binary log of an empty instance",
                     self.set_gtids(own, "", &Gtids::none(dialect)).await,
                 )
             }
@@ -325,7 +334,8 @@ impl Mysql {
     ) -> Result<(), DriverError> {
         self.assume(primary_role);
         let text = own.semi.waiting_for(own.dialect, primary_role.acks);
-        self.run("making commits wait for replicas", &text).await
+        self.run("turning on semi-synchronous replication", &text)
+            .await
     }
 
     /// On the connection for steps, a commit that waits would hold up a fence. The probe's own row may be locked.
@@ -396,8 +406,11 @@ impl Mysql {
                 .send_unlogged(own, &[accounts::creating(&self.settings, user)])
                 .await?;
         }
-        self.run("restarting the applier", own.dialect.start_applying())
-            .await
+        self.run(
+            "restarting the replication SQL thread",
+            own.dialect.start_applying(),
+        )
+        .await
     }
 
     async fn attach(
@@ -515,7 +528,7 @@ impl Mysql {
         let text = "SHOW BINARY LOGS; SELECT @@log_bin_basename AS base";
         let answers = self
             .connections
-            .send("listing its binary logs", text)
+            .send("listing the binary logs", text)
             .await?;
         let base = Path::new(rows(&answers, 1).first().map_or("", |row| row.text("base")));
         Ok(rows(&answers, 0)
@@ -569,7 +582,7 @@ impl Mysql {
             .iter()
             .map(|it| format!("SET GTID_NEXT = '{it}'; BEGIN; COMMIT"))
             .collect();
-        tracing::info!(?gtids, %primary, "committing the instance's own GTIDs empty, because they changed no data");
+        tracing::info!(gtids = %gtids.join(","), %primary, "committing errant GTIDs as empty transactions on the primary, because they changed no data");
         conn.ask(&text.join("; "), self.connections.within)
             .await
             .map(drop)
@@ -619,7 +632,7 @@ impl Mysql {
         let places = match own.dialect {
             Dialect::MariaDb => {
                 self.connections
-                    .send("finding its files", copy::PLACES)
+                    .send("reading the paths of the data and log files", copy::PLACES)
                     .await?
             }
             Dialect::MySql => Vec::new(),

@@ -121,7 +121,7 @@ impl Events {
         let there = "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'tenure' AND TABLE_NAME = 'events'";
         let answers = connections
             .send(
-                "reading its events",
+                "reading the scheduled events",
                 &format!("{}; {there}", reading(dialect)),
             )
             .await?;
@@ -129,7 +129,7 @@ impl Events {
         if !rows(&answers, 2).is_empty() {
             let answers = connections
                 .send(
-                    "reading the list of events",
+                    "reading tenure.events",
                     "SELECT db, name FROM tenure.events",
                 )
                 .await?;
@@ -149,13 +149,13 @@ impl Events {
     /// At the primary: turns on the events that ran at the former primary.
     pub(crate) fn turning_on(&self) -> Option<Change> {
         let error = format!(
-            "scheduled events are off since this instance became primary: {}: turn them on with ALTER EVENT, or grant \
-             EVENT and SET USER to the agent's account",
+            "scheduled events are off since this instance became primary ({}). Turn them on with ALTER EVENT, or \
+             grant EVENT and SET USER to the agent's account",
             names(self.due())
         );
         let all: Vec<_> = self
             .due()
-            .map(|it| Statement::new("turning an event on", it.altered("ENABLE")))
+            .map(|it| Statement::new("enabling a scheduled event", it.altered("ENABLE")))
             .collect();
         (!all.is_empty()).then_some((error, all))
     }
@@ -163,14 +163,16 @@ impl Events {
     /// At a replica: turns off the events that would write there.
     pub(crate) fn turning_off(&self) -> Option<Change> {
         let error = format!(
-            "scheduled events run at this replica: {}: turn them off with ALTER EVENT ... DISABLE ON SLAVE, or grant \
-             EVENT and SET USER to the agent's account",
+            "scheduled events run on this replica ({}). Turn them off with ALTER EVENT ... DISABLE ON SLAVE, or \
+             grant EVENT and SET USER to the agent's account",
             names(&self.on)
         );
-        let all = self
-            .on
-            .iter()
-            .map(|it| Statement::new("turning an event off", it.altered("DISABLE ON SLAVE")));
+        let all = self.on.iter().map(|it| {
+            Statement::new(
+                "disabling a scheduled event",
+                it.altered("DISABLE ON SLAVE"),
+            )
+        });
         (self.runs && !self.on.is_empty()).then(|| (error, all.collect()))
     }
 
@@ -197,7 +199,7 @@ impl Events {
              DROP TABLE tenure.events_before",
             on.iter().map(row).collect::<String>()
         );
-        is_due.then(|| Statement::new("writing the list of events", text))
+        is_due.then(|| Statement::new("writing tenure.events", text))
     }
 
     /// At the primary: what only an operator can do.
@@ -205,15 +207,15 @@ impl Events {
         if self.listed.is_none() && !self.replicated.is_empty() {
             // The former primary's agent did not list its events, so nothing shows which of them ran.
             return Some(format!(
-                "scheduled events are off because they were replicated: {}: run ALTER EVENT with ENABLE or DISABLE for \
-                 each of them",
+                "scheduled events are off because they were replicated ({}). Run ALTER EVENT with ENABLE or DISABLE \
+                 for each of them",
                 names(&self.replicated)
             ));
         }
         let is_idle = !self.runs && !self.on.is_empty();
         is_idle.then(|| {
             format!(
-                "event_scheduler is off, so these scheduled events do not run: {}",
+                "event_scheduler is off, so scheduled events do not run ({})",
                 names(&self.on)
             )
         })

@@ -156,20 +156,26 @@ impl SemiSync {
         let why = if !self.enabled {
             "it is switched off".to_owned()
         } else if self.timeout < SEMI_TIMEOUT {
-            format!("it falls back to asynchronous after {} ms", self.timeout)
+            format!(
+                "it falls back to asynchronous after {}",
+                tenure_core::Millis(self.timeout)
+            )
         } else if !self.alone {
             "it does not wait when too few replicas are attached".to_owned()
         } else if self.point != "AFTER_SYNC" {
-            format!("it waits at {}, after others can see the write", self.point)
+            format!(
+                "it waits at {}, when other clients can already see the write",
+                self.point
+            )
         } else if self.count < u64::from(acks) {
-            format!("it waits for {} of {acks} replicas", self.count)
+            format!("it waits for only {} of {acks} replicas", self.count)
         } else if !self.waits {
             // The agent reads this status after the settings. An operator may have switched the wait off in between.
             "it is switched off, or has fallen back to asynchronous".to_owned()
         } else {
             return None;
         };
-        Some(format!("semi-synchronous replication is not safe: {why}"))
+        Some(format!("semi-synchronous replication is not safe ({why})"))
     }
 }
 
@@ -206,7 +212,7 @@ mod tests {
             ..SemiSync::default()
         };
         let gap = weak.gap(1).unwrap();
-        let expected = "falls back to asynchronous after 10000 ms";
+        let expected = "falls back to asynchronous after 10 s";
         assert!(gap.ends_with(expected), "{gap}");
         assert_eq!(weak.gap(0), None);
         let firm = SemiSync {

@@ -124,8 +124,8 @@ impl Settings {
             .filter(|it| !it.text().is_empty())
         else {
             return Err(SettingsError(
-                "password_file is not set: name a file that has only the password of the agent's account \
-                 in it, and that only the agent can read"
+                "password_file is not set. Set it to a file that contains only the password of the agent's account, \
+                 and that only the agent can read"
                     .to_owned(),
             ));
         };

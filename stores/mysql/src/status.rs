@@ -160,7 +160,7 @@ impl Replication {
         let done = answers.get(1).and_then(|rows| rows.first());
         let done = done.map_or("", |row| row.text("done"));
         let done = Gtids::read(dialect, done)
-            .ok_or_else(|| unreadable("the query for its position", done))?;
+            .ok_or_else(|| unreadable("the query for the GTID position", done))?;
         Ok(Self {
             replica,
             channel,
@@ -222,7 +222,7 @@ impl Status {
     pub(crate) fn read(dialect: Dialect, answers: &Answers) -> Result<Self, DriverError> {
         let values = rows(answers, 1)
             .first()
-            .ok_or_else(|| unreadable("the query for its variables", ""))?;
+            .ok_or_else(|| unreadable("the query for the system variables", ""))?;
         let values = values.with(rows(answers, 2));
         let read_only = values.is_on("read_only");
         // A commit without a GTID shows as text that is none.

@@ -59,7 +59,9 @@ impl Stuck {
     pub(crate) fn describe(&self) -> String {
         let error = self.of_worker.as_ref().unwrap_or(&self.error);
         let kept = match self.at_primary {
-            Some((_, false)) => " (its relay log may be the only copy; START SLAVE discards it)",
+            Some((_, false)) => {
+                " (the relay log may be the only copy of some transactions, and START SLAVE discards it)"
+            }
             Some((_, true)) | None => "",
         };
         format!("replication has stopped{kept}: {error}")

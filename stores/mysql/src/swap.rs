@@ -82,7 +82,7 @@ pub(crate) fn remove_old(datadir: &Path) -> Result<(), DriverError> {
 /// Puts the old data back if an agent has ended between the two renames of [`replace`].
 pub(crate) fn undo_half_a_swap(datadir: &Path) {
     if !datadir.exists() && fs::rename(beside(datadir, OLD), datadir).is_ok() {
-        tracing::warn!(datadir = %datadir.display(), "a copy was interrupted: the old data are back in place");
+        tracing::warn!(datadir = %datadir.display(), "a copy from the primary was interrupted, so the agent put the old data directory back");
     }
 }
 
@@ -97,7 +97,11 @@ pub(crate) fn replace(datadir: &Path, copy: &Path) -> Result<(), DriverError> {
     moved.map_err(|error| {
         // The copy could not take its place, so put the old data back.
         let _ = fs::rename(&old, datadir);
-        DriverError::file("cannot replace (is it a mount point?)", datadir, error)
+        DriverError::file(
+            "cannot replace the data directory (which must not be a mount point)",
+            datadir,
+            error,
+        )
     })?;
     // Without this sync, a power cut could undo the renames.
     let parent = datadir.parent().unwrap_or(datadir);

@@ -91,7 +91,7 @@ pub(crate) struct Tables {
 
 impl Tables {
     pub(crate) async fn of(server: &Connector) -> Result<Self, DriverError> {
-        let about = |error: StoreError| error.about(&server.endpoint, "listing its tables");
+        let about = |error: StoreError| error.about(&server.endpoint, "listing the tables");
         let mut connection = server.open().await.map_err(about)?;
         let dialect = connection.dialect;
         let text = match dialect {
@@ -120,7 +120,8 @@ impl Tables {
                 Ok(engines) => (engines, format!("; then {GRANT}")),
                 Err(error) => {
                     return Some(format!(
-                        "the agent cannot tell whether all tables are in InnoDB ({}: {error}): {GRANT}",
+                        "the agent cannot tell whether all tables are in InnoDB (reading {} failed with {error}); \
+                         {GRANT}",
                         datadir.display()
                     ));
                 }
@@ -129,8 +130,8 @@ impl Tables {
         let lost = engines.iter().filter(|(_, engine)| !method.carries(engine));
         let named = list(lost.map(|(name, engine)| format!("{name} ({engine})")))?;
         Some(format!(
-            "{} does not copy the rows of {named}: convert such tables to InnoDB at the primary, or set `reclone` to a program \
-             that copies them{and_grant}",
+            "{} does not copy the rows of {named}. Convert such tables to InnoDB on the primary, or set `reclone` to \
+             a program that copies them{and_grant}",
             method.name()
         ))
     }

@@ -111,7 +111,7 @@ fn open(path: &Path) -> io::Result<BufReader<File>> {
     let mut magic = [0; MAGIC.len()];
     log.read_exact(&mut magic)?;
     if magic != MAGIC {
-        let why = "it does not begin like a binary log: if it is encrypted, save the transactions by hand";
+        let why = "it does not begin like a binary log. If it is encrypted, save the errant transactions by hand";
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     Ok(log)
@@ -134,7 +134,7 @@ fn first_transaction(path: &Path, dialect: Dialect) -> io::Result<(BinlogState, 
 }
 
 fn encrypted() -> io::Error {
-    let why = "it is encrypted: save the transactions by hand";
+    let why = "it is encrypted, so save the errant transactions by hand";
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 

@@ -33,13 +33,14 @@ pub(super) fn as_primary(
         return match facts.was_primary() && !own.read_only {
             true => Next::Step(Step::Close { gently: true }),
             false => Next::Blocked(format!(
-                "write_acks is {acks}, but MariaDB can wait for only one replica: set write_acks to 1"
+                "write_acks is {acks}, but MariaDB's semi-synchronous replication can wait for only one replica. Set \
+                 write_acks to 1"
             )),
         };
     }
     if facts.notes.suspicion == Some(Suspicion::Shrunk) {
         return Next::Blocked(
-            "its GTID set was reset, so no replica could follow it: fail over to another instance"
+            "this instance's GTID set was reset, so no replica could replicate from it. Fail over to another instance"
                 .to_owned(),
         );
     }
@@ -141,6 +142,6 @@ pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next
     }
     let names = Vec::from_iter(facts.non_members.iter().map(|it| it.name.as_str())).join(", ");
     Next::NotYet(format!(
-        "detaching {names}: it is still attached, or reconnects each time by another account"
+        "the agent is detaching {names}, which is still attached or keeps reconnecting with another account"
     ))
 }

@@ -32,7 +32,7 @@ impl Facts {
 
 fn run(what: &str, text: impl Into<String>) -> Repair<Step> {
     Repair::new(
-        "the agent cannot repair it",
+        "an automatic repair failed",
         Step::Run(vec![Statement::new(what, text)]),
     )
 }
@@ -44,9 +44,9 @@ pub(crate) fn detached(facts: &Facts) -> Vec<String> {
     let names = names.filter(|it| !is_adopting && !it.starts_with(accounts::REPLICA_PREFIX));
     // The port would make a new sentence of each reconnection.
     let names = names.map(|it| it.rsplit_once(':').map_or(it, |it| it.0));
-    let advice = "if this client only reads the binary log, add its account to `readers`";
+    let advice = "If this client only reads the binary log, add its account to `readers`";
     names
-        .map(|name| format!("detached {name}: only members may acknowledge; {advice}"))
+        .map(|name| format!("the agent detached {name}, because only members of the service may acknowledge writes. {advice}"))
         .collect()
 }
 
@@ -54,7 +54,11 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
     let own = &facts.own;
     if facts.settings.is_fence_due {
         return vec![
-            Repair::new("it was restarted or reset, and is not fenced", Step::Fence).of_fence(),
+            Repair::new(
+                "the instance was restarted or reset, and is not fenced",
+                Step::Fence,
+            )
+            .of_fence(),
         ];
     }
     if !facts.settings.is_managed {
@@ -72,9 +76,12 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
     if !facts.non_members.is_empty() {
         let step = Step::EndConnections(facts.non_members.iter().map(|it| it.id).collect());
         repairs.push(
-            Repair::new("replicas that are not members may acknowledge", step)
-                .of_fence()
-                .telling(detached(facts)),
+            Repair::new(
+                "replicas that are not members of the service could acknowledge writes",
+                step,
+            )
+            .of_fence()
+            .telling(detached(facts)),
         );
     }
     // Let clients in only if the instance is read-only or commits wait. Otherwise a commit would succeed without a replica.
@@ -84,7 +91,7 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
         .let_in()
         .filter(|_| own.offline && is_safe && facts.upkeep.was_cut_off)
     {
-        repairs.push(run("letting clients in after a fence", let_in).of_fence());
+        repairs.push(run("turning offline_mode off after a fence", let_in).of_fence());
     }
     if !facts.is_busy() {
         repairs.extend(of_upkeep(facts, primary_role));
@@ -94,7 +101,7 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
 
 /// Keeps the commits of a primary waiting for replicas. A primary that this closes needs a new promotion.
 fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
-    const ERROR: &str = "commits may succeed without a replica";
+    const ERROR: &str = "commits could succeed without a replica's acknowledgement";
     let (own, upkeep) = (&facts.own, &facts.upkeep);
     let steps = match (own.semi.gap(primary_role.acks), primary_role.is_adopting) {
         (Some(_), true) if upkeep.as_primary < ALONE_FOR => Vec::new(),
@@ -114,8 +121,9 @@ fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
         ],
         (Some(gap), false) => {
             return vec![
-                Repair::new(ERROR, Step::Close { gently: true })
-                    .telling([format!("writes were blocked: {gap}")]),
+                Repair::new(ERROR, Step::Close { gently: true }).telling([format!(
+                    "the agent made the primary read-only, because {gap}"
+                )]),
             ];
         }
         (None, false) => {
@@ -140,14 +148,19 @@ fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
 
 fn of_deadlock(deadlock: Deadlock, dialect: Dialect, primary_role: PrimaryRole) -> Repair<Step> {
     let why = match deadlock {
-        Deadlock::Copy => "commits that waited for a replica blocked its copy",
-        Deadlock::LostAcks => "acknowledgements were lost when the replicas reconnected",
+        Deadlock::Copy => {
+            "commits that waited for a replica blocked the copy of data to that replica"
+        }
+        Deadlock::LostAcks => {
+            "semi-synchronous acknowledgements were lost when the replicas reconnected"
+        }
     };
     if (deadlock, dialect) == (Deadlock::LostAcks, Dialect::MySql) {
         return Repair::new(why, Step::CommitOnceMore(primary_role.epoch));
     }
-    Repair::new(why, Step::Close { gently: false })
-        .telling([format!("the agent has ended the commits: {why}")])
+    Repair::new(why, Step::Close { gently: false }).telling([format!(
+        "the agent has ended the waiting commits, because {why}"
+    )])
 }
 
 fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Step>> {
@@ -161,7 +174,7 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
     }
     if !facts.setup.is_empty() {
         repairs.push(Repair::new(
-            "the agent's accounts are not in order",
+            "the accounts that the agent manages need a repair",
             Step::RunUnlogged(facts.setup.clone()),
         ));
     }
@@ -175,7 +188,7 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
         let off = facts.events.turning_off();
         repairs.extend(off.map(|(error, off)| Repair::new(error, Step::RunUnlogged(off))));
         if own.dialect == Dialect::MySql && !own.sealed {
-            repairs.push(run("the switch to super-read-only", own.dialect.close()));
+            repairs.push(run("turning super_read_only on", own.dialect.close()));
         }
     }
     let Some(primary_role) = primary_role else {
@@ -198,7 +211,7 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
             .collect();
         let epoch = lineage::written_by(primary_role.epoch, &own.replication.done);
         repairs.push(run(
-            "creating the agent's tables again",
+            "recreating the agent's tables",
             format!("{drops}{}; {epoch}", lineage::TABLES),
         ));
     }
@@ -209,8 +222,11 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
             .map(|(error, on)| Repair::new(error, Step::Run(on))),
     );
     let listing = facts.events.listing(facts.upkeep.has_unlisted_events);
-    repairs.extend(
-        listing.map(|it| Repair::new("a failover would leave events off", Step::ListEvents(it))),
-    );
+    repairs.extend(listing.map(|it| {
+        Repair::new(
+            "scheduled events would stay disabled after a failover",
+            Step::ListEvents(it),
+        )
+    }));
     repairs
 }

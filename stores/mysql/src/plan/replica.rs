@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use tenure_agent::driver::reconcile::{Attempt, Next};
-use tenure_core::{Endpoint, Epoch, Rejoin};
+use tenure_core::{Endpoint, Epoch, Rejoin, wording};
 
 use super::{COPY, REWIND, Step, await_applied, destroy, reset, still_applying};
 use crate::comparison::{Comparison, compare};
@@ -48,7 +48,7 @@ pub(super) fn as_replica(
     let is_stopped = !facts.was_primary() && own.replica().is_none_or(|it| !it.applies);
     if attempt.in_maintenance && is_stopped && attempt.taken.is_empty() {
         return Next::NotYet(
-            "its replication stays stopped while its node is in maintenance".to_owned(),
+            "replication stays stopped while the node is in maintenance".to_owned(),
         );
     }
     if let Some(filter) = facts.replica().and_then(|it| it.filter.as_ref()) {
@@ -89,7 +89,7 @@ pub(super) fn as_replica(
         (_, Some(replica)) => linking(facts, replica, attempt),
         (Some(Err(why)), None) => Next::NotYet(why.clone()),
         (Some(Ok(_)) | None, None) => Next::NotYet(format!(
-            "following {primary}: that instance is not promoted yet"
+            "waiting to replicate from {primary}, which is not promoted yet"
         )),
     }
 }
@@ -97,8 +97,8 @@ pub(super) fn as_replica(
 /// The remark that tells an operator about a replication filter.
 pub(crate) fn filtered(filter: &str) -> String {
     format!(
-        "its replication filter leaves transactions out ({filter}), so it cannot take over: remove the \
-         filter from its configuration and restart it; then the agent copies all data from the primary"
+        "a replication filter leaves transactions out ({filter}), so this replica cannot be promoted. Remove the \
+         filter from its configuration and restart it. The agent then replaces its data with a copy of the primary"
     )
 }
 
@@ -142,7 +142,7 @@ impl Choice<'_> {
                 "its primary"
             };
             return Next::Blocked(format!(
-                "{here} and {other} {primary} both have server-id {id}: set another server-id in the replica's \
+                "{here} and {other} {primary} both have server-id {id}. Set another server-id in the replica's \
                  configuration, and restart the replica"
             ));
         }
@@ -156,8 +156,8 @@ impl Choice<'_> {
         if own.replication.done.is_empty() && own.lineage.epoch().is_some() {
             return facts.lost_position.clone().map_or_else(
                 || Next::Blocked(format!(
-                    "{here} has data but an empty binary log, so its position is not known: set gtid_binlog_state \
-                     (MySQL: gtid_purged) to the position of its data"
+                    "{here} has data but an empty binary log, so its position is not known. Set gtid_binlog_state \
+                     (gtid_purged in MySQL) to the position of its data"
                 )),
                 |gtids| Next::Step(Step::SetPosition(gtids)),
             );
@@ -166,7 +166,8 @@ impl Choice<'_> {
         let is_shared = found.as_ref().is_some_and(|it| it.own.is_empty());
         if found.as_ref().is_some_and(|it| self.has_primary_lost(it)) {
             return Next::NotYet(format!(
-                "{primary} lacks transactions that it has written itself; {here} keeps its data"
+                "the primary {primary} has lost transactions that it wrote itself, so {here} keeps its data and does \
+                 not replicate from it"
             ));
         }
         // Both dialects say "purged".
@@ -203,8 +204,9 @@ impl Choice<'_> {
             return self.copy("the primary has purged binary logs that this instance needs");
         }
         Next::Blocked(format!(
-            "{} has gained transactions that are in no binary log, and a copy during an import would lack the rest of it; \
-             once the import has ended, run `STOP REPLICA` at {}",
+            "the primary {} has transactions that are in no binary log, as during an import, and a copy made now \
+             could miss the rest of the import. Once the import has ended, run `STOP REPLICA` on {}, and the agent \
+             copies all data",
             self.primary, self.facts.settings.endpoint
         ))
     }
@@ -219,8 +221,8 @@ impl Choice<'_> {
             // The reset has deleted the logs, so nothing shows which commits never reached a replica.
             Suspicion::Shrunk if never_waited && !facts.settings.keeps_old_data => {
                 Next::Blocked(format!(
-                    "somebody has reset the GTID set of {}, and it may have commits that {primary} lacks: save what you \
-                 need, and set it up as a new server",
+                    "the GTID set of {} was reset, and it may have commits that the primary {primary} lacks. Save \
+                     what you need, then set it up as a new instance",
                     facts.settings.endpoint
                 ))
             }
@@ -313,7 +315,7 @@ impl Choice<'_> {
         };
         let errant = match &found {
             Some(found) if found.fork.is_empty() => format!("up to {alone}"),
-            Some(found) => format!("up to {alone}, beyond {}", found.fork),
+            Some(found) => format!("up to {alone}, after {}", found.fork),
             None => format!("up to {alone}, nothing in common with the primary"),
         };
         let rejoin = found.as_ref().map_or(Rejoin::Diverged, |it| it.rejoin);
@@ -325,24 +327,26 @@ impl Choice<'_> {
         let (here, primary) = (&facts.settings.endpoint, self.primary);
         let error = match () {
             () if !tail.is_complete => format!(
-                "{here} has transactions that {primary} lacks ({errant}), and its binary logs no longer have them all"
+                "{here} has errant transactions that {primary} lacks ({errant}), and its binary logs no longer have \
+                 them all"
             ),
             () if tail.has_gap => format!(
-                "{here} lacks transactions of {primary}, because it has logged transactions by itself ({errant})"
+                "{here} lacks transactions of {primary}, because it has logged errant transactions of its own \
+                 ({errant})"
             ),
             () => format!(
-                "{here} has {} transactions that {primary} lacks ({errant})",
-                tail.transactions
+                "{here} has {} that {primary} lacks ({errant})",
+                wording::counted(tail.transactions, "errant transaction")
             ),
         };
         if !tail.is_complete && !facts.settings.keeps_old_data {
             return Next::Blocked(format!(
-                "{error}: save what you need, and copy all data from the primary by hand"
+                "{error}. Save what you need, then copy all data from the primary by hand"
             ));
         }
         if !facts.settings.may_resync {
             return Next::Blocked(format!(
-                "{error}, and on_diverged is \"hold\": save what you need and copy all data from the primary, or set \
+                "{error}, and on_diverged is \"block\". Save what you need and copy all data from the primary, or set \
                  on_diverged = \"save-and-resync\""
             ));
         }
@@ -364,7 +368,7 @@ impl Choice<'_> {
         {
             let text = format!("DELETE FROM tenure.epochs WHERE epoch = {epoch}");
             return Next::Step(Step::RunUnlogged(vec![Statement::new(
-                "forgetting an epoch",
+                "deleting an old row of tenure.epochs",
                 text,
             )]));
         }
@@ -400,12 +404,16 @@ impl Choice<'_> {
         match self.facts.settings.may_resync {
             true => self.copying(
                 why,
-                self.facts
-                    .was_primary()
-                    .then(|| (Rejoin::Diverged, format!("all data copied: {why}"))),
+                self.facts.was_primary().then(|| {
+                    (
+                        Rejoin::Diverged,
+                        format!("all data was copied from the primary, because {why}"),
+                    )
+                }),
             ),
             false => Next::Blocked(format!(
-                "{why}, and on_diverged is \"hold\": copy all data from {}",
+                "{why}, and on_diverged is \"block\". Save what you need, then replace this instance's data with a \
+                 copy of {}",
                 self.primary
             )),
         }
@@ -432,16 +440,17 @@ fn saved(tail: &Tail, errant: &str) -> String {
     };
     match &tail.path {
         Some(path) => format!(
-            "{} transactions ({errant}, {} bytes) saved to {}{rest}",
-            tail.transactions,
-            tail.bytes,
+            "{} ({errant}, {}) saved to {}{rest}",
+            wording::counted(tail.transactions, "transaction"),
+            wording::size(tail.bytes),
             path.display()
         ),
         None if tail.has_gap => format!(
-            "it lacked transactions of the primary, because it had logged transactions by itself ({errant}); they changed no data"
+            "it lacked transactions of the primary, because it had logged errant transactions ({errant}), which \
+             changed no data"
         ),
         None => format!(
-            "nothing saved: its binary logs no longer have its own transactions ({errant}){rest}"
+            "nothing was saved, because its binary logs no longer have its errant transactions ({errant}){rest}"
         ),
     }
 }

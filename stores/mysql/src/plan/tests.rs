@@ -199,9 +199,9 @@ fn towards_a_replica() {
         ("it is one", |_| (), "Reached(Follows"),
         ("it takes writes", |it| it.own.read_only = false, "Step(Fence"),
         ("a plug-in is missing", |it| it.own.semi.plugins = (Some(("master", "slave")), None), "INSTALL PLUGIN"),
-        ("a filter", |it| link(it).filter = Some("x".to_owned()), "Held … filter"),
-        ("the primary's server id", |it| it.own.values = theirs(it).status.values.clone(), "Held … server-id 1"),
-        ("a twin's server id", |it| theirs(it).has_twin = true, "Held … another replica"),
+        ("a filter", |it| link(it).filter = Some("x".to_owned()), "Blocked … filter"),
+        ("the primary's server id", |it| it.own.values = theirs(it).status.values.clone(), "Blocked … server-id 1"),
+        ("a twin's server id", |it| theirs(it).has_twin = true, "Blocked … another replica"),
         ("a channel with a name", |it| it.own.replication.channel = Some(("op".to_owned(), link(it).clone())), "Destroy … RemoveChannel"),
         ("no account", |it| theirs(it).has_account = false, "Step(CreateAccountAt"),
         ("a stopped applier", |it| link(it).applies = false, "Step(StartApplier"),
@@ -217,7 +217,7 @@ fn towards_a_replica() {
             stop_receiver(it);
             (link(it).host, link(it).received) = ("old".to_owned(), gtids("A:1-11"));
         }, "Step(AwaitApplied"),
-        ("data without a log", |it| it.own.replication.done = gtids(""), "Held … position is not known"),
+        ("data without a log", |it| it.own.replication.done = gtids(""), "Blocked … position is not known"),
         ("an interrupted rewind", |it| {
             (it.own.replication.done, it.lost_position) = (gtids(""), Some(gtids("A:1-5")));
         }, "Step(SetPosition"),
@@ -241,11 +241,11 @@ fn data_are_destroyed_only_with_proof() {
         }, "Step(RestartReceiver"),
         ("a reset primary whose commits never waited", |it| {
             (it.notes.suspicion, it.notes.role) = (Some(Suspicion::Shrunk), Some(Role::Primary(PrimaryRole { acks: 0, ..PRIMARY_ROLE })));
-        }, "Held … save what you need"),
+        }, "Blocked … Save what you need"),
         ("it changed nothing", |it| errant(it, 0, true), "Step(CommitEmpty"),
         ("it changed data", |it| errant(it, 1, true), "Destroy … Copy("),
-        ("the operator wants to see it", |it| { errant(it, 1, true); it.settings.may_resync = false; }, "Held … on_diverged"),
-        ("no log has it", |it| errant(it, 0, false), "Held … no longer have them"),
+        ("the operator wants to see it", |it| { errant(it, 1, true); it.settings.may_resync = false; }, "Blocked … on_diverged"),
+        ("no log has it", |it| errant(it, 0, false), "Blocked … no longer have them"),
         ("the old data are kept", |it| { errant(it, 0, false); it.settings.keeps_old_data = true; }, "Destroy … Copy("),
         ("the primary waits for it", |it| {
             errant(it, 0, true);
@@ -299,7 +299,7 @@ fn towards_a_primary() {
         ("their wait can end", |it| it.own.semi.timeout = 10_000, "Step(WaitForReplicas"),
         ("half a fence", |it| it.own.offline = true, "Step(Close"),
         ("a pause", |it| it.own.values = Row::of(&[("pause", "7")]), "Step(Resume"),
-        ("its set has shrunk", |it| it.notes.suspicion = Some(Suspicion::Shrunk), "Held … was reset"),
+        ("its set has shrunk", |it| it.notes.suspicion = Some(Suspicion::Shrunk), "Blocked … was reset"),
         ("it serves already", |it| (it.notes.role, it.own.semi.enabled) = (None, false), "Assume … is_adopting: true"),
     ];
     check(primary, &promote(1), of_primary);
@@ -331,7 +331,7 @@ fn towards_the_other_goals() {
             ("a non-member", non_member, "EndConnections([7])"),
         ],
     );
-    check(replica, &members, &[("a replica", |_| (), "Held")]);
+    check(replica, &members, &[("a replica", |_| (), "Blocked")]);
     check(
         primary,
         &StoreGoal::Paused(Millis(1)),
