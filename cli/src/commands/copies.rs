@@ -11,10 +11,14 @@ use crate::{
 };
 use clap::{Args, Subcommand};
 use tenure_client::{
-    copies::{ObstacleReport, RebalanceAction, VerifyStatus},
+    copies::{ObstacleReport, RebalanceAction, StorageNodeSummary, VerifyStatus},
     ops::{ItemView, OpsErrorKind, Selection},
 };
-use tenure_core::{ServiceName, Severity, Zone, copies::ItemName, wording, wording::join};
+use tenure_core::{
+    NodeId, ServiceName, Severity, Zone,
+    copies::ItemName,
+    wording::{self, join},
+};
 
 /// The commands of `copies`.
 #[derive(Debug, Subcommand)]
@@ -164,7 +168,8 @@ pub(super) async fn run(
         CopiesSubcommand::List(args) => list(args, context).await,
         CopiesSubcommand::Locate { item, of, zone } => {
             let found = context.ops().await?.locate(of.service, item, zone).await?;
-            let (read, write) = (join(&found.read, " "), join(&found.write, " "));
+            let read = join(&found.read, " ");
+            let write = join(&found.write, " ");
             let text = || format!("version {}\nread {read}\nwrite {write}", found.version);
             context.out.show(&found, text).map(|()| Exit::Ok)
         }
@@ -173,13 +178,15 @@ pub(super) async fn run(
         CopiesSubcommand::Rebalance(args) => rebalance(args, context).await,
         CopiesSubcommand::Obstacles { of, limit } => {
             let all = context.ops().await?.obstacles(&of.node, limit).await?;
-            context.out.show(&all, || match all.is_empty() {
-                true => format!("{} holds no copies of items", of.node),
-                false => format!(
+            context.out.show(&all, || {
+                if all.is_empty() {
+                    return format!("{} holds no copies of items", of.node);
+                }
+                format!(
                     "drain:\n{}\nremoval:\n{}",
                     describe_obstacles(&all, Step::Drain),
                     describe_obstacles(&all, Step::Removal)
-                ),
+                )
             })?;
             Ok(Exit::ok_if(
                 all.iter().all(|it| it.drain == 0 && it.removal == 0),
@@ -190,10 +197,12 @@ pub(super) async fn run(
 
 async fn list(args: ListArgs, context: &Context) -> Result<Exit, CommandError> {
     let ListArgs { after, limit, .. } = args;
-    let which = match (args.items.is_empty(), args.under_replicated) {
-        (false, _) => Selection::Named(args.items),
-        (true, true) => Selection::UnderReplicated { limit },
-        (true, false) => Selection::All { after, limit },
+    let which = if !args.items.is_empty() {
+        Selection::Named(args.items)
+    } else if args.under_replicated {
+        Selection::UnderReplicated { limit }
+    } else {
+        Selection::All { after, limit }
     };
     let found = context.ops().await?.items(args.of.service, which).await?;
     context
@@ -238,23 +247,20 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
         copies.cancel_verify().await?;
         return context.say("no comparison is running");
     }
-    let (service, which) = (
-        copies.service().clone(),
-        Selection::Named(args.items.clone()),
-    );
+    let service = copies.service().clone();
     // Only fresh copies are compared. So an item without any would pass.
-    let before = match args.items.is_empty() {
-        true => ops.copies(service.clone()).await?.status,
-        false => {
-            let found = ops.items(Some(service.clone()), which).await?;
-            if let Some(name) = found.missing.first() {
-                return Err(CommandError::new(
-                    OpsErrorKind::NotFound,
-                    format!("there is no item {name}"),
-                ));
-            }
-            found.status
+    let before = if args.items.is_empty() {
+        ops.copies(service.clone()).await?.status
+    } else {
+        let which = Selection::Named(args.items.clone());
+        let found = ops.items(Some(service.clone()), which).await?;
+        if let Some(name) = found.missing.first() {
+            return Err(CommandError::new(
+                OpsErrorKind::NotFound,
+                format!("there is no item {name}"),
+            ));
         }
+        found.status
     };
     copies.verify(&args.items).await?;
     let mut bar = Bar::new(context.out.json || args.no_wait);
@@ -277,12 +283,9 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
     };
     drop(bar);
     let storage_nodes = ops.copies(service).await?.storage_nodes;
-    let differing = now.differing.iter().map(|it| {
-        let name = storage_nodes
-            .iter()
-            .find(|storage_node| storage_node.node == it.node);
-        let name = name.map_or_else(|| format!("id:{}", it.node), |it| it.name.clone());
-        format!("  {} on {name}: {}", it.item, it.why)
+    let differing = now.differing.iter().map(|copy| {
+        let node = node_name(&storage_nodes, copy.node);
+        format!("  {} on {node}: {}", copy.item, copy.why)
     });
     context.out.show(&now, || {
         lines([verification(&now)].into_iter().chain(differing))
@@ -298,22 +301,32 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
     ))
 }
 
-fn verification(it: &VerifyStatus) -> String {
-    let state = if it.running { "runs" } else { "has ended" };
+fn node_name(storage_nodes: &[StorageNodeSummary], node: NodeId) -> String {
+    match storage_nodes.iter().find(|it| it.node == node) {
+        Some(storage_node) => storage_node.name.clone(),
+        None => format!("id:{node}"),
+    }
+}
+
+fn verification(status: &VerifyStatus) -> String {
+    let state = if status.running { "runs" } else { "has ended" };
     format!(
         "verification {state}: {} of {} copies compared, {} differ, {} changed meanwhile or could not be read",
-        it.compared, it.copies, it.differ, it.unread
+        status.compared, status.copies, status.differ, status.unread
     )
 }
 
 async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let copies = ops.copies_of(args.of.service).await?;
-    let (action, message) = match (args.pause, args.cancel, args.resume) {
-        (true, _, _) => (RebalanceAction::Pause, "rebalancing is paused"),
-        (_, true, _) => (RebalanceAction::Cancel, "rebalancing is cancelled"),
-        (_, _, true) => (RebalanceAction::Resume, "rebalancing continues"),
-        (false, false, false) => (RebalanceAction::Start, "rebalancing has started"),
+    let (action, message) = if args.pause {
+        (RebalanceAction::Pause, "rebalancing is paused")
+    } else if args.cancel {
+        (RebalanceAction::Cancel, "rebalancing is cancelled")
+    } else if args.resume {
+        (RebalanceAction::Resume, "rebalancing continues")
+    } else {
+        (RebalanceAction::Start, "rebalancing has started")
     };
     copies.rebalance(action).await?;
     let waits = !(args.no_wait || args.pause || args.cancel);
@@ -337,9 +350,12 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Comma
         }
     };
     drop(bar);
-    context.out.show(&now, || match waits && has_ended {
-        true => "every copy is where it belongs".to_owned(),
-        false => format!("{message}; `tenure copies status` shows the progress"),
+    context.out.show(&now, || {
+        if waits && has_ended {
+            "every copy is where it belongs".to_owned()
+        } else {
+            format!("{message}; `tenure copies status` shows the progress")
+        }
     })?;
     Ok(Exit::ok_if(has_ended || !waits))
 }
@@ -347,25 +363,24 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Comma
 async fn dry_run(of: OfService, context: &Context) -> Result<Exit, CommandError> {
     let ops = context.ops().await?;
     let shown = ops.rebalance_dry_run(of.service).await?;
-    let (it, storage_nodes) = (
-        &shown.balanced,
-        ops.copies(shown.service.clone()).await?.storage_nodes,
-    );
-    let table = context
-        .out
-        .table(["node", "copies in", "copies out"], &it.nodes, |node| {
-            let name = storage_nodes.iter().find(|it| it.node == node.node);
-            let name = name.map_or_else(|| format!("id:{}", node.node), |it| it.name.clone());
-            [name, node.comes.to_string(), node.leaves.to_string()]
-        });
+    let plan = &shown.balanced;
+    let storage_nodes = ops.copies(shown.service.clone()).await?.storage_nodes;
+    let header = ["node", "copies in", "copies out"];
+    let table = context.out.table(header, &plan.nodes, |node| {
+        [
+            node_name(&storage_nodes, node.node),
+            node.comes.to_string(),
+            node.leaves.to_string(),
+        ]
+    });
     let heading = format!(
         "{} copies of {} items would move ({})",
-        it.moves,
-        it.looked,
-        wording::size(it.bytes)
+        plan.moves,
+        plan.looked,
+        wording::size(plan.bytes)
     );
     let text = || {
-        if it.nodes.is_empty() {
+        if plan.nodes.is_empty() {
             heading
         } else {
             format!("{heading}\n\n{table}")
@@ -381,39 +396,49 @@ pub(super) enum Step {
     Removal,
 }
 
+/// The items of one service that prevent a [`Step`].
+pub(super) struct BlockingItems<'a> {
+    pub(super) count: u64,
+    /// The names of the first of them.
+    named: &'a [String],
+    why: &'static str,
+}
+
 impl Step {
-    /// How many items prevent this step, some of their names, and why they do.
-    pub(super) fn of(self, all: &ObstacleReport) -> (u64, &[String], &'static str) {
+    pub(super) fn of(self, report: &ObstacleReport) -> BlockingItems<'_> {
         match self {
-            Self::Drain => (
-                all.drain,
-                &all.drain_items,
-                "could not be replaced elsewhere",
-            ),
-            Self::Removal => (
-                all.removal,
-                &all.removal_items,
-                "would have too few fresh copies",
-            ),
+            Self::Drain => BlockingItems {
+                count: report.drain,
+                named: &report.drain_items,
+                why: "could not be replaced elsewhere",
+            },
+            Self::Removal => BlockingItems {
+                count: report.removal,
+                named: &report.removal_items,
+                why: "would have too few fresh copies",
+            },
         }
     }
 }
 
 /// One line for each service.
 pub(super) fn describe_obstacles(all: &[ObstacleReport], step: Step) -> String {
-    lines(all.iter().map(|of| match step.of(of) {
-        (0, ..) => format!(
-            "  {}: no obstacle; the node has copies of {} items",
-            of.service, of.items
-        ),
-        (count, named, why) => {
-            let more = Some(count.saturating_sub(named.len() as u64)).filter(|it| *it > 0);
-            let more = more.map(|it| format!(" and {it} more")).unwrap_or_default();
-            format!(
-                "  {}: {count} items {why}: {}{more}",
-                of.service,
-                named.join(", ")
-            )
+    lines(all.iter().map(|report| {
+        let service = &report.service;
+        let BlockingItems { count, named, why } = step.of(report);
+        if count == 0 {
+            return format!(
+                "  {service}: no obstacle; the node has copies of {} items",
+                report.items
+            );
         }
+        let more = match count.saturating_sub(named.len() as u64) {
+            0 => String::new(),
+            unnamed => format!(" and {unnamed} more"),
+        };
+        format!(
+            "  {service}: {count} items {why}: {}{more}",
+            named.join(", ")
+        )
     }))
 }

@@ -282,7 +282,7 @@ impl<'a> Changing<'a> {
             .obstacles(&self.node.id.into(), NAMED)
             .await
             .unwrap_or_default();
-        all.retain(|it| step.of(it).0 > 0);
+        all.retain(|it| step.of(it).count > 0);
         match all.is_empty() {
             true => refused,
             false => refused

@@ -15,10 +15,19 @@ use tokio::sync::{Notify, watch};
 const SUSPECTS_MAX: usize = 8;
 
 /// The identity of an order. It stays the same when the leader changes.
-pub(super) type OrderName = (OrderKind, ItemName, u64);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct OrderName {
+    kind: OrderKind,
+    item: ItemName,
+    version: u64,
+}
 
 pub(super) fn name(order: &CopyOrder) -> OrderName {
-    (order.kind, order.item.clone(), order.version)
+    OrderName {
+        kind: order.kind,
+        item: order.item.clone(),
+        version: order.version,
+    }
 }
 
 /// An attempt at an order that the process has taken from the book.
@@ -233,7 +242,8 @@ impl OrderBook {
     /// Reports the free and the total space for copies, in bytes.
     pub fn set_space(&self, free: u64, total: u64) {
         let mut state = self.lock();
-        (state.status.free, state.status.total) = (Some(free), Some(total));
+        state.status.free = Some(free);
+        state.status.total = Some(total);
         state.news = true;
     }
 
@@ -251,7 +261,8 @@ impl OrderBook {
 
     pub(super) fn set_health(&self, health: Health, note: Note) {
         let mut state = self.lock();
-        (state.health, state.note) = (health, note);
+        state.health = health;
+        state.note = note;
         state.news = true;
         drop(state);
         self.changed.notify_one();
@@ -269,12 +280,12 @@ impl OrderBook {
             return None;
         }
         let report = |(name, entry): (&OrderName, &Entry)| OrderReport {
-            kind: name.0,
-            item: name.1.clone(),
-            version: name.2,
+            kind: name.kind,
+            item: name.item.clone(),
+            version: name.version,
             progress: entry.progress.clone(),
         };
-        // No order has version 0, so the leader takes this report as a doubt.
+        // No order has version 0, so the leader takes this report as a suspect copy.
         let suspect = |item: &ItemName| OrderReport {
             kind: OrderKind::Verify,
             item: item.clone(),

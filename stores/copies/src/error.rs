@@ -1,18 +1,21 @@
 //! Why a read or a write failed.
 
 use hyper::StatusCode;
-use std::{io, path::Path};
+use std::{fmt, io, path::Path, sync::Arc};
 
 /// A failure, with a sentence for people.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text}")]
+///
+/// The sentence includes the words of the [source](std::error::Error::source), because only the sentence and the kind
+/// travel from a storage node to its caller. Two errors are equal if those two are.
+#[derive(Debug, Clone)]
 pub struct Error {
     /// What a program can do about it.
-    pub cause: ErrorKind,
-    text: String,
+    pub kind: ErrorKind,
+    message: String,
+    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
-/// The kinds of failure. If storage nodes give several, the caller hears of the first in this order.
+/// The kinds of failure. If storage nodes give several, the caller gets the first in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ErrorKind {
     /// Another write came first. Nothing changed; a retry may help.
@@ -45,56 +48,112 @@ const STATUSES: [(ErrorKind, StatusCode); 8] = [
 ];
 
 impl ErrorKind {
-    pub(crate) fn of(self, text: impl ToString) -> Error {
-        let text = text.to_string();
-        Error { cause: self, text }
+    /// An error that no other error has caused.
+    pub(crate) fn error(self, message: impl Into<String>) -> Error {
+        Error {
+            kind: self,
+            message: message.into(),
+            source: None,
+        }
+    }
+
+    /// An error with this source, and with its words. [`Error::reword`] adds to them.
+    pub(crate) fn caused_by(self, source: impl std::error::Error + Send + Sync + 'static) -> Error {
+        self.error(source.to_string()).with_source(source)
     }
 
     pub(crate) fn status(self) -> StatusCode {
-        let found = STATUSES.iter().find(|it| it.0 == self);
-        found.map_or(StatusCode::SERVICE_UNAVAILABLE, |it| it.1)
+        let found = STATUSES.iter().find(|(kind, _)| *kind == self);
+        found.map_or(StatusCode::SERVICE_UNAVAILABLE, |(_, status)| *status)
     }
 
     pub(crate) fn from_status(status: StatusCode) -> Self {
-        let found = STATUSES.iter().find(|it| it.1 == status);
-        found.map_or(Self::Unavailable, |it| it.0)
+        let found = STATUSES.iter().find(|(_, known)| *known == status);
+        found.map_or(Self::Unavailable, |(kind, _)| *kind)
     }
 }
 
+impl Error {
+    pub(crate) fn with_source(
+        mut self,
+        source: impl std::error::Error + Send + Sync + 'static,
+    ) -> Self {
+        self.source = Some(Arc::new(source));
+        self
+    }
+
+    /// Builds a new sentence around the present one. The kind and the source stay.
+    pub(crate) fn reword(mut self, sentence: impl FnOnce(&str) -> String) -> Self {
+        self.message = sentence(&self.message);
+        self
+    }
+
+    pub(crate) fn with_kind(self, kind: ErrorKind) -> Self {
+        Self { kind, ..self }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        let source = self.source.as_deref()?;
+        Some(source)
+    }
+}
+
+impl PartialEq for Error {
+    fn eq(&self, other: &Self) -> bool {
+        self.kind == other.kind && self.message == other.message
+    }
+}
+
+impl Eq for Error {}
+
 impl From<io::Error> for Error {
-    fn from(why: io::Error) -> Self {
+    fn from(source: io::Error) -> Self {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
-        match matches!(why.kind(), StorageFull | QuotaExceeded) {
-            true => ErrorKind::Full.of(format!("{why}: free some space, or add a storage node")),
-            false => ErrorKind::Unavailable.of(why),
+        if matches!(source.kind(), StorageFull | QuotaExceeded) {
+            ErrorKind::Full
+                .caused_by(source)
+                .reword(|why| format!("{why}: free some space, or add a storage node"))
+        } else {
+            ErrorKind::Unavailable.caused_by(source)
         }
     }
 }
 
 impl From<serde_json::Error> for Error {
-    fn from(why: serde_json::Error) -> Self {
-        ErrorKind::Invalid.of(format!("a message cannot be read: {why}"))
+    fn from(source: serde_json::Error) -> Self {
+        ErrorKind::Invalid
+            .caused_by(source)
+            .reword(|why| format!("a message cannot be read: {why}"))
     }
 }
 
 impl From<tenure_client::Error> for Error {
-    fn from(why: tenure_client::Error) -> Self {
+    fn from(source: tenure_client::Error) -> Self {
         use tenure_client::ops::{OpsError, OpsErrorKind};
-        match OpsError::from(why.clone()).kind {
-            OpsErrorKind::Denied => ErrorKind::Denied.of(why),
-            OpsErrorKind::Invalid | OpsErrorKind::NotFound => ErrorKind::Invalid.of(why),
+        let kind = match OpsError::from(source.clone()).kind {
+            OpsErrorKind::Denied => ErrorKind::Denied,
+            OpsErrorKind::Invalid | OpsErrorKind::NotFound => ErrorKind::Invalid,
             OpsErrorKind::Rejected
             | OpsErrorKind::Refused
             | OpsErrorKind::Blocked
             | OpsErrorKind::Unreachable
             | OpsErrorKind::Deadline
             | OpsErrorKind::OutcomeUnknown
-            | OpsErrorKind::Local => ErrorKind::Unavailable.of(why),
-        }
+            | OpsErrorKind::Local => ErrorKind::Unavailable,
+        };
+        kind.caused_by(source)
     }
 }
 
 /// Names the path in the error of an operation on it.
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Error {
-    move |why| io::Error::new(why.kind(), format!("{}: {why}", path.display())).into()
+    move |source| Error::from(source).reword(|why| format!("{}: {why}", path.display()))
 }

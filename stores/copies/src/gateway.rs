@@ -1,60 +1,48 @@
 //! Reads and writes items across their storage nodes. Each storage node has a gateway for its callers, and so has the command line.
 
 mod local;
+mod read;
+mod write;
 
-pub use local::Adopted;
+pub use local::{Adopted, Adoption, Fetched};
 
 use crate::{
     Error, ErrorKind, ItemKind,
-    git::Push,
-    item::Id,
-    link::{Ask, Link, Peer, Step, StoredVersion, Write},
-    lock, random,
-    stream::{self, IDLE_MAX},
+    item::VersionId,
+    lock,
+    peer::{Peer, PeerClient, PeerRequest},
 };
-use axum::body::{Body, BodyDataStream};
+use axum::body::Body;
 use bytes::Bytes;
-use hyper::{Response, header::HeaderValue};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    cmp::Ordering,
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 use tenure_client::{
     Client, Consistency, Copies,
-    copies::{ItemRefusal, Located, Locations, PlaceItem, Reported},
+    copies::{ItemRefusal, Located, Locations, PlaceItem},
 };
-use tenure_core::{NodeId, Policy, ServiceName, copies::ItemName};
+use tenure_core::{Instance, NodeId, Policy, ServiceName, copies::ItemName};
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep, timeout, timeout_at},
+    time::{Instant, timeout_at},
 };
 
-/// How long a read waits for a leader. Several elections fit in.
-const LEADER_WITHIN: Duration = Duration::from_secs(2);
-/// The same wait, if the read before found no leader.
-const LEADER_AGAIN_WITHIN: Duration = Duration::from_millis(100);
 /// How long a storage node may be silent while another one can take its place.
 const SPARE_WITHIN: Duration = Duration::from_secs(2);
 /// How long a storage node may be silent if none can.
 pub(crate) const NEEDED_WITHIN: Duration = Duration::from_secs(20);
 /// The least time that the other storage nodes get once enough have answered.
-const STRAGGLE: Duration = Duration::from_millis(500);
-/// How long a write goes on when other writes come first.
-const RACE_FOR: Duration = Duration::from_secs(60);
-/// The header of an answer that no quorum of servers has confirmed.
-const UNCONFIRMED: &str = "tenure-unconfirmed";
+const STRAGGLERS_WITHIN: Duration = Duration::from_millis(500);
 
 /// The items of one service. Clones share their connections.
 #[derive(Clone)]
 pub struct Gateway {
     pub(crate) client: Client,
     pub(crate) copies: Copies,
-    pub(crate) link: Arc<Link>,
+    pub(crate) peer_client: Arc<PeerClient>,
     pub(crate) node_list: Arc<Mutex<NodeList>>,
     lacks_leader: Arc<AtomicBool>,
 }
@@ -95,22 +83,84 @@ pub struct Written {
     pub copies: usize,
 }
 
+impl Written {
+    pub(crate) fn new(name: &ItemName, id: VersionId, bytes: u64, copies: usize) -> Self {
+        Self {
+            item: name.clone(),
+            version: id.version,
+            checksum: id.hash(),
+            bytes,
+            copies,
+        }
+    }
+}
+
 /// Where an item is, and where its next write goes.
-pub(crate) struct Place {
+pub(crate) struct Placement {
     pub(crate) located: Located,
-    pub(crate) id: Option<Id>,
-    pub(crate) next: u64,
+    /// None if the item has no data.
+    pub(crate) id: Option<VersionId>,
+    pub(crate) next_version: u64,
     pub(crate) fresh: Vec<Peer>,
     writable: Vec<Peer>,
 }
 
-type Answers<T> = JoinSet<(Peer, Result<T, Error>)>;
+impl Placement {
+    /// The placement of the first item of an answer. None if there is no such item.
+    fn of_first(found: &Locations) -> Result<Option<Self>, Error> {
+        let located = match found.items.first() {
+            Some(Ok(located)) => located.clone(),
+            Some(Err(ItemRefusal::NoSuchItem(_))) | None => return Ok(None),
+            Some(Err(refusal)) => return Err(ErrorKind::Unavailable.caused_by(refusal.clone())),
+        };
+        let peer = |node: &NodeId| {
+            let at = found.storage_nodes.get(node)?;
+            let name = match &at.name {
+                Some(name) => name.to_string(),
+                None => node.to_string(),
+            };
+            Some(Peer {
+                node: *node,
+                name,
+                endpoint: at.endpoint.clone()?,
+            })
+        };
+        // A disk that was away during a restore may have versions that the catalog has lost.
+        let era_start = found.header.revision.era().first_revision().0;
+        Ok(Some(Self {
+            id: VersionId::of(located.version, located.checksum),
+            next_version: located.version.max(era_start).saturating_add(1),
+            fresh: located.fresh.iter().filter_map(peer).collect(),
+            writable: located.writable.iter().filter_map(peer).collect(),
+            located,
+        }))
+    }
+
+    fn has_data(&self) -> bool {
+        self.located.checksum.is_some()
+    }
+}
+
+/// The answer of one storage node.
+pub(crate) struct Reply<T> {
+    pub(crate) peer: Peer,
+    pub(crate) value: T,
+}
+
+type PendingReplies<T> = JoinSet<Result<Reply<T>, Error>>;
+
+/// The result of a request to several storage nodes.
+pub(crate) struct Gathered<T> {
+    pub(crate) replies: Vec<Reply<T>>,
+    /// The most telling error of those that have not replied.
+    pub(crate) error: Option<Error>,
+}
 
 impl Gateway {
     pub(crate) fn new(client: Client, service: ServiceName) -> Self {
         Self {
             copies: client.copies(service),
-            link: Arc::new(Link::new(client.credentials().cloned())),
+            peer_client: Arc::new(PeerClient::new(client.credentials().cloned())),
             client,
             node_list: Arc::default(),
             lacks_leader: Arc::default(),
@@ -123,48 +173,45 @@ impl Gateway {
     /// No server answers, or the service keeps no copies. A retry is safe.
     pub async fn open(client: &Client, service: ServiceName) -> Result<Self, Error> {
         let gateway = Self::new(client.clone(), service);
-        gateway
-            .refresh(Consistency::ANY_AGE)
-            .await
-            .map(|()| gateway)
+        gateway.refresh(Consistency::ANY_AGE).await?;
+        Ok(gateway)
     }
 
     pub(crate) async fn refresh(&self, consistency: Consistency) -> Result<(), Error> {
         let service = self.copies.service();
-        let now = self
+        let resolved = self
             .client
             .discovery()
             .resolve(service, consistency)
             .await?;
-        let Policy::Copies(policy) = now.service.policy else {
-            return Err(ErrorKind::Invalid.of(format!("{service} is not of the kind copies")));
+        let Policy::Copies(policy) = resolved.service.policy else {
+            return Err(ErrorKind::Invalid.error(format!("{service} is not of the kind copies")));
         };
-        let peer = |it: &tenure_core::Instance| {
-            let name = now
+        let peer = |instance: &Instance| {
+            let node = resolved
                 .nodes
                 .iter()
-                .find(|node| node.id == it.node)?
-                .name
-                .to_string();
+                .find(|node| node.id == instance.node)?;
             Some(Peer {
-                node: it.node,
-                name,
-                endpoint: it.endpoint.clone(),
+                node: instance.node,
+                name: node.name.to_string(),
+                endpoint: instance.endpoint.clone(),
             })
         };
-        let holds = |kind: ItemKind| {
-            let all = now.instances.iter();
-            all.filter(|it| it.report.attributes.get(ItemKind::ATTRIBUTE) == Some(kind.word()))
+        let nodes_with = |kind: ItemKind| {
+            let instances = resolved.instances.iter();
+            instances
+                .filter(|it| it.report.attributes.get(ItemKind::ATTRIBUTE) == Some(kind.word()))
                 .count()
         };
         let mut node_list = lock(&self.node_list);
-        node_list.kind = match holds(ItemKind::Files).cmp(&holds(ItemKind::Git)) {
-            std::cmp::Ordering::Greater => Some(ItemKind::Files),
-            std::cmp::Ordering::Equal => None,
-            std::cmp::Ordering::Less => Some(ItemKind::Git),
+        node_list.kind = match nodes_with(ItemKind::Files).cmp(&nodes_with(ItemKind::Git)) {
+            Ordering::Greater => Some(ItemKind::Files),
+            Ordering::Equal => None,
+            Ordering::Less => Some(ItemKind::Git),
         };
         node_list.write_min = usize::try_from(policy.write_min).unwrap_or(usize::MAX);
-        node_list.peers = now.instances.iter().filter_map(peer).collect();
+        node_list.peers = resolved.instances.iter().filter_map(peer).collect();
         Ok(())
     }
 
@@ -174,432 +221,132 @@ impl Gateway {
         lock(&self.node_list).kind
     }
 
+    /// All storage nodes of the service.
+    pub(crate) fn peers(&self) -> Vec<Peer> {
+        lock(&self.node_list).peers.clone()
+    }
+
+    /// The storage node in this process.
+    pub(crate) fn own_node(&self) -> Option<NodeId> {
+        lock(&self.node_list).own
+    }
+
+    fn ensure_kind(&self, kind: ItemKind) -> Result<(), Error> {
+        if self.kind() == Some(kind) {
+            return Ok(());
+        }
+        Err(ErrorKind::Invalid.error(format!(
+            "no storage node of {} stores {}: check the service, and the driver in its agents' files",
+            self.copies.service(), kind.word()
+        )))
+    }
+
     /// Checks that the service stores this kind of item, and that the text is a name of one.
     pub(crate) fn name(&self, kind: ItemKind, text: &str) -> Result<ItemName, Error> {
-        if self.kind() != Some(kind) {
-            let (service, word) = (self.copies.service(), kind.word());
-            return Err(ErrorKind::Invalid.of(format!("no storage node of {service} stores {word}: check the service, and the driver in its agents' files")));
-        }
+        self.ensure_kind(kind)?;
         kind.name(text)
     }
 
-    fn place_in(&self, found: &Locations) -> Result<Option<Place>, Error> {
-        let located = match found.items.first() {
-            Some(Ok(located)) => located.clone(),
-            Some(Err(ItemRefusal::NoSuchItem(_))) | None => return Ok(None),
-            Some(Err(why)) => return Err(ErrorKind::Unavailable.of(why)),
-        };
-        let peer = |node: &NodeId| {
-            let at = found.storage_nodes.get(node)?;
-            let name = at
-                .name
-                .as_ref()
-                .map_or_else(|| node.to_string(), ToString::to_string);
-            Some(Peer {
-                node: *node,
-                name,
-                endpoint: at.endpoint.clone()?,
-            })
-        };
-        // A disk that was away during a restore may have versions that the catalog has lost.
-        let era = found.header.revision.era().first_revision().0;
-        Ok(Some(Place {
-            id: Id::of(located.version, located.checksum),
-            next: located.version.max(era).saturating_add(1),
-            fresh: located.fresh.iter().filter_map(peer).collect(),
-            writable: located.writable.iter().filter_map(peer).collect(),
-            located,
-        }))
+    pub(crate) async fn locate(&self, name: &ItemName) -> Result<Option<Placement>, Error> {
+        let names = std::slice::from_ref(name);
+        let found = self
+            .copies
+            .locate(names, None, Consistency::Linearizable)
+            .await?;
+        Placement::of_first(&found)
     }
 
-    pub(crate) async fn locate(&self, name: &ItemName) -> Result<Option<Place>, Error> {
-        let names = std::slice::from_ref(name);
-        self.place_in(
-            &self
-                .copies
-                .locate(names, None, Consistency::Linearizable)
-                .await?,
-        )
+    /// The catalog's version of an item. None if the item does not exist, or has no data.
+    pub(crate) async fn current_id(&self, name: &ItemName) -> Result<Option<VersionId>, Error> {
+        Ok(self.locate(name).await?.and_then(|it| it.id))
     }
 
     /// Locates an item, and creates it if it has no data.
-    pub(crate) async fn place(&self, name: &ItemName) -> Result<Place, Error> {
-        if let Some(place) = self
-            .locate(name)
-            .await?
-            .filter(|it| it.located.checksum.is_some())
+    pub(crate) async fn place(&self, name: &ItemName) -> Result<Placement, Error> {
+        if let Some(placement) = self.locate(name).await?
+            && placement.has_data()
         {
-            return Ok(place);
+            return Ok(placement);
         }
-        let placed = self.place_in(&self.copies.place(&[PlaceItem::new(name.clone())]).await?)?;
-        placed
-            .ok_or_else(|| ErrorKind::Raced.of(format!("{name} was removed meanwhile: try again")))
+        let placed = self.copies.place(&[PlaceItem::new(name.clone())]).await?;
+        Placement::of_first(&placed)?.ok_or_else(|| {
+            ErrorKind::Raced.error(format!("{name} was removed meanwhile: try again"))
+        })
     }
 
     /// Takes back the placement of an item whose first write has failed.
-    pub(crate) async fn unplace(&self, name: &ItemName, place: &Place) {
-        if place.located.checksum.is_none() {
+    pub(crate) async fn unplace(&self, name: &ItemName, placement: &Placement) {
+        if !placement.has_data() {
             // A write that has taken effect has changed the version. Otherwise an empty record stays, which is harmless.
             let _stays = self
                 .copies
-                .remove(&[(name.clone(), place.located.version)])
+                .remove(&[(name.clone(), placement.located.version)])
                 .await;
         }
-    }
-
-    /// The current file, or list of refs.
-    pub(crate) async fn read(&self, name: &ItemName) -> Result<Response<Body>, Error> {
-        self.ask_fresh(name, Step::Read, Body::empty).await
-    }
-
-    /// Sends a request to one fresh copy after another, until one answers.
-    pub(crate) async fn ask_fresh(
-        &self,
-        name: &ItemName,
-        step: impl Fn(Id) -> Step,
-        mut body: impl FnMut() -> Body,
-    ) -> Result<Response<Body>, Error> {
-        let mut last = "all its storage nodes are lost".to_owned();
-        // The copies may have moved since the first look.
-        for within in [SPARE_WITHIN, NEEDED_WITHIN] {
-            let (id, mut peers, is_confirmed) = self.find(name).await?;
-            let own = lock(&self.node_list).own;
-            peers.sort_by_key(|it| Some(it.node) != own);
-            let ask = Ask::Item(name.clone(), step(id));
-            for peer in &peers {
-                last = match timeout(within, self.link.ask(peer, &ask, body())).await {
-                    Ok(Ok(mut answer)) => {
-                        if !is_confirmed {
-                            answer
-                                .headers_mut()
-                                .insert(UNCONFIRMED, HeaderValue::from_static("no quorum"));
-                        }
-                        return Ok(answer);
-                    }
-                    Ok(Err(why)) if why.cause == ErrorKind::Denied => return Err(why),
-                    Ok(Err(why)) => why.to_string(),
-                    Err(_) => format!("storage node {} does not answer", peer.name),
-                };
-            }
-        }
-        Err(ErrorKind::Unavailable.of(format!("no fresh copy of {name} can be read: {last}")))
-    }
-
-    /// The version to read, its storage nodes, and whether a quorum of servers has confirmed it.
-    async fn find(&self, name: &ItemName) -> Result<(Id, Vec<Peer>, bool), Error> {
-        let within = if self.lacks_leader.load(Relaxed) {
-            LEADER_AGAIN_WITHIN
-        } else {
-            LEADER_WITHIN
-        };
-        let names = std::slice::from_ref(name);
-        let found = timeout(
-            within,
-            self.copies.locate(names, None, Consistency::Linearizable),
-        )
-        .await;
-        let found = found
-            .ok()
-            .filter(|it| !it.as_ref().is_err_and(tenure_client::Error::is_retryable));
-        self.lacks_leader.store(found.is_none(), Relaxed);
-        if let Some(found) = found {
-            let place = self
-                .place_in(&found?)?
-                .and_then(|it| Some((it.id?, it.fresh, true)));
-            return place.ok_or_else(|| ErrorKind::Absent.of(format!("there is no item {name}")));
-        }
-        // Promise 7. Storage nodes commit before a write is answered, so the highest version among them is the best guess.
-        let peers = lock(&self.node_list).peers.clone();
-        let looks = self.ask_all(&peers, &Ask::Item(name.clone(), Step::Look), &Bytes::new());
-        let (seen, _) = gather::<Id>(looks, 1, SPARE_WITHIN).await;
-        let id = seen.iter().map(|it| it.1).max().ok_or_else(|| {
-            ErrorKind::Unavailable.of(format!(
-                "no quorum of servers answers, and no storage node that answers has {name}"
-            ))
-        })?;
-        Ok((
-            id,
-            seen.into_iter()
-                .filter(|it| it.1 == id)
-                .map(|it| it.0)
-                .collect(),
-            false,
-        ))
     }
 
     pub(crate) fn ask_all<T: DeserializeOwned + Send + 'static>(
         &self,
         peers: &[Peer],
-        ask: &Ask,
+        request: &PeerRequest,
         body: &Bytes,
-    ) -> Answers<T> {
+    ) -> PendingReplies<T> {
         peers
             .iter()
-            .map(|it| self.ask_one(it, ask, body.clone().into()))
+            .map(|peer| self.ask_one(peer, request, body.clone().into()))
             .collect()
     }
 
     fn ask_one<T: DeserializeOwned>(
         &self,
         peer: &Peer,
-        ask: &Ask,
+        request: &PeerRequest,
         body: Body,
-    ) -> impl Future<Output = (Peer, Result<T, Error>)> + use<T> {
-        let (link, peer, ask) = (self.link.clone(), peer.clone(), ask.clone());
+    ) -> impl Future<Output = Result<Reply<T>, Error>> + use<T> {
+        let peer_client = self.peer_client.clone();
+        let peer = peer.clone();
+        let request = request.clone();
         async move {
-            let answer = link.call(&peer, &ask, body).await;
-            (peer, answer)
-        }
-    }
-
-    /// Writes a file, or with `push` a pack. Returns once the catalog has the write.
-    pub(crate) async fn write(
-        &self,
-        name: &ItemName,
-        data: &mut BodyDataStream,
-        push: Option<&Push>,
-        condition: Condition,
-    ) -> Result<Written, Error> {
-        let (place, write) = (self.place(name).await?, random()?);
-        let written = async {
-            condition.check(name, Some(&place))?;
-            let uploaded = self.upload(name, write, &place, data).await?;
-            self.decide(name, write, uploaded, push, condition).await
-        };
-        let written = written.await;
-        let commit = Ask::Item(
-            name.clone(),
-            Step::Commit {
-                write,
-                id: written.as_ref().ok().map(|it| it.0.id),
-            },
-        );
-        let commits = self.ask_all::<()>(&place.writable, &commit, &Bytes::new());
-        gather(commits, written.as_ref().map_or(1, |it| it.1), SPARE_WITHIN).await;
-        if written.is_err() {
-            self.unplace(name, &place).await;
-        }
-        written.map(|(stored, copies)| Written::new(name, stored.id, stored.size, copies))
-    }
-
-    fn need(&self, name: &ItemName, have: usize, why: Option<Error>) -> Result<usize, Error> {
-        let need = lock(&self.node_list).write_min.max(1);
-        if have >= need {
-            return Ok(need);
-        }
-        let lack = format!("a write of {name} needs {need} storage nodes, and {have} can take it");
-        Err(match why {
-            Some(why) if why.cause <= ErrorKind::Denied => why,
-            Some(why) => why
-                .cause
-                .min(ErrorKind::Unavailable)
-                .of(format!("{lack}; {why}")),
-            None => ErrorKind::Unavailable.of(format!("{lack}; `tenure copies status` shows them")),
-        })
-    }
-
-    /// Streams the data to all storage nodes. Returns those that have them, and the time that each later step may take.
-    async fn upload(
-        &self,
-        name: &ItemName,
-        write: u64,
-        place: &Place,
-        data: &mut BodyDataStream,
-    ) -> Result<(Vec<Peer>, Duration), Error> {
-        let need = self.need(name, place.writable.len(), None)?;
-        let ask = Ask::Item(name.clone(), Step::Upload(place.attempt(write)));
-        let (mut pipes, mut answers, mut bytes) = (Vec::new(), Answers::<()>::new(), 0);
-        for peer in &place.writable {
-            let (pipe, body) = stream::pipe();
-            answers.spawn(self.ask_one(peer, &ask, body));
-            pipes.push(pipe);
-        }
-        let time_limit = |open: usize| {
-            if open > need {
-                SPARE_WITHIN
-            } else {
-                NEEDED_WITHIN
-            }
-        };
-        while pipes.len() >= need
-            && let Some(chunk) = stream::next(data, IDLE_MAX).await?
-        {
-            bytes += chunk.len() as u64;
-            for at in (0..pipes.len()).rev() {
-                if !pipes[at].send(chunk.clone(), time_limit(pipes.len())).await {
-                    pipes.remove(at);
-                }
-            }
-        }
-        // Too few pipes mean that the data are not at their end.
-        for pipe in pipes.split_off(if pipes.len() >= need { 0 } else { pipes.len() }) {
-            pipe.finish(NEEDED_WITHIN).await;
-        }
-        drop(pipes);
-        // A disk syncs, and git indexes, at least a megabyte a second.
-        let within = NEEDED_WITHIN + Duration::from_micros(bytes);
-        let (done, why) = gather(answers, need, within).await;
-        self.need(name, done.len(), why)?;
-        Ok((done.into_iter().map(|it| it.0).collect(), within))
-    }
-
-    /// Stages the upload and reports it, until no other write comes first. Returns the version and its number of copies.
-    async fn decide(
-        &self,
-        name: &ItemName,
-        write: u64,
-        (peers, within): (Vec<Peer>, Duration),
-        push: Option<&Push>,
-        condition: Condition,
-    ) -> Result<(StoredVersion, usize), Error> {
-        let (push, began) = (Bytes::from(serde_json::to_vec(&push)?), Instant::now());
-        let mut pause = Duration::from_millis(10);
-        loop {
-            let place = self.place(name).await?;
-            condition.check(name, Some(&place))?;
-            let peers = Vec::from_iter(
-                peers
-                    .iter()
-                    .filter(|it| place.writable.contains(it))
-                    .cloned(),
-            );
-            let need = self.need(name, peers.len(), None)?;
-            let ask = Ask::Item(name.clone(), Step::Stage(place.attempt(write)));
-            let (done, why) = gather(self.ask_all(&peers, &ask, &push), need, within).await;
-            match self.report(name, &place, done, why).await {
-                // Only a report that certainly had no effect is refused so. One whose answer was lost is `Unavailable`.
-                Err(why) if why.cause == ErrorKind::Raced && began.elapsed() < RACE_FOR => {}
-                decided => return decided,
-            }
-            sleep(pause * (random()? % 100) as u32 / 100).await;
-            pause = (pause * 2).min(Duration::from_millis(640));
-        }
-    }
-
-    async fn report(
-        &self,
-        name: &ItemName,
-        place: &Place,
-        mut staged: Vec<(Peer, StoredVersion)>,
-        why: Option<Error>,
-    ) -> Result<(StoredVersion, usize), Error> {
-        let mut votes = BTreeMap::<Id, usize>::new();
-        staged
-            .iter()
-            .for_each(|it| *votes.entry(it.1.id).or_default() += 1);
-        let most = votes.into_iter().max_by_key(|it| it.1).map(|it| it.0);
-        staged.retain(|it| Some(it.1.id) == most);
-        self.need(name, staged.len(), why)?;
-        let stored = staged[0].1;
-        let reported = Reported {
-            item: name.clone(),
-            replaces: place.located.version,
-            version: stored.id.version,
-            checksum: stored.id.checksum(),
-            size: stored.size,
-            storage_nodes: staged.iter().map(|it| it.0.node).collect(),
-            directories: staged.iter().map(|it| it.1.directory).collect(),
-        };
-        match self.copies.report(&[reported]).await?.pop() {
-            Some(Ok(accepted)) => Ok((stored, accepted.usable.into())),
-            Some(Err(why @ ItemRefusal::TooFewCopies { .. })) => {
-                Err(ErrorKind::Unavailable.of(why))
-            }
-            Some(Err(why @ ItemRefusal::ChecksumLength { .. })) => Err(ErrorKind::Invalid.of(why)),
-            Some(Err(why)) => Err(ErrorKind::Raced.of(why)),
-            None => Err(ErrorKind::Unavailable.of("the leader has not answered")),
-        }
-    }
-
-    /// Removes an item. Its storage nodes delete their copies soon afterwards.
-    ///
-    /// # Errors
-    /// [`ErrorKind::Absent`], [`ErrorKind::Unexpected`], or [`ErrorKind::Raced`] if a write came in between. A retry is safe.
-    pub async fn remove(&self, name: &ItemName, condition: Condition) -> Result<(), Error> {
-        let place = self.locate(name).await?;
-        condition.check(name, place.as_ref())?;
-        let place =
-            place.ok_or_else(|| ErrorKind::Absent.of(format!("there is no item {name}")))?;
-        match self
-            .copies
-            .remove(&[(name.clone(), place.located.version)])
-            .await?
-            .pop()
-        {
-            Some(Ok(()) | Err(ItemRefusal::NoSuchItem(_))) => Ok(()),
-            Some(Err(why)) => Err(ErrorKind::Raced.of(why)),
-            None => Err(ErrorKind::Unavailable.of("the leader has not answered")),
+            let value = peer_client.call(&peer, &request, body).await?;
+            Ok(Reply { peer, value })
         }
     }
 }
 
-impl Place {
-    fn attempt(&self, write: u64) -> Write {
-        let source = self.fresh.first().map(|it| it.node);
-        Write {
-            write,
-            base: self.id,
-            source,
-            version: self.next,
-        }
-    }
+fn no_such_item(kind: ErrorKind, name: &ItemName) -> Error {
+    kind.error(format!("there is no item {name}"))
 }
 
-impl Condition {
-    fn check(self, name: &ItemName, place: Option<&Place>) -> Result<(), Error> {
-        let now = place
-            .filter(|it| it.located.checksum.is_some())
-            .map(|it| it.located.version);
-        match (self, now) {
-            (Self::Any, _) | (Self::Absent, None) => Ok(()),
-            (Self::Version(wanted), Some(now)) if wanted == now => Ok(()),
-            (_, Some(now)) => {
-                Err(ErrorKind::Unexpected.of(format!("{name} exists, at version {now}")))
-            }
-            (_, None) => Err(ErrorKind::Unexpected.of(format!("there is no item {name}"))),
-        }
-    }
-}
-
-impl Written {
-    pub(crate) fn new(name: &ItemName, id: Id, bytes: u64, copies: usize) -> Self {
-        let checksum = id.hash();
-        Self {
-            item: name.clone(),
-            version: id.version,
-            checksum,
-            bytes,
-            copies,
-        }
-    }
-}
-
-/// Collects the answers of storage nodes, and the most telling error. Once `need` have answered, the others get as long again.
+/// Collects the replies of storage nodes. Once `needed` have answered, the others get as long again.
 pub(crate) async fn gather<T: 'static>(
-    mut answers: Answers<T>,
-    need: usize,
+    mut pending: PendingReplies<T>,
+    needed: usize,
     within: Duration,
-) -> (Vec<(Peer, T)>, Option<Error>) {
-    let (began, mut done, mut errors) = (Instant::now(), Vec::new(), Vec::<Error>::new());
-    let mut until = began + within;
-    while let Ok(Some(answer)) = timeout_at(until, answers.join_next()).await {
-        match answer {
-            Ok((peer, Ok(answer))) => done.push((peer, answer)),
-            Ok((_, Err(why))) => errors.push(why),
-            Err(why) => errors.push(ErrorKind::Unavailable.of(why)),
+) -> Gathered<T> {
+    let began = Instant::now();
+    let mut deadline = began + within;
+    let mut replies = Vec::new();
+    let mut errors: Vec<Error> = Vec::new();
+    while let Ok(Some(ended)) = timeout_at(deadline, pending.join_next()).await {
+        match ended {
+            Ok(Ok(reply)) => replies.push(reply),
+            Ok(Err(error)) => errors.push(error),
+            Err(source) => errors.push(ErrorKind::Unavailable.caused_by(source)),
         }
-        if done.len()
-            + errors
-                .iter()
-                .filter(|it| it.cause == ErrorKind::Raced)
-                .count()
-            >= need
-        {
-            until = until.min(Instant::now() + began.elapsed().max(STRAGGLE));
+        let raced = errors
+            .iter()
+            .filter(|it| it.kind == ErrorKind::Raced)
+            .count();
+        if replies.len() + raced >= needed {
+            let extra_time = began.elapsed().max(STRAGGLERS_WITHIN);
+            deadline = deadline.min(Instant::now() + extra_time);
         }
     }
-    errors.extend(
-        (!answers.is_empty()).then(|| ErrorKind::Unavailable.of("a storage node does not answer")),
-    );
-    (done, errors.into_iter().min_by_key(|it| it.cause))
+    if !pending.is_empty() {
+        errors.push(ErrorKind::Unavailable.error("a storage node does not answer"));
+    }
+    Gathered {
+        replies,
+        error: errors.into_iter().min_by_key(|it| it.kind),
+    }
 }

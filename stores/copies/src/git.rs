@@ -6,5 +6,5 @@ mod refs;
 
 pub(crate) use program::*;
 pub(crate) use protocol::serve_http;
-pub use protocol::serve_ssh;
+pub use protocol::{ProtocolVersion, serve_ssh};
 pub(crate) use refs::{Change, Push, Refs, ZERO};

@@ -8,7 +8,7 @@ use tenure_core::copies::{Checksum, ItemName};
 /// File systems allow 255 bytes in a name, and a repository's directory adds `.git`.
 const NAME_BYTES_MAX: usize = 250;
 /// The directory with the storage node's own files.
-pub(crate) const OWN: &str = ".tenure";
+pub(crate) const OWN_DIRECTORY: &str = ".tenure";
 
 /// What the storage nodes of a service store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,34 +36,43 @@ impl ItemKind {
     /// [`ErrorKind::Invalid`] unless the text is a relative path that stays inside its directory, and is no option.
     pub fn name(self, text: &str) -> Result<ItemName, Error> {
         let bare = text.strip_suffix(".git").filter(|_| self == Self::Git);
-        let name = ItemName::new(bare.unwrap_or(text))
-            .map_err(|why| ErrorKind::Invalid.of(format!("name {text:?}: {why}")))?;
-        self.check(&name).map(|()| name)
+        let name = ItemName::new(bare.unwrap_or(text)).map_err(|source| {
+            ErrorKind::Invalid
+                .caused_by(source)
+                .reword(|why| format!("name {text:?}: {why}"))
+        })?;
+        self.check(&name)?;
+        Ok(name)
     }
 
     pub(crate) fn check(self, name: &ItemName) -> Result<(), Error> {
         let text = name.as_str();
-        let has = |is: fn(&str) -> bool| text.split('/').any(is);
-        let fault = if has(|it| matches!(it, "" | "." | "..")) {
+        let has_part = |matches: fn(&str) -> bool| text.split('/').any(matches);
+        let problem = if has_part(|it| matches!(it, "" | "." | "..")) {
             "a part between slashes is empty, `.` or `..`"
         } else if text.starts_with('-') {
             "it begins with `-`"
-        } else if flat(name).len() > NAME_BYTES_MAX {
+        } else if escape(name).len() > NAME_BYTES_MAX {
             "it has more than 250 bytes, where each `/` and `%` counts as three"
-        } else if self == Self::Git && has(|it| it == OWN || it.ends_with(".git")) {
+        } else if self == Self::Git && has_part(|it| it == OWN_DIRECTORY || it.ends_with(".git")) {
             "a part is `.tenure`, or ends in `.git` before the end"
         } else {
             return Ok(());
         };
-        Err(ErrorKind::Invalid.of(format!(
-            "name {text:?}: {fault}; use one such as team/report"
+        Err(ErrorKind::Invalid.error(format!(
+            "name {text:?}: {problem}; use one such as team/report"
         )))
     }
 }
 
 /// An item's name as one name of a file system.
-pub(crate) fn flat(name: &ItemName) -> String {
+pub(crate) fn escape(name: &ItemName) -> String {
     name.as_str().replace('%', "%25").replace('/', "%2F")
+}
+
+/// The reverse of [`escape`].
+pub(crate) fn unescape(file_name: &str) -> String {
+    file_name.replace("%2F", "/").replace("%25", "%")
 }
 
 /// The first 24 bytes of a BLAKE3 hash.
@@ -77,27 +86,27 @@ pub(crate) fn sum(hash: blake3::Hash) -> Sum {
 /// is the hash of the data, followed by the random number of the write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct Id {
+pub(crate) struct VersionId {
     pub(crate) version: u64,
     pub(crate) sum: Sum,
-    pub(crate) write: u64,
+    pub(crate) write_id: u64,
 }
 
-impl Id {
+impl VersionId {
     /// None for an item without data, and for the checksum of another kind of storage node.
     pub(crate) fn of(version: u64, checksum: Option<Checksum>) -> Option<Self> {
         let checksum = checksum?;
-        let (sum, write) = checksum.as_bytes().split_first_chunk()?;
-        let write = u64::from_be_bytes(write.try_into().ok()?);
+        let (sum, write_id) = checksum.as_bytes().split_first_chunk()?;
+        let write_id = u64::from_be_bytes(write_id.try_into().ok()?);
         Some(Self {
             version,
             sum: *sum,
-            write,
+            write_id,
         })
     }
 
     pub(crate) fn checksum(&self) -> Option<Checksum> {
-        Checksum::new(&[&self.sum[..], &self.write.to_be_bytes()].concat()).ok()
+        Checksum::new(&[&self.sum[..], &self.write_id.to_be_bytes()].concat()).ok()
     }
 
     pub(crate) fn hash(&self) -> String {
@@ -110,13 +119,13 @@ impl Id {
     }
 }
 
-impl fmt::Display for Id {
+impl fmt::Display for VersionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}{:016x}", self.version, self.hash(), self.write)
+        write!(f, "{}-{}{:016x}", self.version, self.hash(), self.write_id)
     }
 }
 
-impl FromStr for Id {
+impl FromStr for VersionId {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
@@ -124,11 +133,11 @@ impl FromStr for Id {
             let bytes = blake3::Hash::from_hex(sum).ok()?;
             Self::of(version.parse().ok()?, Checksum::new(bytes.as_bytes()).ok())
         });
-        parsed.ok_or_else(|| ErrorKind::Invalid.of(format!("{text:?} is not VERSION-CHECKSUM")))
+        parsed.ok_or_else(|| ErrorKind::Invalid.error(format!("{text:?} is not VERSION-CHECKSUM")))
     }
 }
 
-impl TryFrom<String> for Id {
+impl TryFrom<String> for VersionId {
     type Error = Error;
 
     fn try_from(text: String) -> Result<Self, Error> {
@@ -136,8 +145,8 @@ impl TryFrom<String> for Id {
     }
 }
 
-impl From<Id> for String {
-    fn from(id: Id) -> Self {
+impl From<VersionId> for String {
+    fn from(id: VersionId) -> Self {
         id.to_string()
     }
 }

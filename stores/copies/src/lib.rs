@@ -9,39 +9,41 @@
 //!
 //! The order of the steps follows GitHub's Spokes, with Raft in place of its three-phase commit.
 
+mod disk;
+mod driver;
 mod error;
 mod gateway;
 mod git;
 mod item;
-mod link;
 mod local_store;
+mod peer;
 mod port;
 mod repair;
 mod storage_node;
 mod stream;
 
 pub use error::{Error, ErrorKind};
-pub use gateway::{Adopted, Condition, Gateway, Written};
-pub use git::serve_ssh;
+pub use gateway::{Adopted, Adoption, Condition, Fetched, Gateway, Written};
+pub use git::{ProtocolVersion, serve_ssh};
 pub use item::ItemKind;
-pub use repair::Rebuilt;
+pub use repair::{DataLoss, Rebuilt};
 
-use tenure_agent::driver;
+use tenure_agent::driver::DriverKind;
 
 /// The driver `files`.
-pub const FILES: driver::DriverKind = driver::DriverKind {
+pub const FILES: DriverKind = DriverKind {
     name: "files",
     barriers: None,
     needs_agent: false,
-    make: |at, table| storage_node::make(ItemKind::Files, at, table),
+    make: |at, table| driver::make(ItemKind::Files, at, table),
 };
 
 /// The driver `git`.
-pub const GIT: driver::DriverKind = driver::DriverKind {
+pub const GIT: DriverKind = DriverKind {
     name: "git",
     barriers: None,
     needs_agent: false,
-    make: |at, table| storage_node::make(ItemKind::Git, at, table),
+    make: |at, table| driver::make(ItemKind::Git, at, table),
 };
 
 /// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
@@ -52,7 +54,8 @@ fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 fn random() -> Result<u64, Error> {
-    getrandom::u64().map_err(|why| ErrorKind::Unavailable.of(format!("no random numbers: {why}")))
+    getrandom::u64()
+        .map_err(|source| ErrorKind::Unavailable.error(format!("no random numbers: {source}")))
 }
 
 /// Runs work that waits for a disk or for `git`. It runs to its end, also if the caller goes away.
@@ -60,5 +63,5 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|why| ErrorKind::Unavailable.of(why))?
+    done.map_err(|source| ErrorKind::Unavailable.caused_by(source))?
 }

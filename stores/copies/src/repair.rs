@@ -2,10 +2,9 @@
 
 use crate::{
     Error, ErrorKind, Gateway, Written,
-    gateway::{NEEDED_WITHIN, gather},
-    item::{Id, Sum},
-    link::{Ask, Inventory, Peer, Step, StoredVersion},
-    lock,
+    gateway::{Gathered, NEEDED_WITHIN, Reply, gather},
+    item::{Sum, VersionId},
+    peer::{Inventory, ItemRequest, Peer, PeerRequest, StoredVersion},
 };
 use axum::body::Body;
 use bytes::Bytes;
@@ -18,13 +17,24 @@ use std::{
 use tenure_client::{
     Consistency,
     copies::Reported,
-    records::{Command, Filter, Record, RecordKind},
+    records::{Command, Filter, RecordKind},
 };
 use tenure_core::{NodeId, Scope, State, copies::ItemName};
 
 /// How long a storage node may take to list its directory.
 const LIST_WITHIN: Duration = Duration::from_secs(600);
+/// How long a storage node may take to name its version of one item.
+const VERSION_WITHIN: Duration = Duration::from_secs(2);
 const PAGE: usize = 1_024;
+
+/// Whether the operator has agreed that a repair may lose writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DataLoss {
+    /// The repair fails if it might lose a write.
+    Refuse,
+    /// The operator has given `--accept-loss`.
+    Accept,
+}
 
 /// The result of a rebuild.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -43,47 +53,97 @@ pub struct Rebuilt {
     pub missing: Vec<ItemName>,
 }
 
-/// One version of an item on the disks.
+/// The catalog's items at one moment.
+struct CatalogListing {
+    items: BTreeMap<ItemName, VersionId>,
+    /// The versions of the present era lie above this one.
+    era_start: u64,
+}
+
+/// What the storage nodes have.
+struct Disks {
+    inventories: Vec<Reply<Inventory>>,
+    /// The names of the storage nodes that do not answer.
+    absent: Vec<String>,
+}
+
+/// One version of an item on one disk.
+struct DiskCopy<'a> {
+    name: &'a ItemName,
+    id: VersionId,
+    peer: &'a Peer,
+    /// Whether the disk belongs to the present catalog.
+    is_bound: bool,
+}
+
+/// One version of an item on all disks.
 #[derive(Debug, Default)]
-struct Found {
+struct VersionOnDisks {
+    /// Whether any storage node has seen it take effect.
     is_current: bool,
     size: u64,
     storage_nodes: Vec<NodeId>,
 }
 
-/// For each item, the writes that have its highest version. The likeliest winner comes first. The catalog takes the
-/// first that does not contradict it.
-fn latest(inventories: &[(Peer, Inventory)]) -> Vec<Reported> {
-    let mut all = BTreeMap::<&ItemName, BTreeMap<Id, Found>>::new();
-    for (peer, inventory) in inventories {
-        // The present catalog knows which staged writes have won. An earlier catalog has taken that with it.
-        for (name, id, size, is_current) in inventory
-            .items
-            .iter()
-            .filter(|it| it.3 || !inventory.is_bound)
+impl Disks {
+    fn copies(&self) -> Vec<DiskCopy<'_>> {
+        let mut copies = Vec::new();
+        for Reply {
+            peer,
+            value: inventory,
+        } in &self.inventories
         {
-            let found = all.entry(name).or_default().entry(*id).or_default();
-            (found.is_current, found.size) = (found.is_current || *is_current, *size);
-            found.storage_nodes.push(peer.node);
+            for entry in &inventory.items {
+                copies.push(DiskCopy {
+                    name: &entry.name,
+                    id: entry.id,
+                    peer,
+                    is_bound: inventory.is_bound,
+                });
+            }
         }
+        copies
     }
-    let best = |(name, versions): (&ItemName, BTreeMap<Id, Found>)| {
-        let highest = versions.keys().map(|it| it.version).max();
-        let mut best = Vec::from_iter(
-            versions
-                .into_iter()
-                .filter(|it| Some(it.0.version) == highest),
-        );
-        best.sort_by_key(|(_, it)| Reverse((it.is_current, it.storage_nodes.len())));
-        Vec::from_iter(
-            best.into_iter()
-                .map(|(id, it)| reported(name, id, it.size, it.storage_nodes)),
-        )
-    };
-    all.into_iter().flat_map(best).collect()
+
+    /// For each item, the writes that have its highest version. The likeliest winner comes first. The catalog takes the
+    /// first that does not contradict it.
+    fn candidates(&self) -> Vec<Reported> {
+        let mut items = BTreeMap::<&ItemName, BTreeMap<VersionId, VersionOnDisks>>::new();
+        for Reply {
+            peer,
+            value: inventory,
+        } in &self.inventories
+        {
+            for entry in &inventory.items {
+                // The present catalog knows which staged writes have won. An earlier catalog has taken that with it.
+                if inventory.is_bound && !entry.is_current {
+                    continue;
+                }
+                let version = items
+                    .entry(&entry.name)
+                    .or_default()
+                    .entry(entry.id)
+                    .or_default();
+                version.is_current |= entry.is_current;
+                version.size = entry.size;
+                version.storage_nodes.push(peer.node);
+            }
+        }
+        let mut candidates = Vec::new();
+        for (name, versions) in items {
+            let highest = versions.keys().map(|id| id.version).max();
+            let mut writes = Vec::from_iter(versions);
+            writes.retain(|(id, _)| Some(id.version) == highest);
+            writes.sort_by_key(|(_, write)| Reverse((write.is_current, write.storage_nodes.len())));
+            for (id, write) in writes {
+                candidates.push(reported(name, id, write.size, write.storage_nodes));
+            }
+        }
+        candidates
+    }
 }
 
-fn reported(name: &ItemName, id: Id, size: u64, storage_nodes: Vec<NodeId>) -> Reported {
+fn reported(name: &ItemName, id: VersionId, size: u64, storage_nodes: Vec<NodeId>) -> Reported {
     Reported {
         item: name.clone(),
         replaces: 0,
@@ -95,185 +155,222 @@ fn reported(name: &ItemName, id: Id, size: u64, storage_nodes: Vec<NodeId>) -> R
     }
 }
 
+/// The name and the id of each of these copies.
+fn versions_of<'a>(
+    copies: impl Iterator<Item = &'a DiskCopy<'a>>,
+) -> BTreeSet<(&'a ItemName, VersionId)> {
+    copies.map(|copy| (copy.name, copy.id)).collect()
+}
+
+/// The items whose version in the catalog no disk has, in the order of their names.
+fn missing_items(
+    before: &CatalogListing,
+    after: &CatalogListing,
+    copies: &[DiskCopy<'_>],
+) -> Vec<ItemName> {
+    let on_disks = versions_of(copies.iter());
+    let mut missing = Vec::new();
+    for (name, id) in &after.items {
+        // An item that was written meanwhile proves nothing.
+        let is_written_meanwhile =
+            id.version > before.era_start && before.items.get(name) != Some(id);
+        if !is_written_meanwhile && !on_disks.contains(&(name, *id)) {
+            missing.push(name.clone());
+        }
+    }
+    missing
+}
+
 impl Gateway {
     /// Enters the latest version of each item on the storage nodes' disks into the catalog, and binds their directories to it. It
     /// never sets an item back, and deletes nothing. Returns when the storage nodes serve.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] if a storage node does not answer, unless `without_absent` is set. A retry is safe.
-    pub async fn rebuild(&self, without_absent: bool) -> Result<Rebuilt, Error> {
+    /// [`ErrorKind::Unavailable`] if a storage node does not answer, unless `loss` is accepted. A retry is safe.
+    pub async fn rebuild(&self, loss: DataLoss) -> Result<Rebuilt, Error> {
         self.refresh(Consistency::Linearizable).await?;
-        let (before, era) = self.listed().await?;
-        let (inventories, absent) = self.inventories(without_absent).await?;
-        let stored = |is_bound: bool| {
-            let all = inventories
-                .iter()
-                .filter(move |it| it.1.is_bound == is_bound);
-            all.flat_map(|(peer, it)| it.items.iter().map(move |it| (&it.0, it.1, peer)))
-        };
+        let before = self.list_catalog().await?;
+        let disks = self.list_disks(loss).await?;
+        let copies = disks.copies();
+
         // A write of this catalog may have a lower version than one of another cluster. Only eras order them.
-        let served = BTreeSet::from_iter(stored(true).map(|it| (it.0, it.1)));
-        let stays = |found: &Reported| {
-            let own = before.get(&found.item).filter(|it| it.version > era);
-            own.is_some_and(|it| found.version > it.version || served.contains(&(&found.item, *it)))
+        let on_bound_disks = versions_of(copies.iter().filter(|it| it.is_bound));
+        let catalog_wins = |candidate: &Reported| {
+            let Some(own) = before.items.get(&candidate.item) else {
+                return false;
+            };
+            let is_of_this_era = own.version > before.era_start;
+            is_of_this_era
+                && (candidate.version > own.version
+                    || on_bound_disks.contains(&(&candidate.item, *own)))
         };
-        let (kept, found): (Vec<_>, Vec<_>) = latest(&inventories).into_iter().partition(stays);
-        let mut taken = BTreeMap::from_iter(kept.iter().map(|it| (it.item.clone(), true)));
-        for part in found.chunks(PAGE) {
-            for (one, answer) in part.iter().zip(self.copies.accept(part).await?) {
-                *taken.entry(one.item.clone()).or_insert(false) |= answer.is_ok();
-            }
-        }
-        let present = Vec::from_iter(inventories.iter().map(|it| it.0.clone()));
+        let (overruled, to_enter): (Vec<_>, Vec<_>) =
+            disks.candidates().into_iter().partition(catalog_wins);
+        let mut in_catalog = self.enter(&to_enter).await?;
+        in_catalog.extend(overruled.iter().map(|it| it.item.clone()));
+
+        let present = Vec::from_iter(disks.inventories.iter().map(|it| it.peer.clone()));
         self.bind(&present).await?;
-        let after = self.listed().await?.0;
-        taken
-            .iter_mut()
-            .for_each(|(name, it)| *it |= after.contains_key(name));
-        // The catalog refuses a version below one that it has removed, under any name. A late storage node's item may be new to it.
-        let mut late = Vec::from_iter(stored(false));
-        late.sort_by_key(|it| Reverse(it.1));
-        for (name, id, peer) in &late {
-            if taken.get(*name) == Some(&false) {
-                self.relabel(name, peer, false, Some(id.sum)).await?;
-                taken.insert((*name).clone(), true);
+        let after = self.list_catalog().await?;
+        let mut refused = BTreeSet::new();
+        for Reported { item, .. } in to_enter {
+            if after.items.contains_key(&item) {
+                in_catalog.insert(item);
+            } else if !in_catalog.contains(&item) {
+                refused.insert(item);
             }
         }
-        // An item that was written meanwhile proves nothing.
-        let on_disks =
-            BTreeSet::from_iter(stored(true).chain(stored(false)).map(|it| (it.0, it.1)));
-        let is_missing = |(name, id): &(&ItemName, &Id)| {
-            !on_disks.contains(&(*name, **id))
-                && (id.version <= era || before.get(*name) == Some(*id))
-        };
-        let missing = Vec::from_iter(after.iter().filter(is_missing).map(|it| it.0.clone()));
-        taken.retain(|name, _| missing.binary_search(name).is_err());
-        let is_conflict = |it: &Reported| {
-            after
-                .get(&it.item)
-                .is_some_and(|id| id.version < it.version)
-        };
+
+        // The catalog refuses a version below one that it has removed, under any name. A late storage node's item may be new to it.
+        let mut late = Vec::from_iter(copies.iter().filter(|it| !it.is_bound));
+        late.sort_by_key(|it| Reverse(it.id));
+        for copy in late {
+            if refused.remove(copy.name) {
+                self.relabel(copy.name, copy.peer, DataLoss::Refuse, Some(copy.id.sum))
+                    .await?;
+                in_catalog.insert(copy.name.clone());
+            }
+        }
+
+        // A refused item is not in the catalog, so it is never among the missing ones.
+        let missing = missing_items(&before, &after, &copies);
+        for name in &missing {
+            in_catalog.remove(name);
+        }
+        let mut conflicts = Vec::new();
+        for candidate in overruled {
+            if after
+                .items
+                .get(&candidate.item)
+                .is_some_and(|id| id.version < candidate.version)
+            {
+                conflicts.push(candidate.item);
+            }
+        }
         Ok(Rebuilt {
             storage_nodes: present.into_iter().map(|it| it.name).collect(),
-            absent,
-            items: taken.values().filter(|it| **it).count(),
-            outdated: taken
-                .into_iter()
-                .filter(|it| !it.1)
-                .map(|it| it.0)
-                .collect(),
-            conflicts: kept
-                .into_iter()
-                .filter(is_conflict)
-                .map(|it| it.item)
-                .collect(),
+            absent: disks.absent,
+            items: in_catalog.len(),
+            outdated: refused.into_iter().collect(),
+            conflicts,
             missing,
         })
     }
 
-    /// Lets the service and these storage nodes serve again.
-    async fn bind(&self, storage_nodes: &[Peer]) -> Result<(), Error> {
-        self.clear_suspicion().await?;
-        let binds = self.ask_all::<()>(storage_nodes, &Ask::Bind, &Bytes::new());
-        gather(binds, storage_nodes.len(), 2 * NEEDED_WITHIN)
-            .await
-            .1
-            .map_or(Ok(()), Err)
+    /// Offers versions to the catalog. Returns the items of which it has accepted one.
+    async fn enter(&self, candidates: &[Reported]) -> Result<BTreeSet<ItemName>, Error> {
+        let mut accepted = BTreeSet::new();
+        for page in candidates.chunks(PAGE) {
+            let results = self.copies.accept(page).await?;
+            for (candidate, result) in page.iter().zip(results) {
+                if result.is_ok() {
+                    accepted.insert(candidate.item.clone());
+                }
+            }
+        }
+        Ok(accepted)
     }
 
-    /// The catalog's items, and the version above which those of the present era lie. A catalog suspect lists nothing.
-    async fn listed(&self) -> Result<(BTreeMap<ItemName, Id>, u64), Error> {
-        let era = self
-            .copies
-            .status(Consistency::Linearizable)
-            .await?
-            .header
-            .revision
-            .era();
-        let (mut all, mut after) = (BTreeMap::new(), None);
+    /// Lets the service and these storage nodes serve again.
+    async fn bind(&self, storage_nodes: &[Peer]) -> Result<(), Error> {
+        self.end_pause_of_restore().await?;
+        let pending = self.ask_all::<()>(storage_nodes, &PeerRequest::Bind, &Bytes::new());
+        match gather(pending, storage_nodes.len(), 2 * NEEDED_WITHIN)
+            .await
+            .error
+        {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
+    }
+
+    /// A catalog that is suspect lists nothing.
+    async fn list_catalog(&self) -> Result<CatalogListing, Error> {
+        let status = self.copies.status(Consistency::Linearizable).await?;
+        let mut items = BTreeMap::new();
+        let mut after = None;
         loop {
             let page = match self
                 .copies
                 .list(after.as_ref(), PAGE as u32, Consistency::Linearizable)
                 .await
             {
+                Ok(page) => page,
                 Err(tenure_client::Error::Rejected(_)) => break,
-                page => page?,
+                Err(error) => return Err(error.into()),
             };
             after = page.items.last().map(|it| it.name.clone());
-            all.extend(
-                page.items
-                    .into_iter()
-                    .filter_map(|it| Some((it.name, Id::of(it.version, it.checksum)?))),
-            );
+            for item in page.items {
+                if let Some(id) = VersionId::of(item.version, item.checksum) {
+                    items.insert(item.name, id);
+                }
+            }
             if !page.more {
                 break;
             }
         }
-        Ok((all, era.first_revision().0))
+        Ok(CatalogListing {
+            items,
+            era_start: status.header.revision.era().first_revision().0,
+        })
     }
 
-    /// What the storage nodes have, and the names of those that do not answer.
-    async fn inventories(
-        &self,
-        without_absent: bool,
-    ) -> Result<(Vec<(Peer, Inventory)>, Vec<String>), Error> {
-        let peers = lock(&self.node_list).peers.clone();
-        let looks = self.ask_all::<Inventory>(&peers, &Ask::Inventory, &Bytes::new());
-        let (inventories, why) = gather(looks, peers.len(), LIST_WITHIN).await;
-        let absent = peers
-            .into_iter()
-            .filter(|peer| inventories.iter().all(|it| it.0 != *peer));
-        let absent = Vec::from_iter(absent.map(|it| it.name));
-        if inventories.is_empty() || !(absent.is_empty() || without_absent) {
-            let why = why.map_or(
-                "the service has no storage node: start its agents".to_owned(),
-                |why| {
-                    format!(
-                        "{why}; it may have the latest writes, so start it, or give --accept-loss"
-                    )
-                },
-            );
-            return Err(ErrorKind::Unavailable.of(why));
+    async fn list_disks(&self, loss: DataLoss) -> Result<Disks, Error> {
+        let peers = self.peers();
+        let pending = self.ask_all::<Inventory>(&peers, &PeerRequest::Inventory, &Bytes::new());
+        let Gathered {
+            replies: inventories,
+            error,
+        } = gather(pending, peers.len(), LIST_WITHIN).await;
+        let mut absent = Vec::new();
+        for peer in peers {
+            if inventories.iter().all(|it| it.peer != peer) {
+                absent.push(peer.name);
+            }
         }
-        Ok((inventories, absent))
+        if !inventories.is_empty() && (absent.is_empty() || loss == DataLoss::Accept) {
+            return Ok(Disks {
+                inventories,
+                absent,
+            });
+        }
+        let Some(error) = error else {
+            return Err(
+                ErrorKind::Unavailable.error("the service has no storage node: start its agents")
+            );
+        };
+        Err(error.with_kind(ErrorKind::Unavailable).reword(|why| {
+            format!("{why}; it may have the latest writes, so start it, or give --accept-loss")
+        }))
     }
 
     /// Ends the pause that a restore has begun. An operator's own pause stays.
-    async fn clear_suspicion(&self) -> Result<(), Error> {
-        let (service, filter) = (
-            self.copies.service(),
-            Filter {
-                kinds: [RecordKind::Pause].into(),
-                ..Filter::default()
-            },
-        );
+    async fn end_pause_of_restore(&self) -> Result<(), Error> {
+        let filter = Filter {
+            kinds: [RecordKind::Pause].into(),
+            ..Filter::default()
+        };
         let listed = self
             .client
             .discovery()
             .list(&filter, Consistency::Linearizable)
             .await?;
-        let (scope, first) = (
-            Scope::Service(service.clone()),
-            listed.header.revision.era().first_revision(),
-        );
+        let restored_at = listed.header.revision.era().first_revision();
         let mut state = State::default();
-        listed
-            .records
-            .into_iter()
-            .for_each(|it: Record| state.put(it));
+        for record in listed.records {
+            state.put(record);
+        }
+        let scope = Scope::Service(self.copies.service().clone());
         if state
             .pauses()
             .get(&scope)
-            .is_some_and(|it| it.modified == first)
+            .is_some_and(|it| it.modified == restored_at)
         {
-            self.client
-                .admin()
-                .execute(Command::RemovePause {
-                    scope,
-                    expected: first,
-                })
-                .await?;
+            let command = Command::RemovePause {
+                scope,
+                expected: restored_at,
+            };
+            self.client.admin().execute(command).await?;
         }
         Ok(())
     }
@@ -282,23 +379,22 @@ impl Gateway {
     /// replaced.
     ///
     /// # Errors
-    /// [`ErrorKind::Unexpected`] if the item has a fresh copy, unless `over_fresh` is set. [`ErrorKind::Absent`] if the storage node
+    /// [`ErrorKind::Unexpected`] if the item has a fresh copy, unless `loss` is accepted. [`ErrorKind::Absent`] if the storage node
     /// has nothing. [`ErrorKind::Damaged`] for a repository that fails `git fsck`. A retry is safe.
     pub async fn accept(
         &self,
         name: &ItemName,
         storage_node: &str,
-        over_fresh: bool,
+        loss: DataLoss,
     ) -> Result<Written, Error> {
-        let peers = lock(&self.node_list).peers.clone();
-        let peer = peers.iter().find(|it| it.name == storage_node);
-        let peer = peer.ok_or_else(|| {
-            ErrorKind::Invalid.of(format!(
-                "{storage_node} is no storage node of {}",
-                self.copies.service()
-            ))
-        })?;
-        self.relabel(name, peer, over_fresh, None).await
+        let peers = self.peers();
+        let Some(peer) = peers.iter().find(|it| it.name == storage_node) else {
+            let service = self.copies.service();
+            return Err(
+                ErrorKind::Invalid.error(format!("{storage_node} is no storage node of {service}"))
+            );
+        };
+        self.relabel(name, peer, loss, None).await
     }
 
     /// Enters a storage node's data under a version above all others. With `sum`, only if they have that hash.
@@ -306,57 +402,57 @@ impl Gateway {
         &self,
         name: &ItemName,
         peer: &Peer,
-        over_fresh: bool,
+        loss: DataLoss,
         sum: Option<Sum>,
     ) -> Result<Written, Error> {
-        let (place, peers) = (self.place(name).await?, lock(&self.node_list).peers.clone());
-        if !(place.located.fresh.is_empty() || over_fresh) {
-            let why = format!(
+        let placement = self.place(name).await?;
+        if !placement.located.fresh.is_empty() && loss == DataLoss::Refuse {
+            return Err(ErrorKind::Unexpected.error(format!(
                 "{name} has a fresh copy, which this would replace: give --accept-loss if you mean that"
-            );
-            return Err(ErrorKind::Unexpected.of(why));
+            )));
         }
-        let looks = self.ask_all::<Id>(&peers, &Ask::Item(name.clone(), Step::Look), &Bytes::new());
-        let seen = gather(looks, 1, Duration::from_secs(2)).await.0;
-        let version = seen
-            .iter()
-            .map(|it| it.1.version.saturating_add(1))
-            .fold(place.next, u64::max);
-        let accepted = async {
-            let stored: StoredVersion = self
-                .link
-                .call(
-                    peer,
-                    &Ask::Item(name.clone(), Step::Relabel(version)),
-                    Body::empty(),
-                )
-                .await?;
-            if sum.is_some_and(|it| it != stored.id.sum) {
-                return Err(ErrorKind::Damaged.of(format!(
-                    "storage node {}: its copy of {name} differs from its checksum",
-                    peer.name
-                )));
-            }
-            let answer = self
-                .copies
-                .accept(&[reported(name, stored.id, stored.size, vec![peer.node])])
-                .await?
-                .pop();
-            answer.transpose().map_err(|why| ErrorKind::Raced.of(why))?;
-            let commit = Ask::Item(
-                name.clone(),
-                Step::Commit {
-                    write: 0,
-                    id: Some(stored.id),
-                },
-            );
-            self.link.call::<()>(peer, &commit, Body::empty()).await?;
-            Ok(Written::new(name, stored.id, stored.size, 1))
+        let request = PeerRequest::Item(name.clone(), ItemRequest::CurrentVersion);
+        let pending = self.ask_all::<VersionId>(&self.peers(), &request, &Bytes::new());
+        let mut version = placement.next_version;
+        for reply in gather(pending, 1, VERSION_WITHIN).await.replies {
+            version = version.max(reply.value.version.saturating_add(1));
+        }
+        let outcome = self.enter_as_version(name, peer, version, sum).await;
+        if outcome.is_err() {
+            self.unplace(name, &placement).await;
+        }
+        outcome
+    }
+
+    async fn enter_as_version(
+        &self,
+        name: &ItemName,
+        peer: &Peer,
+        version: u64,
+        sum: Option<Sum>,
+    ) -> Result<Written, Error> {
+        let relabel = PeerRequest::Item(name.clone(), ItemRequest::Relabel(version));
+        let stored: StoredVersion = self.peer_client.call(peer, &relabel, Body::empty()).await?;
+        if sum.is_some_and(|it| it != stored.id.sum) {
+            return Err(peer.failed(
+                ErrorKind::Damaged.error(format!("its copy of {name} differs from its checksum")),
+            ));
+        }
+        let candidate = reported(name, stored.id, stored.size, vec![peer.node]);
+        if let Some(Err(refusal)) = self.copies.accept(&[candidate]).await?.pop() {
+            return Err(ErrorKind::Raced.caused_by(refusal));
+        }
+        let commit = ItemRequest::Commit {
+            write_id: 0,
+            id: Some(stored.id),
         };
-        let accepted = accepted.await;
-        if accepted.is_err() {
-            self.unplace(name, &place).await;
-        }
-        accepted
+        self.peer_client
+            .call::<()>(
+                peer,
+                &PeerRequest::Item(name.clone(), commit),
+                Body::empty(),
+            )
+            .await?;
+        Ok(Written::new(name, stored.id, stored.size, 1))
     }
 }

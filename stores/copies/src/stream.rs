@@ -17,7 +17,7 @@ pub(crate) const CHUNK: usize = 512 << 10;
 /// How long a stream may stand still. `git` is silent for minutes while it packs a large repository.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(600);
 /// How long the rest of a refused request is read. A connection that closes at once loses the refusal.
-const LINGER: Duration = Duration::from_secs(2);
+const DRAIN_FOR: Duration = Duration::from_secs(2);
 
 /// The sending end of a body. Without [`Pipe::finish`], the body ends with an error.
 pub(crate) struct Pipe(mpsc::Sender<Option<Bytes>>);
@@ -48,9 +48,10 @@ impl Pipe {
 impl Write for Pipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = self.send(Bytes::copy_from_slice(bytes), IDLE_MAX);
-        match Handle::current().block_on(sent) {
-            true => Ok(bytes.len()),
-            false => Err(io::ErrorKind::BrokenPipe.into()),
+        if Handle::current().block_on(sent) {
+            Ok(bytes.len())
+        } else {
+            Err(io::ErrorKind::BrokenPipe.into())
         }
     }
 
@@ -82,30 +83,35 @@ pub(crate) async fn next(
     body: &mut BodyDataStream,
     within: Duration,
 ) -> Result<Option<Bytes>, Error> {
-    let cut = |why: String| ErrorKind::Unavailable.of(format!("the data were cut short: {why}"));
-    let chunk = timeout(within, body.next()).await;
-    let chunk = chunk.map_err(|_| cut(format!("none came for {} s", within.as_secs())))?;
-    chunk.transpose().map_err(|why| cut(why.to_string()))
+    let cut_short = |error: Error| error.reword(|why| format!("the data were cut short: {why}"));
+    match timeout(within, body.next()).await {
+        Ok(chunk) => chunk
+            .transpose()
+            .map_err(|source| cut_short(ErrorKind::Unavailable.caused_by(source))),
+        Err(_) => Err(cut_short(
+            ErrorKind::Unavailable.error(format!("none came for {} s", within.as_secs())),
+        )),
+    }
 }
 
 /// The same body, but it fails if it stands still for this long.
-pub(crate) fn impatient(body: Body, within: Duration) -> Body {
+pub(crate) fn with_idle_timeout(body: Body, within: Duration) -> Body {
     Body::from_stream(stream::try_unfold(
         body.into_data_stream(),
         move |mut body| async move {
-            next(&mut body, within)
-                .await
-                .map(|it| it.map(|chunk| (chunk, body)))
+            let chunk = next(&mut body, within).await?;
+            Ok::<_, Error>(chunk.map(|chunk| (chunk, body)))
         },
     ))
 }
 
 /// A whole body of at most `limit` bytes.
-pub(crate) async fn whole(body: Body, limit: usize) -> Result<Vec<u8>, Error> {
-    let (mut body, mut all) = (body.into_data_stream(), Vec::new());
+pub(crate) async fn read_all(body: Body, limit: usize) -> Result<Vec<u8>, Error> {
+    let mut body = body.into_data_stream();
+    let mut all = Vec::new();
     while let Some(chunk) = next(&mut body, IDLE_MAX).await? {
         if all.len() + chunk.len() > limit {
-            return Err(ErrorKind::Invalid.of(format!("a message has more than {limit} bytes")));
+            return Err(ErrorKind::Invalid.error(format!("a message has more than {limit} bytes")));
         }
         all.extend_from_slice(&chunk);
     }
@@ -141,30 +147,30 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        linger(&self.runtime.clone(), self.take_body());
+        drain_in_background(&self.runtime.clone(), self.take_body());
     }
 }
 
 /// The same body, but if it is dropped before its end, the rest is read and discarded for a moment. Otherwise an early
 /// refusal would reset the stream or close the connection, and a caller that is still sending would never see it.
-pub(crate) fn lingering(body: Body) -> Body {
+pub(crate) fn drain_on_drop(body: Body) -> Body {
     if body.is_end_stream() {
         return body;
     }
-    let mut guard = Lingering {
+    let mut guard = DrainOnDrop {
         unread: Some(body.into_data_stream()),
         runtime: Handle::current(),
     };
     Body::from_stream(stream::poll_fn(move |context| guard.poll_chunk(context)))
 }
 
-struct Lingering {
+struct DrainOnDrop {
     /// None once the body has ended.
     unread: Option<BodyDataStream>,
     runtime: Handle,
 }
 
-impl Lingering {
+impl DrainOnDrop {
     fn poll_chunk(
         &mut self,
         context: &mut Context<'_>,
@@ -180,18 +186,18 @@ impl Lingering {
     }
 }
 
-impl Drop for Lingering {
+impl Drop for DrainOnDrop {
     fn drop(&mut self) {
         if let Some(body) = self.unread.take() {
-            linger(&self.runtime, body);
+            drain_in_background(&self.runtime, body);
         }
     }
 }
 
 /// Discards the rest of a body for a moment.
-fn linger(runtime: &Handle, mut body: BodyDataStream) {
+fn drain_in_background(runtime: &Handle, mut body: BodyDataStream) {
     let discard = async move { while let Some(Ok(_)) = body.next().await {} };
-    runtime.spawn(async move { timeout(LINGER, discard).await });
+    runtime.spawn(async move { timeout(DRAIN_FOR, discard).await });
 }
 
 impl BufRead for Reader {

@@ -18,8 +18,14 @@ use std::{
     time::Duration,
 };
 use tenure_client::ops::OpsErrorKind;
-use tenure_copies::{Condition, Error, ErrorKind, Gateway, ItemKind, Written};
-use tenure_core::{NodeName, ServiceName, copies::ItemName, wording, wording::join};
+use tenure_copies::{
+    Condition, DataLoss, Error, ErrorKind, Fetched, Gateway, ItemKind, ProtocolVersion, Written,
+};
+use tenure_core::{
+    NodeName, ServiceName,
+    copies::ItemName,
+    wording::{self, join},
+};
 
 /// A transfer that ends sooner shows no bar.
 const DRAW_EVERY: Duration = Duration::from_millis(200);
@@ -130,7 +136,7 @@ Example:
 
 impl From<Error> for CommandError {
     fn from(why: Error) -> Self {
-        let kind = match why.cause {
+        let kind = match why.kind {
             ErrorKind::Invalid => OpsErrorKind::Invalid,
             ErrorKind::Denied => OpsErrorKind::Denied,
             ErrorKind::Absent => OpsErrorKind::NotFound,
@@ -172,20 +178,13 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
             new,
             expected,
         } => {
-            let otherwise = if new {
-                Condition::Absent
-            } else {
-                Condition::Any
+            let condition = match expected {
+                Some(version) => Condition::Version(version),
+                None if new => Condition::Absent,
+                None => Condition::Any,
             };
-            let condition = expected.map_or(otherwise, Condition::Version);
-            put(
-                &open(of.service, context).await?,
-                &item,
-                &file,
-                condition,
-                context,
-            )
-            .await
+            let gateway = open(of.service, context).await?;
+            put(&gateway, &item, &file, condition, context).await
         }
         DataCommand::Get { item, file, of } => {
             get(&open(of.service, context).await?, &item, &file, context).await
@@ -202,7 +201,8 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
             adopt(&open(of.service, context).await?, &directory, context).await
         }
         DataCommand::Rebuild { of, accept_loss } => {
-            rebuild(&open(of.service, context).await?, accept_loss, context).await
+            let gateway = open(of.service, context).await?;
+            rebuild(&gateway, data_loss(accept_loss), context).await
         }
         DataCommand::Accept {
             item,
@@ -211,34 +211,39 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
             accept_loss,
         } => {
             let gateway = open(of.service, context).await?;
-            stored(
-                &gateway
-                    .accept(&named(&gateway, item)?, from.as_str(), accept_loss)
-                    .await?,
-                context,
-            )
+            let item = named(&gateway, item)?;
+            let written = gateway
+                .accept(&item, from.as_str(), data_loss(accept_loss))
+                .await?;
+            stored(&written, context)
         }
         DataCommand::GitShell { service } => {
             let variable = |name| std::env::var(name).unwrap_or_default();
-            let v2 = variable("GIT_PROTOCOL")
-                .split(':')
-                .any(|it| it == "version=2");
+            let protocol = ProtocolVersion::requested_by(&variable("GIT_PROTOCOL"));
             let gateway = open(Some(service), context).await?;
-            tenure_copies::serve_ssh(&gateway, &variable("SSH_ORIGINAL_COMMAND"), v2).await?;
+            tenure_copies::serve_ssh(&gateway, &variable("SSH_ORIGINAL_COMMAND"), protocol).await?;
             Ok(Exit::Ok)
         }
     }
 }
 
-fn stored(it: &Written, context: &Context) -> Result<Exit, CommandError> {
-    let size = wording::size(it.bytes);
-    let text = || {
-        escape(&format!(
-            "{} is stored: version {}, {size}, {} copies",
-            it.item, it.version, it.copies
-        ))
-    };
-    context.out.show(it, text).map(|()| Exit::Ok)
+/// The meaning of the flag `--accept-loss`.
+fn data_loss(accept_loss: bool) -> DataLoss {
+    if accept_loss {
+        DataLoss::Accept
+    } else {
+        DataLoss::Refuse
+    }
+}
+
+fn stored(written: &Written, context: &Context) -> Result<Exit, CommandError> {
+    let size = wording::size(written.bytes);
+    let text = format!(
+        "{} is stored: version {}, {size}, {} copies",
+        written.item, written.version, written.copies
+    );
+    context.out.show(written, || escape(&text))?;
+    Ok(Exit::Ok)
 }
 
 async fn put(
@@ -257,10 +262,8 @@ async fn put(
         let size = file.metadata().map_err(unreadable)?.len();
         (Box::new(file), size)
     };
-    let (sent, mut bar) = (
-        Arc::<AtomicU64>::default(),
-        Bar::new(context.out.json || size == 0),
-    );
+    let sent = Arc::<AtomicU64>::default();
+    let mut bar = Bar::new(context.out.json || size == 0);
     let mut put = std::pin::pin!(gateway.put(item, data, condition, sent.clone()));
     let written = loop {
         match tokio::time::timeout(DRAW_EVERY, &mut put).await {
@@ -282,7 +285,8 @@ async fn get(
     path: &Path,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let (is_stdout, mut drawn) = (path == Path::new("-"), std::time::Instant::now());
+    let is_stdout = path == Path::new("-");
+    let mut drawn = std::time::Instant::now();
     let mut bar = Bar::new(context.out.json || is_stdout);
     let progress = move |done, size| {
         if drawn.elapsed() >= DRAW_EVERY {
@@ -290,13 +294,15 @@ async fn get(
             bar.draw(done, size, &format!("of {} fetched", wording::size(size)));
         }
     };
-    let (got, is_confirmed) = match is_stdout {
-        true => {
-            gateway
-                .get(item, &mut tokio::io::stdout(), progress)
-                .await?
-        }
-        false => gateway.get_file(item, path, progress).await?,
+    let Fetched {
+        written: got,
+        is_confirmed,
+    } = if is_stdout {
+        gateway
+            .get(item, &mut tokio::io::stdout(), progress)
+            .await?
+    } else {
+        gateway.get_file(item, path, progress).await?
     };
     if !is_confirmed {
         remark(
@@ -322,90 +328,73 @@ async fn adopt(
     directory: &Path,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let ((total, outcomes), mut bar) =
-        (gateway.adopt(directory).await?, Bar::new(context.out.json));
-    let (mut outcomes, mut stored, mut known, mut left) =
-        (std::pin::pin!(outcomes), 0, 0, Vec::new());
-    while let Some(it) = outcomes.next().await {
-        match it.outcome {
+    let adoption = gateway.adopt(directory).await?;
+    let total = adoption.total;
+    let mut outcomes = std::pin::pin!(adoption.outcomes);
+    let mut bar = Bar::new(context.out.json);
+    let mut stored = 0;
+    let mut known = 0;
+    let mut left_out = Vec::new();
+    while let Some(adopted) = outcomes.next().await {
+        match adopted.outcome {
             Ok(Some(_)) => stored += 1,
             Ok(None) => known += 1,
-            Err(why) => left.push(format!("{}: {why}", it.path)),
+            Err(why) => left_out.push(format!("{}: {why}", adopted.path)),
         }
-        bar.draw(
-            stored + known + left.len() as u64,
-            total as u64,
-            &format!("of {total} items"),
-        );
+        let done = stored + known + left_out.len() as u64;
+        bar.draw(done, total as u64, &format!("of {total} items"));
     }
     drop(bar);
-    let heading = format!(
+    let mut text = vec![format!(
         "{stored} items stored, {known} were there already, {} left out",
-        left.len()
-    );
-    let text = || {
-        lines(
-            [heading]
-                .into_iter()
-                .chain(left.iter().map(|it| format!("  {it}"))),
-        )
-    };
-    context.out.show(
-        &json!({ "stored": stored, "known": known, "left_out": left }),
-        text,
-    )?;
-    Ok(Exit::ok_if(left.is_empty() && total > 0))
+        left_out.len()
+    )];
+    text.extend(left_out.iter().map(|it| format!("  {it}")));
+    let summary = json!({ "stored": stored, "known": known, "left_out": left_out });
+    context.out.show(&summary, || lines(text))?;
+    Ok(Exit::ok_if(left_out.is_empty() && total > 0))
 }
 
 async fn rebuild(
     gateway: &Gateway,
-    without_absent: bool,
+    loss: DataLoss,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let it = gateway.rebuild(without_absent).await?;
-    let some = |items: &[ItemName], what: &str| {
-        let more = if items.len() > 20 {
-            ", and more (--json has all)"
-        } else {
-            ""
-        };
-        (!items.is_empty()).then(|| {
-            format!(
-                "{} items {what}: {}{more}",
-                items.len(),
-                join(&items[..items.len().min(20)], ", ")
-            )
-        })
-    };
-    let message = [
-        Some(format!(
-            "the catalog has {} items as they are on the disks of {}",
-            it.items,
-            it.storage_nodes.join(", ")
-        )),
-        (!it.absent.is_empty()).then(|| {
-            format!(
-                "left out: {}; repeat this command when they are back",
-                it.absent.join(", ")
-            )
-        }),
-        some(
-            &it.outdated,
-            "on the disks were removed since; `tenure copies accept` brings one back",
-        ),
-        some(
-            &it.conflicts,
-            "stay as they are, although a late storage node has a higher version; it keeps that for a week, in its place or in .tenure/trash",
-        ),
-        some(
-            &it.missing,
-            "are on no disk in the catalog's version; `tenure copies accept` takes an older one, or if they were removed after the backup, repeat `tenure copies remove`",
-        ),
-    ];
-    context
-        .out
-        .show(&it, || lines(message.into_iter().flatten()))?;
+    let rebuilt = gateway.rebuild(loss).await?;
+    let mut text = vec![format!(
+        "the catalog has {} items as they are on the disks of {}",
+        rebuilt.items,
+        rebuilt.storage_nodes.join(", ")
+    )];
+    if !rebuilt.absent.is_empty() {
+        text.push(format!(
+            "left out: {}; repeat this command when they are back",
+            rebuilt.absent.join(", ")
+        ));
+    }
+    text.extend(describe_items(
+        &rebuilt.outdated,
+        "on the disks were removed since; `tenure copies accept` brings one back",
+    ));
+    text.extend(describe_items(&rebuilt.conflicts, "stay as they are, although a late storage node has a higher version; it keeps that for a week, in its place or in .tenure/trash"));
+    text.extend(describe_items(&rebuilt.missing, "are on no disk in the catalog's version; `tenure copies accept` takes an older one, or if they were removed after the backup, repeat `tenure copies remove`"));
+    context.out.show(&rebuilt, || lines(text))?;
     Ok(Exit::ok_if(
-        it.absent.is_empty() && it.missing.is_empty() && it.conflicts.is_empty(),
+        rebuilt.absent.is_empty() && rebuilt.missing.is_empty() && rebuilt.conflicts.is_empty(),
     ))
+}
+
+/// A line that counts the items, says `what` about them, and names the first. None if there are no items.
+fn describe_items(items: &[ItemName], what: &str) -> Option<String> {
+    const NAMED_MAX: usize = 20;
+    if items.is_empty() {
+        return None;
+    }
+    let named = join(&items[..items.len().min(NAMED_MAX)], ", ");
+    let more = if items.len() > NAMED_MAX {
+        ", and more (--json has all)"
+    } else {
+        ""
+    };
+    Some(format!("{} items {what}: {named}{more}", items.len()))
 }

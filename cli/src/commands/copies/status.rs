@@ -16,7 +16,9 @@ pub(super) async fn run(
     wait: bool,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let (ops, mut total, mut bar) = (context.ops().await?, 0, Bar::new(context.out.json));
+    let ops = context.ops().await?;
+    let mut total = 0;
+    let mut bar = Bar::new(context.out.json);
     let all = loop {
         let all = ops.copies_status(service.clone()).await?;
         let left: u64 = all.iter().map(|it| it.summary.under_replicated).sum();
@@ -38,15 +40,15 @@ pub(super) async fn run(
         );
     };
     drop(bar);
-    context.out.show(&all, || match all.is_empty() {
-        true => "no service keeps copies of items".to_owned(),
-        false => Vec::from_iter(all.iter().map(|it| text(context.out, it))).join("\n\n"),
+    context.out.show(&all, || {
+        if all.is_empty() {
+            return "no service keeps copies of items".to_owned();
+        }
+        let sections: Vec<String> = all.iter().map(|it| text(context.out, it)).collect();
+        sections.join("\n\n")
     })?;
-    Ok(all
-        .iter()
-        .map(|it| it.status.into())
-        .max()
-        .unwrap_or(Exit::Ok))
+    let worst = all.iter().map(|it| it.status.into()).max();
+    Ok(worst.unwrap_or(Exit::Ok))
 }
 
 fn text(out: Out, status: &CopiesView) -> String {
@@ -71,8 +73,10 @@ fn text(out: Out, status: &CopiesView) -> String {
 }
 
 fn heading(status: &CopiesView) -> String {
-    let (name, summary) = (&status.service, &status.summary);
-    let (items, bytes) = (summary.items, wording::size(summary.bytes));
+    let name = &status.service;
+    let summary = &status.summary;
+    let items = summary.items;
+    let bytes = wording::size(summary.bytes);
     let lacking = match summary.under_replicated {
         0 => "none lacks copies".to_owned(),
         lacking => {
@@ -103,7 +107,8 @@ fn running(repair: &RepairStatus) -> String {
 fn repair(repair: &RepairStatus) -> Vec<String> {
     let mut lines = Vec::new();
     if repair.running > 0 || repair.items > 0 || repair.done > 0 {
-        let (done, bytes) = (repair.done, wording::size(repair.done_bytes));
+        let done = repair.done;
+        let bytes = wording::size(repair.done_bytes);
         let running = running(repair);
         let failed = repair.failed;
         lines.push(format!(
@@ -123,17 +128,20 @@ fn repair(repair: &RepairStatus) -> Vec<String> {
         (repair.no_source, "have no readable fresh copy now"),
         (repair.no_room, "cannot be copied: no other node has room"),
     ];
-    let waits = waits.iter().filter(|(items, _)| *items > 0);
-    lines.extend(waits.map(|(items, why)| format!("  {items} {why}")));
+    for (items, why) in waits {
+        if items > 0 {
+            lines.push(format!("  {items} {why}"));
+        }
+    }
     lines
 }
 
-fn rebalance(it: RebalanceStatus) -> String {
-    let state = if it.paused { "is paused" } else { "runs" };
-    let bytes = wording::size(it.bytes);
+fn rebalance(status: RebalanceStatus) -> String {
+    let state = if status.paused { "is paused" } else { "runs" };
+    let bytes = wording::size(status.bytes);
     format!(
         "rebalancing {state}: {} of {} checked, {} copies to move ({bytes})",
-        it.looked, it.total, it.moves
+        status.looked, status.total, status.moves
     )
 }
 
@@ -145,7 +153,7 @@ fn storage_nodes(out: Out, storage_nodes: &[StorageNodeSummary]) -> String {
         [
             storage_node.name.clone(),
             dash(Some(&storage_node.zone)),
-            standing(storage_node).to_owned(),
+            state(storage_node).to_owned(),
             storage_node.weight.to_string(),
             storage_node.items.to_string(),
             storage_node.fresh.to_string(),
@@ -156,10 +164,12 @@ fn storage_nodes(out: Out, storage_nodes: &[StorageNodeSummary]) -> String {
     })
 }
 
-fn standing(storage_node: &StorageNodeSummary) -> &'static str {
-    match (storage_node.lost, storage_node.draining) {
-        (true, _) => "lost",
-        (false, true) => "draining",
-        (false, false) => "ok",
+fn state(storage_node: &StorageNodeSummary) -> &'static str {
+    if storage_node.lost {
+        "lost"
+    } else if storage_node.draining {
+        "draining"
+    } else {
+        "ok"
     }
 }

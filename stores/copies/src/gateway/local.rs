@@ -1,13 +1,13 @@
 //! Moves files and repositories between this machine and the storage nodes.
 
-use super::{Condition, Gateway, NEEDED_WITHIN, Written};
+use super::{Condition, Gateway, NEEDED_WITHIN, Written, read::UNCONFIRMED_HEADER};
 use crate::{
     Error, ErrorKind, ItemKind, blocking,
+    disk::{FoundPath, files_below},
     error::at,
-    git::{self, Change, Push},
-    item,
-    link::id_of,
-    local_store::names,
+    git::{self, Change, Push, Refs},
+    item::{self, VersionId},
+    peer::id_of,
     random,
     stream::{self, CHUNK},
 };
@@ -27,6 +27,17 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 /// How many items `adopt` writes at the same time.
 const AT_A_TIME: usize = 8;
+/// How often a download into a file may begin.
+const DOWNLOADS_MAX: u32 = 3;
+
+/// The files or repositories of a directory, on their way to the storage nodes.
+#[derive(Debug)]
+pub struct Adoption<S> {
+    /// How many there are.
+    pub total: usize,
+    /// A stream of [`Adopted`], one for each.
+    pub outcomes: S,
+}
 
 /// What became of one file or repository of a directory.
 #[derive(Debug)]
@@ -35,6 +46,15 @@ pub struct Adopted {
     pub path: String,
     /// The item. None if it was there already, with the same content.
     pub outcome: Result<Option<Written>, Error>,
+}
+
+/// A file that was read.
+#[derive(Debug)]
+pub struct Fetched {
+    /// Its version.
+    pub written: Written,
+    /// Whether a quorum of servers has confirmed that this is the latest version.
+    pub is_confirmed: bool,
 }
 
 impl Gateway {
@@ -60,8 +80,7 @@ impl Gateway {
             .await
     }
 
-    /// Writes a file to `output`. `progress` gets the bytes so far and in all. Returns whether a quorum of servers has
-    /// confirmed that this is the latest version.
+    /// Writes a file to `output`. `progress` gets the bytes so far and in all.
     ///
     /// # Errors
     /// See [`ErrorKind`]. `output` may have a part of the file then. A retry is safe.
@@ -70,127 +89,30 @@ impl Gateway {
         name: &str,
         output: &mut (impl AsyncWrite + Unpin),
         mut progress: impl FnMut(u64, u64),
-    ) -> Result<(Written, bool), Error> {
+    ) -> Result<Fetched, Error> {
         let name = self.name(ItemKind::Files, name)?;
         let answer = self.read(&name).await?;
-        let (id, is_confirmed) = (
-            id_of(&answer)?,
-            !answer.headers().contains_key(super::UNCONFIRMED),
-        );
-        let size = answer
-            .headers()
-            .get("content-length")
-            .and_then(|it| it.to_str().ok()?.parse().ok());
-        let (mut body, mut hasher) = (answer.into_body().into_data_stream(), blake3::Hasher::new());
+        let id = id_of(&answer)?;
+        let is_confirmed = !answer.headers().contains_key(UNCONFIRMED_HEADER);
+        let content_length = answer.headers().get("content-length");
+        let size: Option<u64> = content_length.and_then(|it| it.to_str().ok()?.parse().ok());
+        let mut body = answer.into_body().into_data_stream();
+        let mut hasher = blake3::Hasher::new();
         while let Some(chunk) = stream::next(&mut body, NEEDED_WITHIN).await? {
             output.write_all(&chunk).await?;
-            progress(hasher.update(&chunk).count(), size.unwrap_or_default());
+            hasher.update(&chunk);
+            progress(hasher.count(), size.unwrap_or_default());
         }
         output.flush().await?;
-        match item::sum(hasher.finalize()) == id.sum {
-            true => Ok((Written::new(&name, id, hasher.count(), 1), is_confirmed)),
-            false => {
-                Err(ErrorKind::Damaged.of(format!("{name} was damaged on its way: try again")))
-            }
+        if item::sum(hasher.finalize()) != id.sum {
+            return Err(
+                ErrorKind::Damaged.error(format!("{name} was damaged on its way: try again"))
+            );
         }
-    }
-
-    /// Stores each file, or each repository, below a directory. Returns their number, and the outcomes as they come. It
-    /// changes nothing in the directory and replaces no item, so it may be repeated.
-    ///
-    /// # Errors
-    /// The directory cannot be listed, or the service has no storage node yet.
-    pub async fn adopt(
-        &self,
-        directory: &Path,
-    ) -> Result<(usize, impl Stream<Item = Adopted>), Error> {
-        let kind = self.kind().unwrap_or(ItemKind::Files);
-        self.name(kind, "any")?;
-        let top = directory.canonicalize().map_err(at(directory))?;
-        let all = blocking(move || {
-            if kind == ItemKind::Git {
-                git::repositories(&top, true)
-            } else {
-                files(&top)
-            }
+        Ok(Fetched {
+            written: Written::new(&name, id, hasher.count(), 1),
+            is_confirmed,
         })
-        .await?;
-        let one = move |(path, source): (String, PathBuf)| async move {
-            let outcome = async { self.adopt_one(kind, &kind.name(&path)?, source).await }.await;
-            Adopted { path, outcome }
-        };
-        Ok((
-            all.len(),
-            futures::stream::iter(all)
-                .map(one)
-                .buffer_unordered(AT_A_TIME),
-        ))
-    }
-
-    async fn adopt_one(
-        &self,
-        kind: ItemKind,
-        name: &ItemName,
-        source: PathBuf,
-    ) -> Result<Option<Written>, Error> {
-        let known = self.locate(name).await?.and_then(|it| it.id);
-        let (sum, push, data) = if kind == ItemKind::Git {
-            let repository = source.clone();
-            let refs = blocking(move || git::read_refs(&repository)).await?;
-            let change = |(name, id): (&String, &String)| Change {
-                name: name.clone(),
-                old: git::ZERO.to_owned(),
-                new: id.clone(),
-            };
-            let push = Push {
-                changes: refs.all.iter().map(change).collect(),
-                head: Some(refs.head.clone()),
-            };
-            let tips: String = refs.all.values().flat_map(|it| [it, "\n"]).collect();
-            // The pack is made only if somebody reads it.
-            let pack = futures::stream::once(async move {
-                Ok::<_, axum::Error>(
-                    stream::produce(move |to| git::pack(&source, &tips, to)).into_data_stream(),
-                )
-            });
-            (
-                blake3::hash(&refs.text()),
-                Some(push),
-                Body::from_stream(pack.try_flatten()),
-            )
-        } else {
-            if source.is_symlink() || !source.is_file() {
-                return Err(ErrorKind::Invalid.of("it is a link or a special file"));
-            }
-            let file = File::open(&source).map_err(at(&source))?;
-            if known.is_none() {
-                return self
-                    .put(name.as_str(), file, Condition::Absent, Arc::default())
-                    .await
-                    .map(Some);
-            }
-            (
-                blocking(move || Ok(blake3::Hasher::new().update_reader(file)?.finalize())).await?,
-                None,
-                Body::empty(),
-            )
-        };
-        match known {
-            Some(id) if item::sum(sum) == id.sum => Ok(None),
-            Some(id) => Err(ErrorKind::Unexpected.of(format!(
-                "{name} exists with other content, at version {}",
-                id.version
-            ))),
-            None => self
-                .write(
-                    name,
-                    &mut data.into_data_stream(),
-                    push.as_ref(),
-                    Condition::Absent,
-                )
-                .await
-                .map(Some),
-        }
     }
 
     /// Like [`Gateway::get`], into a file. A regular file is replaced only by the whole item. If a transfer breaks, another storage node
@@ -203,37 +125,148 @@ impl Gateway {
         name: &str,
         path: &Path,
         mut progress: impl FnMut(u64, u64),
-    ) -> Result<(Written, bool), Error> {
+    ) -> Result<Fetched, Error> {
         // A rename would replace a device, such as /dev/null, or a link.
         if path.symlink_metadata().is_ok_and(|it| !it.is_file()) {
             let mut file = tokio::fs::File::create(path).await.map_err(at(path))?;
             return self.get(name, &mut file, progress).await;
         }
-        let part = path.with_file_name(format!(".tenure-{:016x}", random()?));
-        let mut attempts = 0;
-        let got = loop {
-            let mut file = tokio::fs::File::create(&part).await.map_err(at(path))?;
-            let got = self.get(name, &mut file, &mut progress).await;
-            attempts += 1;
+        let temporary = path.with_file_name(format!(".tenure-{:016x}", random()?));
+        let mut downloads = 0;
+        let mut outcome = loop {
+            let mut file = tokio::fs::File::create(&temporary)
+                .await
+                .map_err(at(path))?;
+            let outcome = self.get(name, &mut file, &mut progress).await;
+            downloads += 1;
             let has_begun = file.metadata().await.is_ok_and(|it| it.len() > 0);
-            if !(got.is_err() && has_begun && attempts < 3) {
-                break got;
+            if outcome.is_ok() || !has_begun || downloads >= DOWNLOADS_MAX {
+                break outcome;
             }
         };
-        let got = got.and_then(|it| std::fs::rename(&part, path).map(|()| it).map_err(at(path)));
-        got.inspect_err(|_| drop(std::fs::remove_file(&part)))
+        if outcome.is_ok()
+            && let Err(error) = std::fs::rename(&temporary, path)
+        {
+            outcome = Err(at(path)(error));
+        }
+        if outcome.is_err() {
+            let _stays = std::fs::remove_file(&temporary);
+        }
+        outcome
+    }
+
+    /// Stores each file, or each repository, below a directory. It changes nothing in the directory and replaces no item, so
+    /// it may be repeated.
+    ///
+    /// # Errors
+    /// The directory cannot be listed, or the service has no storage node yet.
+    pub async fn adopt(
+        &self,
+        directory: &Path,
+    ) -> Result<Adoption<impl Stream<Item = Adopted>>, Error> {
+        let kind = self.kind().unwrap_or(ItemKind::Files);
+        self.ensure_kind(kind)?;
+        let top = directory.canonicalize().map_err(at(directory))?;
+        let all = blocking(move || match kind {
+            ItemKind::Git => git::repositories(&top, git::Nested::Include),
+            ItemKind::Files => files_below(&top),
+        })
+        .await?;
+        let adopt = move |found: FoundPath| async move {
+            let outcome = self.adopt_one(kind, &found).await;
+            Adopted {
+                path: found.relative_path,
+                outcome,
+            }
+        };
+        Ok(Adoption {
+            total: all.len(),
+            outcomes: futures::stream::iter(all)
+                .map(adopt)
+                .buffer_unordered(AT_A_TIME),
+        })
+    }
+
+    async fn adopt_one(&self, kind: ItemKind, found: &FoundPath) -> Result<Option<Written>, Error> {
+        let name = kind.name(&found.relative_path)?;
+        let existing = self.current_id(&name).await?;
+        match kind {
+            ItemKind::Files => self.adopt_file(&name, &found.source, existing).await,
+            ItemKind::Git => self.adopt_repository(&name, &found.source, existing).await,
+        }
+    }
+
+    async fn adopt_file(
+        &self,
+        name: &ItemName,
+        source: &Path,
+        existing: Option<VersionId>,
+    ) -> Result<Option<Written>, Error> {
+        if source.is_symlink() || !source.is_file() {
+            return Err(ErrorKind::Invalid.error("it is a link or a special file"));
+        }
+        let file = File::open(source).map_err(at(source))?;
+        if let Some(existing) = existing {
+            let hash =
+                blocking(move || Ok(blake3::Hasher::new().update_reader(file)?.finalize())).await?;
+            ensure_same_content(name, existing, hash)?;
+            return Ok(None);
+        }
+        let written = self
+            .put(name.as_str(), file, Condition::Absent, Arc::default())
+            .await?;
+        Ok(Some(written))
+    }
+
+    async fn adopt_repository(
+        &self,
+        name: &ItemName,
+        source: &Path,
+        existing: Option<VersionId>,
+    ) -> Result<Option<Written>, Error> {
+        let repository = source.to_owned();
+        let refs = blocking(move || git::read_refs(&repository)).await?;
+        if let Some(existing) = existing {
+            ensure_same_content(name, existing, blake3::hash(&refs.text()))?;
+            return Ok(None);
+        }
+        let create = |(name, id): (&String, &String)| Change {
+            name: name.clone(),
+            old: git::ZERO.to_owned(),
+            new: id.clone(),
+        };
+        let push = Push {
+            changes: refs.all.iter().map(create).collect(),
+            head: Some(refs.head.clone()),
+        };
+        let mut pack = lazy_pack(source.to_owned(), &refs).into_data_stream();
+        let written = self
+            .write(name, &mut pack, Some(&push), Condition::Absent)
+            .await?;
+        Ok(Some(written))
     }
 }
 
-/// All that is below a directory and is no directory. Each has its path from there.
-fn files(top: &Path) -> Result<Vec<(String, PathBuf)>, Error> {
-    let (mut found, mut left) = (Vec::new(), names(top)?);
-    while let Some(name) = left.pop() {
-        let path = top.join(&name);
-        match path.is_dir() && !path.is_symlink() {
-            true => left.extend(names(&path)?.iter().map(|it| format!("{name}/{it}"))),
-            false => found.push((name, path)),
-        }
+/// A pack with all that the refs lead to. It is made only if somebody reads it.
+fn lazy_pack(repository: PathBuf, refs: &Refs) -> Body {
+    let tips: String = refs.all.values().map(|id| format!("{id}\n")).collect();
+    let pack = futures::stream::once(async move {
+        let body = stream::produce(move |pipe| git::pack(&repository, &tips, pipe));
+        Ok::<_, axum::Error>(body.into_data_stream())
+    });
+    Body::from_stream(pack.try_flatten())
+}
+
+fn ensure_same_content(
+    name: &ItemName,
+    existing: VersionId,
+    hash: blake3::Hash,
+) -> Result<(), Error> {
+    if item::sum(hash) == existing.sum {
+        return Ok(());
     }
-    Ok(found)
+    Err(ErrorKind::Unexpected.error(format!(
+        "{name} exists with other content, at version {}",
+        existing.version
+    )))
 }

@@ -1,11 +1,14 @@
 //! The calls of `git`, and the files of a bare repository. Every function here blocks.
 
-use super::refs::{BRANCHES, Refs, is_id};
+use super::{
+    ProtocolVersion,
+    refs::{BRANCHES, Refs, is_id},
+};
 use crate::{
     Error, ErrorKind,
+    disk::{FoundPath, make_directory, names, sync, write_durably},
     error::at,
-    item::OWN,
-    local_store::{make_directory, names, sync, write_durably},
+    item::OWN_DIRECTORY,
     stream::CHUNK,
 };
 use serde::{Deserialize, Serialize};
@@ -13,8 +16,8 @@ use std::{
     collections::BTreeSet,
     fs,
     io::{self, BufRead, BufReader, Cursor, Read, Write},
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
+    path::Path,
+    process::{ChildStderr, Command, Stdio},
     thread,
 };
 
@@ -24,13 +27,55 @@ const PACKS: &str = "objects/pack";
 
 /// How `git upload-pack` talks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Mode {
+pub(crate) enum UploadPackMode {
     /// The first request over HTTP.
     Advertise,
     /// A later request over HTTP.
     Request,
     /// A whole conversation over SSH.
     Session,
+}
+
+/// Whether a search for repositories also looks inside those that it finds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Nested {
+    Include,
+    Skip,
+}
+
+/// What `git` has printed on stderr.
+#[derive(Default)]
+struct Stderr {
+    /// The first lines that are no remarks, joined by spaces.
+    errors: String,
+    has_remarks: bool,
+}
+
+impl Stderr {
+    const LENGTH_MAX: usize = 500;
+
+    fn read(pipe: ChildStderr, is_remark: fn(&str) -> bool) -> Self {
+        let mut stderr = Self::default();
+        for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
+            let line = String::from_utf8_lossy(&line);
+            if is_remark(&line) {
+                stderr.has_remarks = true;
+            } else if stderr.errors.len() < Self::LENGTH_MAX {
+                stderr.errors.extend(line.chars().take(Self::LENGTH_MAX));
+                stderr.errors.push(' ');
+            }
+        }
+        stderr
+    }
+
+    /// Git has no exit code for a full disk, so only its words tell. They are English, because it runs without a locale.
+    fn reports_full_disk(&self) -> bool {
+        self.errors.contains("No space left") || self.errors.contains("quota exceeded")
+    }
+}
+
+fn no_remarks(_line: &str) -> bool {
+    false
 }
 
 /// A call that no setting of this machine changes.
@@ -52,7 +97,7 @@ fn git(repository: &Path, words: &[&str]) -> Command {
     command
 }
 
-/// Runs `git`. If it ends with an error, the result has the cause `failure` and git's own words. Lines for which
+/// Runs `git`. If it ends with an error, the result has the kind `failure` and git's own words. Lines for which
 /// `is_remark` holds are no errors.
 fn run_with(
     mut command: Command,
@@ -66,76 +111,76 @@ fn run_with(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn();
-    let mut child = spawned
-        .map_err(|why| ErrorKind::Unavailable.of(format!("git cannot be started: {why}")))?;
-    let (Some(mut stdin), Some(stdout), Some(stderr)) =
-        (child.stdin.take(), child.stdout.take(), child.stderr.take())
-    else {
-        return Err(ErrorKind::Unavailable.of("git has no pipes"));
-    };
+    let mut child = spawned.map_err(|source| {
+        ErrorKind::Unavailable
+            .caused_by(source)
+            .reword(|why| format!("git cannot be started: {why}"))
+    })?;
+    let no_pipe = || ErrorKind::Unavailable.error("git has no pipes");
+    let mut stdin = child.stdin.take().ok_or_else(no_pipe)?;
+    let stdout = child.stdout.take().ok_or_else(no_pipe)?;
+    let stderr = child.stderr.take().ok_or_else(no_pipe)?;
     // Nobody waits for this thread: a caller may keep its end open after git has ended.
     thread::Builder::new().spawn(move || forward(&mut input, &mut stdin))?;
-    let errors = thread::Builder::new().spawn(move || {
-        let lines = BufReader::new(stderr).split(b'\n').map_while(Result::ok);
-        let lines = lines.map(|it| String::from_utf8_lossy(&it).into_owned());
-        lines.fold((String::new(), false), |(mut said, remarked), line| {
-            if !is_remark(&line) && said.len() < 500 {
-                said.extend(line.chars().take(500).chain([' ']));
-            }
-            (said, remarked || is_remark(&line))
-        })
-    })?;
+    let stderr_reader = thread::Builder::new().spawn(move || Stderr::read(stderr, is_remark))?;
     let copied = forward(&mut BufReader::with_capacity(CHUNK / 8, stdout), output);
     if copied.is_err() {
         child.kill()?;
     }
     let status = child.wait()?;
     copied?;
-    let (said, remarked) = errors.join().unwrap_or_default();
+    let stderr = stderr_reader.join().unwrap_or_default();
     match status.code() {
         Some(0) => Ok(()),
-        Some(1..128) if said.is_empty() && remarked => Ok(()),
-        Some(_) if said.contains("No space left") || said.contains("quota exceeded") => {
+        Some(1..128) if stderr.errors.is_empty() && stderr.has_remarks => Ok(()),
+        Some(_) if stderr.reports_full_disk() => {
             Err(io::Error::from(io::ErrorKind::StorageFull).into())
         }
-        Some(_) => Err(failure.of(format!("git: {}", said.trim_end()))),
-        None => Err(ErrorKind::Unavailable.of(format!("git has ended with {status}"))),
+        Some(_) => Err(failure.error(format!("git: {}", stderr.errors.trim_end()))),
+        None => Err(ErrorKind::Unavailable.error(format!("git has ended with {status}"))),
     }
 }
 
 /// Unlike [`io::copy`], this never holds bytes back while it waits for more.
 pub(crate) fn forward(from: &mut dyn BufRead, to: &mut dyn Write) -> io::Result<()> {
-    while let chunk @ [_, ..] = from.fill_buf()? {
+    loop {
+        let chunk = from.fill_buf()?;
+        if chunk.is_empty() {
+            return Ok(());
+        }
         to.write_all(chunk)?;
         let count = chunk.len();
         from.consume(count);
     }
-    Ok(())
 }
 
 fn run(command: Command, input: String, failure: ErrorKind) -> Result<Vec<u8>, Error> {
     let mut output = Vec::new();
-    run_with(command, Cursor::new(input), &mut output, failure, |_| false).map(|()| output)
+    run_with(
+        command,
+        Cursor::new(input),
+        &mut output,
+        failure,
+        no_remarks,
+    )?;
+    Ok(output)
 }
 
 /// Fails unless a `git` with durable writes is installed.
 pub(crate) fn check_version() -> Result<(), Error> {
-    let said = run(
-        git(Path::new("."), &["version"]),
-        String::new(),
-        ErrorKind::Unavailable,
-    )?;
-    let said = String::from_utf8_lossy(&said);
-    let numbers = said
+    let command = git(Path::new("."), &["version"]);
+    let output = run(command, String::new(), ErrorKind::Unavailable)?;
+    let version = String::from_utf8_lossy(&output);
+    let numbers = version
         .split([' ', '.'])
         .filter_map(|it| it.trim().parse::<u32>().ok());
-    match numbers.take(2).ge([2, 36]) {
-        true => Ok(()),
-        false => {
-            Err(ErrorKind::Unavailable
-                .of(format!("{} is too old: install 2.36 or later", said.trim())))
-        }
+    if numbers.take(2).lt([2, 36]) {
+        return Err(ErrorKind::Unavailable.error(format!(
+            "{} is too old: install 2.36 or later",
+            version.trim()
+        )));
     }
+    Ok(())
 }
 
 const SKELETON: [(&str, &str); 2] = [
@@ -149,24 +194,26 @@ const SKELETON: [(&str, &str); 2] = [
 /// Makes an empty bare repository, durably.
 pub(crate) fn create(repository: &Path) -> Result<(), Error> {
     make_directory(&repository.join(PACKS))?;
-    SKELETON
-        .iter()
-        .try_for_each(|(name, text)| write_durably(&repository.join(name), text.as_bytes()))?;
+    for (name, text) in SKELETON {
+        write_durably(&repository.join(name), text.as_bytes())?;
+    }
     make_directory(&repository.join("refs"))
 }
 
 /// Makes the directory of a write a repository that sees the objects of `base`. What it receives stays apart from those.
 pub(crate) fn prepare(work: &Path, base: Option<&Path>) -> Result<(), Error> {
-    let mut directories = [PACKS, "objects/info", "refs"].iter();
-    directories.try_for_each(|it| fs::create_dir_all(work.join(it)))?;
-    SKELETON
-        .iter()
-        .try_for_each(|(name, text)| fs::write(work.join(name), text))?;
-    let line = base.map(|it| format!("{}/objects\n", it.display()));
-    Ok(fs::write(
+    for directory in [PACKS, "objects/info", "refs"] {
+        fs::create_dir_all(work.join(directory))?;
+    }
+    for (name, text) in SKELETON {
+        fs::write(work.join(name), text)?;
+    }
+    let alternates = base.map(|it| format!("{}/objects\n", it.display()));
+    fs::write(
         work.join("objects/info/alternates"),
-        line.unwrap_or_default(),
-    )?)
+        alternates.unwrap_or_default(),
+    )?;
+    Ok(())
 }
 
 /// Stores a pack durably. Git computes the id of each object, so it notices every damage.
@@ -178,7 +225,8 @@ pub(crate) fn index_pack(
     pack.by_ref().take(12).read_to_end(&mut head)?;
     // A push that only deletes has no pack. One that only moves refs has a pack without objects.
     if head.is_empty() || head == b"PACK\0\0\0\x02\0\0\0\0" {
-        return Ok(io::copy(&mut pack.take(32), &mut io::sink()).map(drop)?);
+        io::copy(&mut pack.take(32), &mut io::sink())?;
+        return Ok(());
     }
     let command = git(
         work,
@@ -195,9 +243,9 @@ pub(crate) fn index_pack(
         Cursor::new(head).chain(pack),
         &mut io::sink(),
         ErrorKind::Invalid,
-        |_| false,
+        no_remarks,
     );
-    stored.map_err(|why| why.cause.of(format!("the pack cannot be stored: {why}")))
+    stored.map_err(|error| error.reword(|why| format!("the pack cannot be stored: {why}")))
 }
 
 /// Checks that the repository has all that the new refs lead to, and that each branch is a commit.
@@ -216,23 +264,21 @@ pub(crate) fn check(work: &Path, before: Option<&Refs>, after: &Refs) -> Result<
     )?;
     for ((name, id), kind) in new.iter().zip(String::from_utf8_lossy(&kinds).lines()) {
         if name.starts_with(BRANCHES) && kind != "commit" {
-            return Err(ErrorKind::Invalid.of(format!(
+            return Err(ErrorKind::Invalid.error(format!(
                 "{name}: {id} is not a commit of the push or the repository"
             )));
         }
     }
     let known = BTreeSet::from_iter(before.iter().flat_map(|it| it.all.values()));
-    let walk = known.iter().fold(tips, |all, id| all + "^" + id + "\n");
-    let walked = run(
-        git(work, &["rev-list", "--objects", "--stdin", "--quiet"]),
-        walk,
-        ErrorKind::Invalid,
-    );
-    let lacking = |why: Error| {
-        why.cause
-            .of(format!("objects are missing, as in a shallow clone: {why}"))
-    };
-    walked.map(drop).map_err(lacking)
+    let mut revisions = tips;
+    for id in known {
+        revisions.push_str(&format!("^{id}\n"));
+    }
+    let rev_list = git(work, &["rev-list", "--objects", "--stdin", "--quiet"]);
+    run(rev_list, revisions, ErrorKind::Invalid).map_err(|error| {
+        error.reword(|why| format!("objects are missing, as in a shallow clone: {why}"))
+    })?;
+    Ok(())
 }
 
 /// Adds the packs of a write to a repository, durably.
@@ -254,19 +300,17 @@ pub(crate) fn link_packs(work: &Path, repository: &Path) -> Result<(), Error> {
 pub(crate) fn check_loose_refs(repository: &Path) -> Result<(), Error> {
     let mut directories = vec![repository.join("refs")];
     while let Some(directory) = directories.pop() {
-        let damaged =
-            |why: String| ErrorKind::Damaged.of(format!("{}: {why}", directory.display()));
         if !directory.is_dir() {
-            return Err(damaged(
-                "somebody has changed the refs past Tenure".to_owned(),
-            ));
+            return Err(ErrorKind::Damaged.error(format!(
+                "{}: somebody has changed the refs past Tenure",
+                directory.display()
+            )));
         }
-        directories.extend(
-            names(&directory)?
-                .iter()
-                .filter(|it| !it.ends_with(".lock"))
-                .map(|it| directory.join(it)),
-        );
+        for name in names(&directory)? {
+            if !name.ends_with(".lock") {
+                directories.push(directory.join(name));
+            }
+        }
     }
     Ok(())
 }
@@ -278,7 +322,8 @@ pub(crate) fn set_refs(repository: &Path, refs: &Refs) -> Result<(), Error> {
         ("packed-refs", packed),
         ("HEAD", format!("ref: {}\n", refs.head)),
     ] {
-        let (path, new) = (repository.join(name), repository.join("tenure.new"));
+        let path = repository.join(name);
+        let new = repository.join("tenure.new");
         if !fs::read(&path).is_ok_and(|it| it == text.as_bytes()) {
             fs::write(&new, text)
                 .and_then(|()| fs::rename(&new, &path))
@@ -329,10 +374,8 @@ pub(crate) fn fsck(repository: &Path) -> Result<(), Error> {
             .iter()
             .any(|it| line.starts_with(it))
     };
-    let (command, mut missing) = (
-        git(repository, &["fsck", "--no-dangling", "--no-progress"]),
-        Vec::new(),
-    );
+    let command = git(repository, &["fsck", "--no-dangling", "--no-progress"]);
+    let mut missing = Vec::new();
     let checked = run_with(
         command,
         io::empty(),
@@ -341,35 +384,33 @@ pub(crate) fn fsck(repository: &Path) -> Result<(), Error> {
         is_remark,
     );
     match String::from_utf8_lossy(&missing).lines().next() {
-        Some(line) => Err(ErrorKind::Damaged.of(format!("git fsck: {line}"))),
+        Some(line) => Err(ErrorKind::Damaged.error(format!("git fsck: {line}"))),
         None => checked,
     }
 }
 
 /// Writes a pack. `tips` has a line for each wanted object, and one with `^` for each that the receiver has.
 pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Result<(), Error> {
-    let had: String = tips
-        .lines()
-        .filter_map(|it| it.strip_prefix('^'))
-        .filter(|it| is_id(it))
-        .flat_map(|it| [it, "\n"])
-        .collect();
-    let known = run(
-        git(repository, &["cat-file", "--batch-check=%(objectname)"]),
-        had,
-        ErrorKind::Damaged,
-    )?;
-    let known = String::from_utf8_lossy(&known);
-    let known = known
-        .lines()
-        .filter(|it| is_id(it))
-        .flat_map(|it| ["^", it, "\n"]);
-    let walk: String = tips
+    let mut revisions = String::new();
+    let mut receiver_has = String::new();
+    for line in tips.lines() {
+        if is_id(line) {
+            revisions.push_str(&format!("{line}\n"));
+        } else if let Some(id) = line.strip_prefix('^')
+            && is_id(id)
+        {
+            receiver_has.push_str(&format!("{id}\n"));
+        }
+    }
+    // Only objects that this repository has too can be left out.
+    let cat_file = git(repository, &["cat-file", "--batch-check=%(objectname)"]);
+    let both_have = run(cat_file, receiver_has, ErrorKind::Damaged)?;
+    for id in String::from_utf8_lossy(&both_have)
         .lines()
         .filter(|it| is_id(it))
-        .flat_map(|it| [it, "\n"])
-        .chain(known)
-        .collect();
+    {
+        revisions.push_str(&format!("^{id}\n"));
+    }
     let command = git(
         repository,
         &[
@@ -382,16 +423,17 @@ pub(crate) fn pack(repository: &Path, tips: &str, output: &mut dyn Write) -> Res
     );
     run_with(
         command,
-        Cursor::new(walk),
+        Cursor::new(revisions),
         output,
         ErrorKind::Damaged,
-        |_| false,
+        no_remarks,
     )
 }
 
 pub(crate) fn upload_pack(
     repository: &Path,
-    (mode, v2): (Mode, bool),
+    mode: UploadPackMode,
+    protocol: ProtocolVersion,
     input: impl BufRead + Send + 'static,
     output: &mut dyn Write,
 ) -> Result<(), Error> {
@@ -404,24 +446,22 @@ pub(crate) fn upload_pack(
     ];
     let mut command = git(repository, &settings);
     command.args(["upload-pack", "--strict"]).args(match mode {
-        Mode::Advertise => &["--stateless-rpc", "--advertise-refs"][..],
-        Mode::Request => &["--stateless-rpc"],
-        Mode::Session => &[],
+        UploadPackMode::Advertise => &["--stateless-rpc", "--advertise-refs"][..],
+        UploadPackMode::Request => &["--stateless-rpc"],
+        UploadPackMode::Session => &[],
     });
-    command
-        .arg(repository)
-        .envs(v2.then_some(("GIT_PROTOCOL", "version=2")));
-    run_with(command, input, output, ErrorKind::Unavailable, |_| false)
+    command.arg(repository);
+    if protocol == ProtocolVersion::V2 {
+        command.env("GIT_PROTOCOL", "version=2");
+    }
+    run_with(command, input, output, ErrorKind::Unavailable, no_remarks)
 }
 
 /// Merges small packs, if there are many. It deletes no object.
 pub(crate) fn repack(repository: &Path) -> Result<(), Error> {
-    if names(&repository.join(PACKS))?
-        .iter()
-        .filter(|it| it.ends_with(".pack"))
-        .count()
-        <= PACKS_MAX
-    {
+    let files = names(&repository.join(PACKS))?;
+    let packs = files.iter().filter(|it| it.ends_with(".pack")).count();
+    if packs <= PACKS_MAX {
         return Ok(());
     }
     let command = git(
@@ -448,24 +488,28 @@ pub(crate) fn size(repository: &Path) -> Result<u64, Error> {
         .sum())
 }
 
-/// The repositories below a directory, bare or not. Each has its path from there, and its git directory. With `nested`,
-/// also those that lie inside another one.
-pub(crate) fn repositories(top: &Path, nested: bool) -> Result<Vec<(String, PathBuf)>, Error> {
+/// The repositories below a directory, bare or not.
+pub(crate) fn repositories(top: &Path, nested: Nested) -> Result<Vec<FoundPath>, Error> {
     let is_bare = |it: &Path| it.join("HEAD").is_file() && it.join("objects").is_dir();
-    let (mut found, mut left) = (Vec::new(), names(top)?);
-    while let Some(name) = left.pop() {
+    let mut found = Vec::new();
+    let mut to_visit = names(top)?;
+    while let Some(name) = to_visit.pop() {
         let path = top.join(&name);
         let inner = path.join(".git");
         let is_repository =
             inner.exists() || is_bare(&path) || (name.ends_with(".git") && path.is_dir());
         let is_directory =
-            name != OWN && name != "lost+found" && path.is_dir() && !path.is_symlink();
-        if is_directory && (nested || !is_repository) {
+            name != OWN_DIRECTORY && name != "lost+found" && path.is_dir() && !path.is_symlink();
+        if is_directory && (nested == Nested::Include || !is_repository) {
             let inside = names(&path)?.into_iter().filter(|it| it != ".git");
-            left.extend(inside.map(|it| format!("{name}/{it}")));
+            to_visit.extend(inside.map(|it| format!("{name}/{it}")));
         }
         if is_repository {
-            found.push((name, if inner.exists() { inner } else { path }));
+            let source = if inner.exists() { inner } else { path };
+            found.push(FoundPath {
+                relative_path: name,
+                source,
+            });
         }
     }
     Ok(found)

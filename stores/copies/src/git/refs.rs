@@ -33,8 +33,10 @@ pub(crate) struct Push {
 
 impl Default for Refs {
     fn default() -> Self {
-        let (head, all) = (format!("{BRANCHES}main"), BTreeMap::new());
-        Self { head, all }
+        Self {
+            head: format!("{BRANCHES}main"),
+            all: BTreeMap::new(),
+        }
     }
 }
 
@@ -52,23 +54,29 @@ impl Refs {
     }
 
     pub(crate) fn parse(text: &[u8]) -> Result<Self, Error> {
-        let parse = || {
-            let mut lines = str::from_utf8(text).ok()?.split_terminator('\n');
-            let head = lines
-                .next()?
-                .strip_prefix("ref: ")
-                .filter(|it| is_name(it))?;
-            let one = |line: &str| {
-                let (id, name) = line
-                    .split_once(' ')
-                    .filter(|it| is_id(it.0) && is_name(it.1))?;
-                Some((name.to_owned(), id.to_owned()))
-            };
-            let (head, all) = (head.to_owned(), lines.map(one).collect::<Option<_>>()?);
-            Some(Self { head, all })
-        };
-        parse().ok_or_else(|| {
-            ErrorKind::Invalid.of("a ref has a name that is not UTF-8, or an id that is not SHA-1")
+        Self::try_parse(text).ok_or_else(|| {
+            ErrorKind::Invalid
+                .error("a ref has a name that is not UTF-8, or an id that is not SHA-1")
+        })
+    }
+
+    fn try_parse(text: &[u8]) -> Option<Self> {
+        let mut lines = str::from_utf8(text).ok()?.split_terminator('\n');
+        let head = lines.next()?.strip_prefix("ref: ")?;
+        if !is_name(head) {
+            return None;
+        }
+        let mut all = BTreeMap::new();
+        for line in lines {
+            let (id, name) = line.split_once(' ')?;
+            if !(is_id(id) && is_name(name)) {
+                return None;
+            }
+            all.insert(name.to_owned(), id.to_owned());
+        }
+        Some(Self {
+            head: head.to_owned(),
+            all,
         })
     }
 
@@ -78,23 +86,26 @@ impl Refs {
         let mut after = self.clone();
         for Change { name, old, new } in &push.changes {
             if !(is_name(name) && is_id(new)) {
-                return Err(ErrorKind::Invalid.of(format!("{name:?} is not a valid ref")));
+                return Err(ErrorKind::Invalid.error(format!("{name:?} is not a valid ref")));
             }
             let now = self.all.get(name).map_or(ZERO, String::as_str);
             if now != old && now != new {
                 return Err(
-                    ErrorKind::Invalid.of(format!("{name} has changed meanwhile: fetch first"))
+                    ErrorKind::Invalid.error(format!("{name} has changed meanwhile: fetch first"))
                 );
             }
-            match new == ZERO {
-                true => after.all.remove(name),
-                false => after.all.insert(name.clone(), new.clone()),
-            };
+            if new == ZERO {
+                after.all.remove(name);
+            } else {
+                after.all.insert(name.clone(), new.clone());
+            }
         }
         for name in after.all.keys() {
             let mut directories = name.match_indices('/').map(|(at, _)| &name[..at]);
             if let Some(other) = directories.find(|it| after.all.contains_key(*it)) {
-                return Err(ErrorKind::Invalid.of(format!("{other} and {name} cannot both exist")));
+                return Err(
+                    ErrorKind::Invalid.error(format!("{other} and {name} cannot both exist"))
+                );
             }
         }
         let usual = [

@@ -1,4 +1,5 @@
 use super::*;
+use crate::peer::WriteAttempt;
 use proptest::prelude::*;
 
 #[derive(Debug, Clone)]
@@ -29,21 +30,21 @@ proptest! {
     fn a_reader_gets_the_catalogs_version_whatever_losers_and_late_requests_do(events in prop::collection::vec(event(), 1..16)) {
         let (directory, name) = (tempfile::tempdir().unwrap(), ItemName::new("a/b").unwrap());
         let local_store = LocalStore::new(ItemKind::Files, directory.path().to_owned());
-        local_store.mark(Era(0)).unwrap();
-        let mut catalog = Vec::<(Id, u8)>::new();
+        local_store.write_marker(Era(0)).unwrap();
+        let mut catalog = Vec::<(VersionId, u8)>::new();
         for (write, event) in (0..).zip(events.into_iter().chain([Event::Read])) {
             let (base, replaced) = (catalog.last().copied(), catalog.iter().rev().nth(1).map(|it| it.0));
             match (event, base, replaced) {
                 (Event::Write { data, wins }, ..) => {
                     local_store.receive(write, &mut [data].as_slice()).unwrap();
-                    let write = Write { write, base: base.map(|it| it.0), source: None, version: catalog.len() as u64 + 1 };
+                    let write = WriteAttempt { write_id: write, base: base.map(|it| it.0), source: None, version: catalog.len() as u64 + 1 };
                     let stored = local_store.lock(&name).unwrap().stage(write, None).unwrap();
                     catalog.extend(wins.then_some((stored.id, data)));
                 }
-                (Event::Read, Some((id, data)), _) => prop_assert_eq!(local_store.open(&name, id).unwrap().2().unwrap(), [data]),
+                (Event::Read, Some((id, data)), _) => prop_assert_eq!(local_store.open(&name, id).unwrap().next_chunk().unwrap(), [data]),
                 (Event::Forget, ..) => {
                     let item = local_store.lock(&name).unwrap();
-                    item.latest().unwrap().into_iter().for_each(|it| item.turn(it, Stage::Staged).unwrap());
+                    item.latest().unwrap().into_iter().for_each(|it| item.set_state(it, VersionState::Staged).unwrap());
                 }
                 (Event::LateDrop, _, Some(id)) => prop_assert!(local_store.lock(&name).unwrap().drop_up_to(id.version).unwrap().is_some()),
                 (Event::LateCommit, _, Some(id)) => local_store.lock(&name).unwrap().commit(id).unwrap(),

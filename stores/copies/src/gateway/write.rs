@@ -1,0 +1,310 @@
+//! The four steps of a write: upload, stage, report and commit. And the removal of an item.
+
+use super::{
+    Condition, Gateway, Gathered, NEEDED_WITHIN, PendingReplies, Placement, Reply, SPARE_WITHIN,
+    Written, gather, no_such_item,
+};
+use crate::{
+    Error, ErrorKind,
+    git::Push,
+    item::VersionId,
+    lock,
+    peer::{ItemRequest, Peer, PeerRequest, StoredVersion, WriteAttempt},
+    random,
+    stream::{self, IDLE_MAX, Pipe},
+};
+use axum::body::BodyDataStream;
+use bytes::Bytes;
+use std::{collections::BTreeMap, time::Duration};
+use tenure_client::copies::{ItemRefusal, Reported};
+use tenure_core::copies::ItemName;
+use tokio::time::{Instant, sleep};
+
+/// How long a write goes on when other writes come first.
+const RACE_FOR: Duration = Duration::from_secs(60);
+const FIRST_BACKOFF: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_millis(640);
+
+/// Data that enough storage nodes have received.
+struct Upload {
+    write_id: u64,
+    /// The storage nodes that have the data.
+    peers: Vec<Peer>,
+    /// The time that each later step may take.
+    step_timeout: Duration,
+}
+
+/// A write that the catalog has accepted.
+struct AcceptedWrite {
+    stored: StoredVersion,
+    copies: usize,
+}
+
+impl Gateway {
+    /// Writes a file, or with `push` a pack. Returns once the catalog has the write.
+    pub(crate) async fn write(
+        &self,
+        name: &ItemName,
+        data: &mut BodyDataStream,
+        push: Option<&Push>,
+        condition: Condition,
+    ) -> Result<Written, Error> {
+        let placement = self.place(name).await?;
+        let write_id = random()?;
+        let outcome = async {
+            condition.check(name, Some(&placement))?;
+            let upload = self.upload(name, write_id, &placement, data).await?;
+            self.stage_and_report(name, &upload, push, condition).await
+        }
+        .await;
+
+        // After a failure, the commit has no id, and only deletes the upload.
+        let accepted = outcome.as_ref().ok();
+        let commit = ItemRequest::Commit {
+            write_id,
+            id: accepted.map(|it| it.stored.id),
+        };
+        let request = PeerRequest::Item(name.clone(), commit);
+        let commits = self.ask_all::<()>(&placement.writable, &request, &Bytes::new());
+        gather(commits, accepted.map_or(1, |it| it.copies), SPARE_WITHIN).await;
+
+        match outcome {
+            Ok(AcceptedWrite { stored, copies }) => {
+                Ok(Written::new(name, stored.id, stored.size, copies))
+            }
+            Err(error) => {
+                self.unplace(name, &placement).await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Fails if a write needs more storage nodes than are `available`; `error` says why others are not. Returns how many
+    /// it needs.
+    fn ensure_enough_nodes(
+        &self,
+        name: &ItemName,
+        available: usize,
+        error: Option<Error>,
+    ) -> Result<usize, Error> {
+        let needed = lock(&self.node_list).write_min.max(1);
+        if available >= needed {
+            return Ok(needed);
+        }
+        let too_few =
+            format!("a write of {name} needs {needed} storage nodes, and {available} can take it");
+        let Some(error) = error else {
+            return Err(ErrorKind::Unavailable
+                .error(format!("{too_few}; `tenure copies status` shows them")));
+        };
+        let kind = match error.kind {
+            // More storage nodes would not have helped.
+            ErrorKind::Raced | ErrorKind::Invalid | ErrorKind::Denied => return Err(error),
+            ErrorKind::Unexpected | ErrorKind::Full => error.kind,
+            ErrorKind::Unavailable | ErrorKind::Damaged | ErrorKind::Absent => {
+                ErrorKind::Unavailable
+            }
+        };
+        Err(error
+            .with_kind(kind)
+            .reword(|why| format!("{too_few}; {why}")))
+    }
+
+    /// Streams the data to all storage nodes.
+    async fn upload(
+        &self,
+        name: &ItemName,
+        write_id: u64,
+        placement: &Placement,
+        data: &mut BodyDataStream,
+    ) -> Result<Upload, Error> {
+        let needed = self.ensure_enough_nodes(name, placement.writable.len(), None)?;
+        let request = PeerRequest::Item(
+            name.clone(),
+            ItemRequest::Upload(placement.attempt(write_id)),
+        );
+        let mut pipes = Vec::new();
+        let mut pending = PendingReplies::<()>::new();
+        for peer in &placement.writable {
+            let (pipe, body) = stream::pipe();
+            pending.spawn(self.ask_one(peer, &request, body));
+            pipes.push(pipe);
+        }
+        let bytes = send_to_all(data, pipes, needed).await?;
+        // A disk syncs, and git indexes, at least a megabyte a second.
+        let step_timeout = NEEDED_WITHIN + Duration::from_micros(bytes);
+        let Gathered { replies, error } = gather(pending, needed, step_timeout).await;
+        self.ensure_enough_nodes(name, replies.len(), error)?;
+        Ok(Upload {
+            write_id,
+            peers: replies.into_iter().map(|it| it.peer).collect(),
+            step_timeout,
+        })
+    }
+
+    /// Stages the upload and reports it, until no other write comes first.
+    async fn stage_and_report(
+        &self,
+        name: &ItemName,
+        upload: &Upload,
+        push: Option<&Push>,
+        condition: Condition,
+    ) -> Result<AcceptedWrite, Error> {
+        let push = Bytes::from(serde_json::to_vec(&push)?);
+        let began = Instant::now();
+        let mut backoff = FIRST_BACKOFF;
+        loop {
+            let placement = self.place(name).await?;
+            condition.check(name, Some(&placement))?;
+            let mut peers = upload.peers.clone();
+            peers.retain(|it| placement.writable.contains(it));
+            let needed = self.ensure_enough_nodes(name, peers.len(), None)?;
+            let request = PeerRequest::Item(
+                name.clone(),
+                ItemRequest::Stage(placement.attempt(upload.write_id)),
+            );
+            let staged = gather(
+                self.ask_all(&peers, &request, &push),
+                needed,
+                upload.step_timeout,
+            )
+            .await;
+            match self.report(name, &placement, staged).await {
+                // Only a report that certainly had no effect is refused so. One whose answer was lost is `Unavailable`.
+                Err(error) if error.kind == ErrorKind::Raced && began.elapsed() < RACE_FOR => {}
+                outcome => return outcome,
+            }
+            let percent = (random()? % 100) as u32;
+            sleep(backoff * percent / 100).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
+        }
+    }
+
+    /// Reports the version that most storage nodes have staged to the catalog, which decides.
+    async fn report(
+        &self,
+        name: &ItemName,
+        placement: &Placement,
+        staged: Gathered<StoredVersion>,
+    ) -> Result<AcceptedWrite, Error> {
+        let Gathered { mut replies, error } = staged;
+        let winner = most_common_id(&replies);
+        replies.retain(|it| Some(it.value.id) == winner);
+        self.ensure_enough_nodes(name, replies.len(), error)?;
+        // A write needs at least one storage node.
+        let stored = replies[0].value;
+        let reported = Reported {
+            item: name.clone(),
+            replaces: placement.located.version,
+            version: stored.id.version,
+            checksum: stored.id.checksum(),
+            size: stored.size,
+            storage_nodes: replies.iter().map(|it| it.peer.node).collect(),
+            directories: replies.iter().map(|it| it.value.directory).collect(),
+        };
+        match self.copies.report(&[reported]).await?.pop() {
+            Some(Ok(accepted)) => Ok(AcceptedWrite {
+                stored,
+                copies: accepted.usable.into(),
+            }),
+            Some(Err(refusal @ ItemRefusal::TooFewCopies { .. })) => {
+                Err(ErrorKind::Unavailable.caused_by(refusal))
+            }
+            Some(Err(refusal @ ItemRefusal::ChecksumLength { .. })) => {
+                Err(ErrorKind::Invalid.caused_by(refusal))
+            }
+            Some(Err(refusal)) => Err(ErrorKind::Raced.caused_by(refusal)),
+            None => Err(no_result()),
+        }
+    }
+
+    /// Removes an item. Its storage nodes delete their copies soon afterwards.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Absent`], [`ErrorKind::Unexpected`], or [`ErrorKind::Raced`] if a write came in between. A retry is safe.
+    pub async fn remove(&self, name: &ItemName, condition: Condition) -> Result<(), Error> {
+        let placement = self.locate(name).await?;
+        condition.check(name, placement.as_ref())?;
+        let placement = placement.ok_or_else(|| no_such_item(ErrorKind::Absent, name))?;
+        let mut results = self
+            .copies
+            .remove(&[(name.clone(), placement.located.version)])
+            .await?;
+        match results.pop() {
+            Some(Ok(()) | Err(ItemRefusal::NoSuchItem(_))) => Ok(()),
+            Some(Err(refusal)) => Err(ErrorKind::Raced.caused_by(refusal)),
+            None => Err(no_result()),
+        }
+    }
+}
+
+fn no_result() -> Error {
+    ErrorKind::Unavailable.error("the leader has not answered")
+}
+
+/// Copies the data into each pipe, and leaves out those that fail or stall. Gives up when fewer than `needed` remain.
+/// Returns the number of bytes that it has read.
+async fn send_to_all(
+    data: &mut BodyDataStream,
+    mut pipes: Vec<Pipe>,
+    needed: usize,
+) -> Result<u64, Error> {
+    let mut bytes = 0;
+    while pipes.len() >= needed {
+        let Some(chunk) = stream::next(data, IDLE_MAX).await? else {
+            for pipe in pipes {
+                pipe.finish(NEEDED_WITHIN).await;
+            }
+            return Ok(bytes);
+        };
+        bytes += chunk.len() as u64;
+        for index in (0..pipes.len()).rev() {
+            let within = if pipes.len() > needed {
+                SPARE_WITHIN
+            } else {
+                NEEDED_WITHIN
+            };
+            if !pipes[index].send(chunk.clone(), within).await {
+                pipes.remove(index);
+            }
+        }
+    }
+    // The data are not at their end. The remaining pipes are dropped unfinished, so their storage nodes see an error.
+    Ok(bytes)
+}
+
+fn most_common_id(staged: &[Reply<StoredVersion>]) -> Option<VersionId> {
+    let mut counts = BTreeMap::<VersionId, usize>::new();
+    for reply in staged {
+        *counts.entry(reply.value.id).or_default() += 1;
+    }
+    let (id, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+    Some(id)
+}
+
+impl Placement {
+    fn attempt(&self, write_id: u64) -> WriteAttempt {
+        WriteAttempt {
+            write_id,
+            base: self.id,
+            source: self.fresh.first().map(|it| it.node),
+            version: self.next_version,
+        }
+    }
+}
+
+impl Condition {
+    fn check(self, name: &ItemName, placement: Option<&Placement>) -> Result<(), Error> {
+        let current = placement
+            .filter(|it| it.has_data())
+            .map(|it| it.located.version);
+        match (self, current) {
+            (Self::Any, _) | (Self::Absent, None) => Ok(()),
+            (Self::Version(wanted), Some(current)) if wanted == current => Ok(()),
+            (Self::Absent | Self::Version(_), Some(current)) => {
+                Err(ErrorKind::Unexpected.error(format!("{name} exists, at version {current}")))
+            }
+            (Self::Version(_), None) => Err(no_such_item(ErrorKind::Unexpected, name)),
+        }
+    }
+}

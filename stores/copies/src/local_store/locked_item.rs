@@ -1,0 +1,385 @@
+//! The versions of one item, and the steps that change them.
+
+use super::{DATA_FILE, LocalStore, SUM_FILE, Version, VersionReader, VersionState};
+use crate::{
+    Error, ErrorKind, ItemKind,
+    disk::{delete, make_directory, names, sync},
+    error::at,
+    git::{self, Push, Refs},
+    item::{Sum, VersionId, escape},
+    lock,
+    peer::{StoredVersion, WriteAttempt},
+    random,
+    stream::CHUNK,
+};
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+use tenure_core::copies::ItemName;
+
+/// The sole access to one item.
+pub(crate) struct LockedItem<'a> {
+    pub(super) local_store: &'a LocalStore,
+    pub(crate) name: &'a ItemName,
+    /// The repository, or the directory of a file's versions.
+    pub(crate) root: PathBuf,
+    pub(super) versions_directory: PathBuf,
+}
+
+impl Drop for LockedItem<'_> {
+    fn drop(&mut self) {
+        lock(&self.local_store.locked).remove(self.name);
+        self.local_store.unlocked.notify_all();
+    }
+}
+
+impl Version {
+    fn file_name(self) -> String {
+        let id = self.id;
+        match self.state {
+            VersionState::Current => id.to_string(),
+            VersionState::Staged => format!("{id}.staged"),
+            VersionState::Damaged => format!("{id}.damaged"),
+        }
+    }
+
+    fn from_file_name(name: &str) -> Option<Self> {
+        let (id, state) = match name.split_once('.') {
+            None => (name, VersionState::Current),
+            Some((id, "staged")) => (id, VersionState::Staged),
+            Some((id, "damaged")) => (id, VersionState::Damaged),
+            Some(_) => return None,
+        };
+        Some(Self {
+            id: id.parse().ok()?,
+            state,
+        })
+    }
+}
+
+impl LockedItem<'_> {
+    fn is_git(&self) -> bool {
+        self.local_store.kind == ItemKind::Git
+    }
+
+    fn path(&self, version: Version) -> PathBuf {
+        self.versions_directory.join(version.file_name())
+    }
+
+    /// All versions, the lowest first.
+    pub(crate) fn versions(&self) -> Result<Vec<Version>, Error> {
+        let file_names = names(&self.versions_directory)?;
+        let mut versions: Vec<Version> = file_names
+            .iter()
+            .filter_map(|it| Version::from_file_name(it))
+            .collect();
+        versions.sort_unstable();
+        Ok(versions)
+    }
+
+    /// The highest version that is committed and not damaged.
+    pub(crate) fn latest(&self) -> Result<Option<Version>, Error> {
+        let mut versions = self.versions()?.into_iter();
+        Ok(versions.rfind(|it| it.state == VersionState::Current))
+    }
+
+    pub(super) fn set_state(&self, version: Version, state: VersionState) -> Result<(), Error> {
+        let from = self.path(version);
+        let to = self.path(Version { state, ..version });
+        fs::rename(&from, to).map_err(at(&from))
+    }
+
+    /// Makes a staged version the current one, and deletes those that it replaces. The catalog must have it.
+    pub(crate) fn commit(&self, id: VersionId) -> Result<(), Error> {
+        let staged = Version {
+            id,
+            state: VersionState::Staged,
+        };
+        if !self.versions()?.contains(&staged) {
+            return Ok(());
+        }
+        self.set_state(staged, VersionState::Current)?;
+        let kept = match self.latest()? {
+            Some(later) if later.id.version > id.version => later,
+            Some(_) | None => Version {
+                id,
+                state: VersionState::Current,
+            },
+        };
+        for other in self.versions()? {
+            if other != kept && other.id.version <= kept.id.version {
+                fs::remove_file(self.path(other))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The current version, ready to be read. It is `wanted` or a later one.
+    pub(crate) fn current(&self, wanted: Option<VersionId>) -> Result<Version, Error> {
+        if let Some(wanted) = wanted {
+            self.commit(wanted)?;
+        }
+        let is_recent_enough = |version: &Version| wanted.is_none_or(|id| version.id.covers(id));
+        let Some(version) = self.latest()?.filter(is_recent_enough) else {
+            return Err(ErrorKind::Absent
+                .error(format!("it has no sound and current copy of {}", self.name)));
+        };
+        if let Err(error) = self.apply_refs(version) {
+            if error.kind == ErrorKind::Damaged {
+                self.quarantine(version.id, &error)?;
+            }
+            return Err(error);
+        }
+        Ok(version)
+    }
+
+    /// Gives a repository the refs of this version.
+    pub(super) fn apply_refs(&self, version: Version) -> Result<(), Error> {
+        if !self.is_git() {
+            return Ok(());
+        }
+        git::check_loose_refs(&self.root)?;
+        git::set_refs(&self.root, &self.refs(version)?)
+    }
+
+    pub(crate) fn refs(&self, version: Version) -> Result<Refs, Error> {
+        Refs::parse(&self.open(version)?.read_to_end()?)
+    }
+
+    /// The refs that a write builds on. None if it has no base.
+    fn base_refs(&self, base: Option<VersionId>) -> Result<Option<Refs>, Error> {
+        if base.is_none() {
+            return Ok(None);
+        }
+        let version = self.current(base)?;
+        self.refs(version).map(Some)
+    }
+
+    pub(super) fn open(&self, version: Version) -> Result<VersionReader, Error> {
+        VersionReader::open(self.path(version), version.id)
+    }
+
+    pub(crate) fn size(&self, version: Version) -> Result<u64, Error> {
+        if self.is_git() {
+            git::size(&self.root)
+        } else {
+            Ok(fs::metadata(self.path(version)).map_or(0, |it| it.len()))
+        }
+    }
+
+    pub(super) fn stored(&self, version: Version) -> Result<StoredVersion, Error> {
+        let size = self.size(version)?;
+        let Some(marker) = self.local_store.marker()? else {
+            return Err(ErrorKind::Unavailable.error("its directory has just been replaced"));
+        };
+        Ok(StoredVersion {
+            id: version.id,
+            size,
+            directory: marker.id,
+        })
+    }
+
+    /// Marks a version as damaged. All versions of a repository share their objects, and so their fate.
+    pub(crate) fn quarantine(&self, id: VersionId, why: &Error) -> Result<(), Error> {
+        tracing::warn!(item = %self.name, %why, "a copy is damaged");
+        for version in self.versions()? {
+            if self.is_git() || version.id == id {
+                self.set_state(version, VersionState::Damaged)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn end_quarantine(&self, version: Version) -> Result<(), Error> {
+        if version.state == VersionState::Damaged && self.versions()?.contains(&version) {
+            self.set_state(version, VersionState::Staged)?;
+            self.commit(version.id)?;
+        }
+        Ok(())
+    }
+
+    /// Stages an upload. A repository must be at the write's base, and the push must fit its refs.
+    pub(crate) fn stage(
+        &self,
+        attempt: WriteAttempt,
+        push: Option<&Push>,
+    ) -> Result<StoredVersion, Error> {
+        let work = self.local_store.work_directory(attempt.write_id);
+        if let Some(base) = attempt.base {
+            self.commit(base)?;
+        }
+        if self
+            .latest()?
+            .is_some_and(|it| it.id.version >= attempt.version)
+        {
+            return Err(
+                ErrorKind::Raced.error(format!("other writes to {} keep coming first", self.name))
+            );
+        }
+        let sum = match push {
+            None => uploaded_sum(&work)?,
+            Some(push) => self.apply_push(attempt, push)?,
+        };
+        let id = VersionId {
+            version: attempt.version,
+            sum,
+            write_id: attempt.write_id,
+        };
+        self.link_as_staged(&work, id)
+    }
+
+    /// Takes the objects of a push, and stores the new list of refs in the directory of the write. Returns its checksum.
+    fn apply_push(&self, attempt: WriteAttempt, push: &Push) -> Result<Sum, Error> {
+        let work = self.local_store.work_directory(attempt.write_id);
+        let before = self.base_refs(attempt.base)?;
+        let after = match &before {
+            Some(refs) => refs.after(push)?,
+            None => Refs::default().after(push)?,
+        };
+        self.take_objects(&work, before.as_ref(), &after)?;
+        self.local_store
+            .receive(attempt.write_id, &mut after.text().as_slice())
+    }
+
+    /// Makes a fetched version the current one. With `base`, its pack builds on this repository's objects.
+    pub(crate) fn install(
+        &self,
+        write_id: u64,
+        id: VersionId,
+        base: Option<VersionId>,
+    ) -> Result<StoredVersion, Error> {
+        let work = self.local_store.work_directory(write_id);
+        if self.is_git() && self.latest()?.is_none_or(|it| !it.id.covers(id)) {
+            let before = self.base_refs(base)?;
+            let after = Refs::parse(&fs::read(work.join(DATA_FILE))?)?;
+            self.take_objects(&work, before.as_ref(), &after)?;
+        }
+        self.link_as_staged(&work, id)?;
+        self.stored(self.current(Some(id))?)
+    }
+
+    /// Moves the objects of a write into the repository, if they are complete. Without `before`, the write brings a whole
+    /// repository.
+    fn take_objects(&self, work: &Path, before: Option<&Refs>, after: &Refs) -> Result<(), Error> {
+        git::prepare(work, before.map(|_| self.root.as_path()))?;
+        git::check(work, before, after)?;
+        let versions = self.versions()?;
+        if before.is_none() {
+            // A repository that is only staged belongs to a first push, which may still win.
+            let is_only_staged =
+                !versions.is_empty() && versions.iter().all(|it| it.state == VersionState::Staged);
+            if !is_only_staged && self.root.exists() {
+                self.move_to_trash()?;
+            }
+            git::create(&self.root)?;
+        }
+        git::link_packs(work, &self.root)
+    }
+
+    fn link_as_staged(&self, work: &Path, id: VersionId) -> Result<StoredVersion, Error> {
+        let version = Version {
+            id,
+            state: VersionState::Staged,
+        };
+        make_directory(&self.versions_directory)?;
+        if let Err(error) = fs::hard_link(work.join(DATA_FILE), self.path(version))
+            && error.kind() != io::ErrorKind::AlreadyExists
+        {
+            return Err(at(&self.versions_directory)(error));
+        }
+        sync(&self.versions_directory)?;
+        self.stored(version)
+    }
+
+    /// Stages what the disk has now under a new version, whatever its checksum was.
+    pub(crate) fn relabel(&self, version: u64, write_id: u64) -> Result<StoredVersion, Error> {
+        let absent = || ErrorKind::Absent.error(format!("it has nothing of {}", self.name));
+        let versions = self.versions()?.into_iter();
+        let best = versions.max_by_key(|it| (it.state != VersionState::Staged, it.id));
+        let sum = if self.is_git() {
+            if !self.root.exists() {
+                return Err(absent());
+            }
+            let refs = self.recover_refs(best)?;
+            self.local_store
+                .receive(write_id, &mut refs.text().as_slice())?
+        } else {
+            let file = File::open(self.path(best.ok_or_else(absent)?))?;
+            self.local_store
+                .receive(write_id, &mut io::BufReader::with_capacity(CHUNK, file))?
+        };
+        let work = self.local_store.work_directory(write_id);
+        self.link_as_staged(
+            &work,
+            VersionId {
+                version,
+                sum,
+                write_id,
+            },
+        )
+    }
+
+    /// The refs that the repository has now, if it passes `git fsck`.
+    fn recover_refs(&self, best: Option<Version>) -> Result<Refs, Error> {
+        // A power cut may have emptied `packed-refs`. Refs that somebody has set by hand count on top of it.
+        if let Some(best) = best
+            && let Ok(refs) = self.refs(best)
+        {
+            git::set_refs(&self.root, &refs)?;
+        }
+        git::fsck(&self.root)?;
+        if git::check_loose_refs(&self.root).is_err() {
+            git::pack_refs(&self.root)?;
+        }
+        git::read_refs(&self.root)
+    }
+
+    /// Deletes the versions up to this one. Returns a later one, if there is any.
+    pub(crate) fn drop_up_to(&self, version: u64) -> Result<Option<StoredVersion>, Error> {
+        let versions = self.versions()?;
+        let later = versions.last().filter(|it| it.id.version > version);
+        if later.is_none() && self.versions_directory.exists() {
+            self.delete_whole_item()?;
+            return Ok(None);
+        }
+        for old in versions.iter().filter(|it| it.id.version <= version) {
+            fs::remove_file(self.path(*old))?;
+        }
+        later.map(|it| self.stored(*it)).transpose()
+    }
+
+    fn delete_whole_item(&self) -> Result<(), Error> {
+        // A crash in the middle of a deletion must leave no half of a repository.
+        let work = self.local_store.work_directory(random()?);
+        let moved = fs::create_dir_all(self.local_store.own_path("work"))
+            .and_then(|()| fs::rename(&self.root, &work));
+        delete(if moved.is_ok() { &work } else { &self.root })
+    }
+
+    pub(crate) fn move_to_trash(&self) -> Result<(), Error> {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let trash = self
+            .local_store
+            .own_path("trash")
+            .join(now.as_nanos().to_string());
+        make_directory(&trash)?;
+        tracing::warn!(item = %self.name, to = %trash.display(), "a copy is replaced; the old one is kept for a week");
+        let suffix = if self.is_git() { ".git" } else { "" };
+        fs::rename(&self.root, trash.join(escape(self.name) + suffix)).map_err(at(&self.root))
+    }
+
+    /// Deletes the directory of a write. The lock keeps this from a write that is being staged.
+    pub(crate) fn end_write(&self, write_id: u64) -> Result<(), Error> {
+        delete(&self.local_store.work_directory(write_id))
+    }
+}
+
+/// The checksum of the file that was uploaded into the directory of a write.
+fn uploaded_sum(work: &Path) -> Result<Sum, Error> {
+    let lost = || ErrorKind::Unavailable.error("it has lost the upload");
+    let bytes = fs::read(work.join(SUM_FILE)).map_err(|source| lost().with_source(source))?;
+    bytes.try_into().map_err(|_| lost())
+}

@@ -1,0 +1,302 @@
+//! The requests that storage nodes answer, and the connections that carry them.
+//!
+//! A request is a `POST /` whose header has a [`PeerRequest`] as JSON. No web page can make a browser send that header.
+
+use crate::{
+    Error, ErrorKind,
+    git::{ProtocolVersion, UploadPackMode},
+    item::VersionId,
+    lock, stream,
+};
+use axum::body::Body;
+use hyper::{Request, Response, client::conn::http1, header::HeaderValue};
+use hyper_util::rt::TokioIo;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tenure_client::Credentials;
+use tenure_core::{Endpoint, NodeId, access::Principal, copies::ItemName};
+use tenure_proto::{identity::Presented, net::Security};
+use tokio::time::{Instant, timeout};
+
+pub(crate) const REQUEST_HEADER: &str = "tenure-ask";
+/// The header with the [`VersionId`] of the data in an answer.
+pub(crate) const ID_HEADER: &str = "tenure-id";
+/// The largest list of refs, or of changes to them.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 128 << 20;
+const ERROR_BYTES_MAX: usize = 16 << 10;
+const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+/// A storage node closes an idle connection. A request must not meet that moment.
+const REUSE_WITHIN: Duration = Duration::from_secs(10);
+const KEPT_PER_STORAGE_NODE: usize = 16;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum PeerRequest {
+    Item(ItemName, ItemRequest),
+    /// Answers with an [`Inventory`].
+    Inventory,
+    /// The operator has entered the directory's items into the catalog.
+    Bind,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum ItemRequest {
+    /// The body is a file or a pack.
+    Upload(WriteAttempt),
+    /// The body is a push, for a repository. Answers with [`StoredVersion`].
+    Stage(WriteAttempt),
+    /// Ends a write. It has taken effect if it has an id.
+    Commit {
+        #[serde(rename = "write")]
+        write_id: u64,
+        id: Option<VersionId>,
+    },
+    /// Answers with the storage node's current [`VersionId`].
+    #[serde(rename = "Look")]
+    CurrentVersion,
+    /// Reads the whole copy of this version, or of a later one. Answers only if it is sound.
+    Check(VersionId),
+    /// Answers with this version of the file or of the refs, or with a later one.
+    Read(VersionId),
+    /// Answers with a pack. The body has the wanted tips, and those that the caller has.
+    Pack(VersionId),
+    /// Runs `git upload-pack`.
+    UploadPack {
+        at: VersionId,
+        mode: UploadPackMode,
+        #[serde(rename = "v2")]
+        protocol: ProtocolVersion,
+    },
+    /// Stages whatever the disk has under this version. Answers with [`StoredVersion`].
+    Relabel(u64),
+}
+
+/// One attempt at a write.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct WriteAttempt {
+    /// A random number that names the upload.
+    #[serde(rename = "write")]
+    pub(crate) write_id: u64,
+    /// The catalog's version and checksum. None if the item has no data.
+    pub(crate) base: Option<VersionId>,
+    /// A storage node that has `base`.
+    pub(crate) source: Option<NodeId>,
+    pub(crate) version: u64,
+}
+
+/// A version on a disk.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct StoredVersion {
+    pub(crate) id: VersionId,
+    pub(crate) size: u64,
+    pub(crate) directory: u64,
+}
+
+/// All that a storage node has, except damaged copies.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Inventory {
+    /// Whether the directory belongs to the present catalog.
+    pub(crate) is_bound: bool,
+    pub(crate) items: Vec<InventoryEntry>,
+}
+
+/// One version of an item in an [`Inventory`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(from = "EntryOnWire", into = "EntryOnWire")]
+pub(crate) struct InventoryEntry {
+    pub(crate) name: ItemName,
+    pub(crate) id: VersionId,
+    pub(crate) size: u64,
+    /// Whether the storage node has seen this version take effect.
+    pub(crate) is_current: bool,
+}
+
+/// An entry is sent as an array.
+type EntryOnWire = (ItemName, VersionId, u64, bool);
+
+impl From<EntryOnWire> for InventoryEntry {
+    fn from((name, id, size, is_current): EntryOnWire) -> Self {
+        Self {
+            name,
+            id,
+            size,
+            is_current,
+        }
+    }
+}
+
+impl From<InventoryEntry> for EntryOnWire {
+    fn from(entry: InventoryEntry) -> Self {
+        (entry.name, entry.id, entry.size, entry.is_current)
+    }
+}
+
+/// A storage node, as others reach it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Peer {
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) endpoint: Endpoint,
+}
+
+impl Peer {
+    /// The error for a request that has timed out.
+    pub(crate) fn does_not_answer(&self) -> Error {
+        ErrorKind::Unavailable.error(format!("storage node {} does not answer", self.name))
+    }
+
+    /// Adds the storage node's name to the error of a request.
+    pub(crate) fn failed(&self, error: Error) -> Error {
+        error.reword(|why| format!("storage node {}: {why}", self.name))
+    }
+
+    fn unreachable(&self, error: Error) -> Error {
+        error.reword(|why| format!("storage node {}: {}: {why}", self.name, self.endpoint))
+    }
+
+    fn connection_failed(&self, source: hyper::Error) -> Error {
+        ErrorKind::Unavailable
+            .caused_by(source)
+            .reword(|why| format!("storage node {}: {why}", self.name))
+    }
+}
+
+type Sender = http1::SendRequest<Body>;
+
+struct PooledConnection {
+    last_used: Instant,
+    sender: Sender,
+}
+
+/// Sends requests to storage nodes, and keeps the connections for later ones.
+pub(crate) struct PeerClient {
+    credentials: Option<Credentials>,
+    pool: Mutex<BTreeMap<(NodeId, Endpoint), Vec<PooledConnection>>>,
+}
+
+impl PeerClient {
+    pub(crate) fn new(credentials: Option<Credentials>) -> Self {
+        Self {
+            credentials,
+            pool: Mutex::default(),
+        }
+    }
+
+    /// Sends a request, and waits for the head of the answer. Only the connect has a time limit.
+    pub(crate) async fn send(
+        &self,
+        to: &Peer,
+        request: &PeerRequest,
+        body: Body,
+    ) -> Result<Response<Body>, Error> {
+        let request = http_request(to, request, body).map_err(|error| to.failed(error))?;
+        let mut sender = match self.take_idle(to) {
+            Some(sender) => sender,
+            None => self
+                .connect(to)
+                .await
+                .map_err(|error| to.unreachable(error))?,
+        };
+        let answer = sender.send_request(request).await;
+        let answer = answer
+            .map_err(|source| to.connection_failed(source))?
+            .map(Body::new);
+        if !answer.status().is_success() {
+            return Err(to.failed(read_error(answer).await));
+        }
+        self.keep(to, sender);
+        Ok(answer)
+    }
+
+    /// Like [`PeerClient::send`], for an answer in JSON.
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        to: &Peer,
+        request: &PeerRequest,
+        body: Body,
+    ) -> Result<T, Error> {
+        let answer = self.send(to, request, body).await?;
+        let json = stream::read_all(answer.into_body(), usize::MAX).await?;
+        Ok(serde_json::from_slice(&json)?)
+    }
+
+    fn take_idle(&self, to: &Peer) -> Option<Sender> {
+        let mut pool = lock(&self.pool);
+        let connections = pool.get_mut(&(to.node, to.endpoint.clone()))?;
+        connections.retain(|it| it.last_used.elapsed() < REUSE_WITHIN && !it.sender.is_closed());
+        let ready = connections.iter().rposition(|it| it.sender.is_ready())?;
+        Some(connections.swap_remove(ready).sender)
+    }
+
+    fn keep(&self, to: &Peer, sender: Sender) {
+        let mut pool = lock(&self.pool);
+        let connections = pool.entry((to.node, to.endpoint.clone())).or_default();
+        if connections.len() < KEPT_PER_STORAGE_NODE {
+            connections.push(PooledConnection {
+                last_used: Instant::now(),
+                sender,
+            });
+        }
+    }
+
+    async fn connect(&self, to: &Peer) -> Result<Sender, Error> {
+        let expected = Principal::Node(to.node);
+        let check_identity = move |presented: &Presented| {
+            if presented.vouched && presented.principal == expected {
+                Ok(())
+            } else {
+                Err(format!(
+                    "{} answers there, not {expected}",
+                    presented.principal
+                ))
+            }
+        };
+        let security = match &self.credentials {
+            Some(credentials) => {
+                Security::Mutual(credentials.tls_identity().clone(), Arc::new(check_identity))
+            }
+            None => Security::Plain,
+        };
+        let Ok(opened) = timeout(CONNECT_WITHIN, security.open(to.endpoint.as_str())).await else {
+            return Err(ErrorKind::Unavailable.error("no answer"));
+        };
+        let socket = opened.map_err(|source| ErrorKind::Unavailable.caused_by(source))?;
+        let handshake = http1::handshake(TokioIo::new(socket)).await;
+        let (sender, connection) =
+            handshake.map_err(|source| ErrorKind::Unavailable.caused_by(source))?;
+        tokio::spawn(connection);
+        Ok(sender)
+    }
+}
+
+fn http_request(to: &Peer, request: &PeerRequest, body: Body) -> Result<Request<Body>, Error> {
+    let json = serde_json::to_vec(request)?;
+    let header =
+        HeaderValue::from_bytes(&json).map_err(|source| ErrorKind::Invalid.caused_by(source))?;
+    Request::post("/")
+        .header("host", to.endpoint.as_str())
+        .header(REQUEST_HEADER, header)
+        .body(body)
+        .map_err(|source| ErrorKind::Invalid.caused_by(source))
+}
+
+/// The error that a storage node has answered with, or the reason why that cannot be read.
+async fn read_error(answer: Response<Body>) -> Error {
+    let kind = ErrorKind::from_status(answer.status());
+    match stream::read_all(answer.into_body(), ERROR_BYTES_MAX).await {
+        Ok(text) => kind.error(String::from_utf8_lossy(&text).trim_end()),
+        Err(error) => error,
+    }
+}
+
+/// The id of the data in an answer.
+pub(crate) fn id_of(answer: &Response<Body>) -> Result<VersionId, Error> {
+    let header = answer
+        .headers()
+        .get(ID_HEADER)
+        .and_then(|it| it.to_str().ok());
+    header.unwrap_or_default().parse()
+}

@@ -1,0 +1,185 @@
+//! Gets a copy from another storage node.
+
+use super::StorageServer;
+use crate::{
+    Error, ErrorKind, ItemKind, disk,
+    git::Refs,
+    item::VersionId,
+    local_store::LockedItem,
+    peer::{ItemRequest, MESSAGE_BYTES_MAX, Peer, PeerRequest, StoredVersion, WriteAttempt, id_of},
+    random,
+    stream::{self, IDLE_MAX, Reader},
+};
+use axum::body::Body;
+use futures::StreamExt;
+use hyper::Response;
+use std::{
+    io::{BufRead, Cursor},
+    path::PathBuf,
+    sync::Arc,
+};
+use tenure_core::copies::ItemName;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+/// What the source sends.
+struct Download {
+    /// The file, or the list of refs.
+    data: Box<dyn BufRead + Send>,
+    /// The objects of a repository.
+    pack: Option<Reader>,
+    /// The local version whose objects the pack leaves out.
+    base: Option<VersionId>,
+}
+
+/// The current version of a repository on this node.
+struct LocalRefs {
+    id: VersionId,
+    refs: Refs,
+}
+
+/// Deletes the directory of a fetch, however that ends.
+struct DeleteOnDrop {
+    directory: PathBuf,
+}
+
+impl Drop for DeleteOnDrop {
+    fn drop(&mut self) {
+        // A later sweep tries again.
+        let _stays = disk::delete(&self.directory);
+    }
+}
+
+impl StorageServer {
+    /// Brings a repository that is behind up to a write's base. Without this, a busy one might never be fresh again.
+    pub(crate) async fn catch_up(
+        self: &Arc<Self>,
+        name: &ItemName,
+        attempt: WriteAttempt,
+    ) -> Result<(), Error> {
+        if self.local_store.kind != ItemKind::Git {
+            return Ok(());
+        }
+        let Some(base) = attempt.base else {
+            return Ok(());
+        };
+        let peers = self.gateway.peers();
+        let Some(source) = peers.iter().find(|it| Some(it.node) == attempt.source) else {
+            return Ok(());
+        };
+        let latest = self
+            .with_item(name, move |item| {
+                item.commit(base)?;
+                item.latest()
+            })
+            .await?;
+        if latest.is_some_and(|it| !it.id.covers(base)) {
+            self.fetch(name, base, source).await?;
+        }
+        Ok(())
+    }
+
+    /// Gets the version `wanted`, or a later one, from another storage node.
+    pub(super) async fn fetch(
+        self: &Arc<Self>,
+        name: &ItemName,
+        wanted: VersionId,
+        source: &Peer,
+    ) -> Result<StoredVersion, Error> {
+        // A thread that reads a body goes on when its task is dropped. This ends the body then.
+        let cancelled = CancellationToken::new();
+        let _cancel_on_drop = cancelled.clone().drop_guard();
+        let write_id = random()?;
+        let answer = self
+            .ask_source(source, name, ItemRequest::Read(wanted), Body::empty())
+            .await?;
+        let id = id_of(&answer)?;
+        let work = DeleteOnDrop {
+            directory: self.local_store.work_directory(write_id),
+        };
+        let mut download = match self.local_store.kind {
+            ItemKind::Files => Download {
+                data: Box::new(read_until(answer, &cancelled)),
+                pack: None,
+                base: None,
+            },
+            ItemKind::Git => {
+                let refs_text = stream::read_all(answer.into_body(), MESSAGE_BYTES_MAX).await?;
+                let local = self.with_item(name, |item| Ok(local_refs(item))).await?;
+                let tips = tips(&Refs::parse(&refs_text)?, local.as_ref());
+                let pack = self
+                    .ask_source(source, name, ItemRequest::Pack(id), tips.into())
+                    .await?;
+                Download {
+                    data: Box::new(Cursor::new(refs_text)),
+                    pack: Some(read_until(pack, &cancelled)),
+                    base: local.map(|it| it.id),
+                }
+            }
+        };
+        let name = name.clone();
+        self.in_local_store(move |local_store| {
+            // The directory must outlive this thread's work, also if the task is dropped.
+            let _work = work;
+            if local_store.receive(write_id, &mut download.data)? != id.sum {
+                return Err(ErrorKind::Damaged.error("the fetched data differ from their checksum"));
+            }
+            if let Some(pack) = download.pack {
+                local_store.receive_pack(&name, write_id, download.base, pack)?;
+            }
+            local_store
+                .lock(&name)?
+                .install(write_id, id, download.base)
+        })
+        .await
+    }
+
+    async fn ask_source(
+        &self,
+        source: &Peer,
+        name: &ItemName,
+        request: ItemRequest,
+        body: Body,
+    ) -> Result<Response<Body>, Error> {
+        let request = PeerRequest::Item(name.clone(), request);
+        // The agent reports progress while an order runs. So the leader would never end a fetch from a source that hangs.
+        let answer = timeout(
+            IDLE_MAX,
+            self.gateway.peer_client.send(source, &request, body),
+        )
+        .await;
+        answer.map_err(|_| source.does_not_answer())?
+    }
+}
+
+/// None if this node has no usable copy.
+fn local_refs(item: &LockedItem<'_>) -> Option<LocalRefs> {
+    let version = item.current(None).ok()?;
+    let refs = item.refs(version).ok()?;
+    Some(LocalRefs {
+        id: version.id,
+        refs,
+    })
+}
+
+/// The body of [`ItemRequest::Pack`]: a line for each wanted object, and one with `^` for each that this node has.
+fn tips(wanted: &Refs, local: Option<&LocalRefs>) -> String {
+    let mut lines = String::new();
+    for object in wanted.all.values() {
+        lines.push_str(&format!("{object}\n"));
+    }
+    if let Some(local) = local {
+        for object in local.refs.all.values() {
+            lines.push_str(&format!("^{object}\n"));
+        }
+    }
+    lines
+}
+
+/// Reads the body of an answer, which ends early if the token is cancelled.
+fn read_until(answer: Response<Body>, cancelled: &CancellationToken) -> Reader {
+    let chunks = answer.into_body().into_data_stream();
+    Reader::new(Body::from_stream(
+        chunks.take_until(cancelled.clone().cancelled_owned()),
+    ))
+}

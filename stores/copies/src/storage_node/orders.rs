@@ -1,0 +1,102 @@
+//! Carries out the leader's orders to fetch, verify and drop copies.
+
+use super::{Access, StorageServer};
+use crate::{
+    Error, ErrorKind,
+    item::VersionId,
+    peer::{ItemRequest, Peer, PeerRequest, StoredVersion},
+    stream::IDLE_MAX,
+};
+use axum::body::Body;
+use std::sync::Arc;
+use tenure_core::{CopyOrder, OrderKind, copies::ItemName};
+use tokio::time::timeout;
+
+impl StorageServer {
+    /// Returns the copy that this node has afterwards.
+    pub(crate) async fn carry_out(
+        self: Arc<Self>,
+        order: CopyOrder,
+    ) -> Result<Option<StoredVersion>, Error> {
+        self.ensure_usable(Access::Write)?;
+        let name = &order.item;
+        let version = order.version;
+        if order.kind == OrderKind::Drop {
+            self.ensure_another_copy(name).await?;
+            return self
+                .with_item(name, move |item| item.drop_up_to(version))
+                .await;
+        }
+        let id = match VersionId::of(version, order.checksum) {
+            Some(id) => Some(id),
+            // An order to verify has no checksum, and the commit of this version may not have come.
+            None => self
+                .gateway
+                .current_id(name)
+                .await?
+                .filter(|it| it.version == version),
+        };
+        if order.from.is_some() {
+            self.yield_to_catalog(name).await?;
+        }
+        let item = name.clone();
+        let sound = self
+            .in_local_store(move |local_store| local_store.verify(&item, version, id))
+            .await?;
+        if sound.is_none()
+            && let Some(from) = order.from
+            && let Some(id) = id
+        {
+            let source = Peer {
+                node: from.node,
+                name: from.endpoint.to_string(),
+                endpoint: from.endpoint,
+            };
+            return self.fetch(name, id, &source).await.map(Some);
+        }
+        Ok(sound)
+    }
+
+    /// Promise 11: fails unless the item is removed, or another storage node has just read a sound copy. The catalog may count
+    /// copies that are dead or rotten.
+    pub(super) async fn ensure_another_copy(&self, name: &ItemName) -> Result<(), Error> {
+        let Some(placement) = self.gateway.locate(name).await? else {
+            return Ok(());
+        };
+        let Some(id) = placement.id else {
+            return Ok(());
+        };
+        let own_node = self.gateway.own_node();
+        let request = PeerRequest::Item(name.clone(), ItemRequest::Check(id));
+        for peer in placement
+            .fresh
+            .iter()
+            .filter(|it| Some(it.node) != own_node)
+        {
+            let check = self
+                .gateway
+                .peer_client
+                .call::<()>(peer, &request, Body::empty());
+            if matches!(timeout(IDLE_MAX, check).await, Ok(Ok(()))) {
+                return Ok(());
+            }
+        }
+        Err(ErrorKind::Unavailable.error(format!(
+            "no other storage node shows a sound copy, so {} keeps its own; `tenure copies accept` can take it",
+            self.node
+        )))
+    }
+
+    /// Sets a version aside that is above the catalog's. It is from another catalog, and would block every repair.
+    async fn yield_to_catalog(self: &Arc<Self>, name: &ItemName) -> Result<(), Error> {
+        let Some(on_disk) = self.with_item(name, |item| item.latest()).await? else {
+            return Ok(());
+        };
+        // The disk is read first. So a write in between cannot make it seem ahead.
+        let in_catalog = self.gateway.current_id(name).await?;
+        if in_catalog.is_some_and(|it| it.version < on_disk.id.version) {
+            self.with_item(name, |item| item.move_to_trash()).await?;
+        }
+        Ok(())
+    }
+}
