@@ -173,7 +173,7 @@ async fn a_directory_is_adopted_and_nothing_is_replaced() {
         )
         .await;
     assert!(
-        said.contains("1 items stored, 1 were there already, 2 left out"),
+        said.contains("1 item stored, 1 was there already, 2 left out"),
         "{said}"
     );
     assert_eq!(

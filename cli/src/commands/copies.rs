@@ -17,7 +17,7 @@ use tenure_client::{
 use tenure_core::{
     NodeId, ServiceName, Severity, Zone,
     copies::ItemName,
-    wording::{self, join},
+    wording::{self, agreeing, counted, join},
 };
 
 /// The commands of `copies`.
@@ -25,10 +25,10 @@ use tenure_core::{
 pub enum CopiesSubcommand {
     #[command(flatten)]
     Data(data::DataCommand),
-    /// Show how many items lack copies, how much each node holds, and the progress of the repair
+    /// Show how many items lack copies, how much each node stores, and the progress of the repair
     #[command(after_help = "\
-Exit code 0 when every item has its fresh copies, 1 when some lack copies or a node is lost, 2 when an item
-has no readable fresh copy.
+Exit code 0 when every item has all its copies, 1 when some are under-replicated or a node is lost, 2 when an item
+has no up-to-date copy that can be read.
 
 Example:
   tenure copies status
@@ -41,10 +41,10 @@ Example:
         #[arg(long)]
         wait: bool,
     },
-    /// List items, and how fresh each copy is
+    /// List items, and the state of each copy
     #[command(after_help = "\
 Exit code 0 when every listed item has its copies, 1 when one lacks copies or does not exist, 2 when one has no
-readable fresh copy.
+up-to-date copy that can be read.
 
 Example:
   tenure copies list pages/index.html
@@ -65,8 +65,8 @@ Example:
     /// Compare the copies on the nodes with their recorded checksums
     #[command(after_help = "\
 Each node reads its copies. Tenure marks a copy that differs or is missing as stale, and replaces it. The command
-waits for at most --deadline. Exit code 1 when copies differ or were not read, or when the comparison still runs
-then. Exit code 2 when an item has no fresh copy to compare.
+waits for at most --deadline. Exit code 1 when copies differ or were not read, or when the verification is still
+running at the deadline. Exit code 2 when an item has no up-to-date copy to verify.
 
 Example:
   tenure copies verify --deadline 1h
@@ -74,8 +74,8 @@ Example:
     Verify(VerifyArgs),
     /// Move copies to the nodes where they belong, such as after a node joined
     #[command(after_help = "\
-Tenure first makes a fresh copy on the new node, and then deletes the old one. No item ever has fewer copies
-than before. The command waits for at most --deadline. Exit code 1 when the rebalance still runs then.
+Tenure first copies an item to the new node, and then deletes the old copy. No item ever has fewer copies
+than before. The command waits for at most --deadline. Exit code 1 when the rebalance is still running at the deadline.
 
 Example:
   tenure copies rebalance --dry-run
@@ -87,7 +87,7 @@ Example:
     Obstacles {
         #[command(flatten)]
         of: OfNode,
-        /// Name at most N items of each service
+        /// List at most N items of each service
         #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=4096))]
         limit: u32,
     },
@@ -123,7 +123,7 @@ pub struct ListArgs {
 /// The items to compare.
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// Items to compare [default: all]
+    /// Items to verify [default: all]
     #[arg(value_name = "ITEM")]
     items: Vec<ItemName>,
     #[command(flatten)]
@@ -131,7 +131,7 @@ pub struct VerifyArgs {
     /// Return at once; `tenure copies status` shows the progress
     #[arg(long)]
     no_wait: bool,
-    /// Cancel the running comparison
+    /// Cancel the running verification
     #[arg(long, conflicts_with = "items")]
     cancel: bool,
 }
@@ -153,7 +153,7 @@ pub struct RebalanceArgs {
     /// Resume a paused rebalance
     #[arg(long, group = "action")]
     resume: bool,
-    /// Cancel the running rebalance: moves that have begun are finished or dropped
+    /// Cancel the running rebalance; moves that have begun are finished or abandoned
     #[arg(long, group = "action")]
     cancel: bool,
 }
@@ -180,10 +180,10 @@ pub(super) async fn run(
             let all = context.ops().await?.obstacles(&of.node, limit).await?;
             context.out.show(&all, || {
                 if all.is_empty() {
-                    return format!("{} holds no copies of items", of.node);
+                    return format!("{} stores no copies of items", of.node);
                 }
                 format!(
-                    "drain:\n{}\nremoval:\n{}",
+                    "Obstacles to a drain:\n{}\nObstacles to a removal:\n{}",
                     describe_obstacles(&all, Step::Drain),
                     describe_obstacles(&all, Step::Removal)
                 )
@@ -212,7 +212,7 @@ async fn list(args: ListArgs, context: &Context) -> Result<Exit, CommandError> {
         remark(&format!("there is no item {name}"));
     }
     if found.more {
-        remark("there are more items; raise --limit, or name the last one with --after");
+        remark("there are more items; raise --limit, or pass the name of the last one to --after");
     }
     Ok(found.status.into())
 }
@@ -221,23 +221,27 @@ fn items(out: Out, all: &[ItemView]) -> String {
     if all.is_empty() {
         return "none".to_owned();
     }
-    out.table(["item", "version", "size", "fresh", "copies"], all, |it| {
-        let copies = it.copies.iter().map(|copy| {
-            format!(
-                "{} ({}{})",
-                copy.node,
-                copy.state,
-                if copy.lost { ", lost" } else { "" }
-            )
-        });
-        [
-            it.item.clone(),
-            it.version.to_string(),
-            wording::size(it.bytes),
-            format!("{} of {}", it.counted, it.wanted),
-            Vec::from_iter(copies).join(", "),
-        ]
-    })
+    out.table(
+        ["item", "version", "size", "up to date", "copies"],
+        all,
+        |it| {
+            let copies = it.copies.iter().map(|copy| {
+                format!(
+                    "{} ({}{})",
+                    copy.node,
+                    copy.state,
+                    if copy.lost { ", lost" } else { "" }
+                )
+            });
+            [
+                it.item.clone(),
+                it.version.to_string(),
+                wording::size(it.bytes),
+                format!("{} of {}", it.counted, it.wanted),
+                Vec::from_iter(copies).join(", "),
+            ]
+        },
+    )
 }
 
 async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandError> {
@@ -245,7 +249,7 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
     let copies = ops.copies_of(args.of.service).await?;
     if args.cancel {
         copies.cancel_verify().await?;
-        return context.say("no comparison is running");
+        return context.say("no verification is running any more");
     }
     let service = copies.service().clone();
     // Only fresh copies are compared. So an item without any would pass.
@@ -267,7 +271,7 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
     let now = loop {
         let ended = || {
             CommandError::local(
-                "the leader changed, which ended the comparison: run the command again",
+                "the verification was interrupted, because Tenure's servers elected a new leader. Run the command again",
             )
         };
         let now = ops
@@ -275,7 +279,7 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
             .await?
             .verify
             .ok_or_else(ended)?;
-        let words = format!("copies compared, {} differ", now.differ);
+        let words = format!("copies checked, {} damaged or missing", now.differ);
         bar.draw(now.compared.saturating_add(now.unread), now.copies, &words);
         if !now.running || args.no_wait || !context.looks_again().await {
             break now;
@@ -292,7 +296,7 @@ async fn verify(args: VerifyArgs, context: &Context) -> Result<Exit, CommandErro
     })?;
     if before == Severity::Critical {
         remark(
-            "an item has no fresh copy to compare; `tenure copies list --under-replicated` shows it",
+            "at least one item could not be verified, because it has no up-to-date copy. `tenure copies list --under-replicated` shows which",
         );
         return Ok(Exit::Critical);
     }
@@ -309,10 +313,17 @@ fn node_name(storage_nodes: &[StorageNodeSummary], node: NodeId) -> String {
 }
 
 fn verification(status: &VerifyStatus) -> String {
-    let state = if status.running { "runs" } else { "has ended" };
+    let state = if status.running {
+        "is running"
+    } else {
+        "has ended"
+    };
     format!(
-        "verification {state}: {} of {} copies compared, {} differ, {} changed meanwhile or could not be read",
-        status.compared, status.copies, status.differ, status.unread
+        "verification {state}: {} of {} checked, {} damaged or missing, {} changed meanwhile or could not be read",
+        status.compared,
+        counted(status.copies, "copy"),
+        status.differ,
+        status.unread
     )
 }
 
@@ -322,9 +333,9 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Comma
     let (action, message) = if args.pause {
         (RebalanceAction::Pause, "rebalancing is paused")
     } else if args.cancel {
-        (RebalanceAction::Cancel, "rebalancing is cancelled")
+        (RebalanceAction::Cancel, "rebalancing was cancelled")
     } else if args.resume {
-        (RebalanceAction::Resume, "rebalancing continues")
+        (RebalanceAction::Resume, "rebalancing has resumed")
     } else {
         (RebalanceAction::Start, "rebalancing has started")
     };
@@ -342,7 +353,11 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Comma
         bar.draw(
             looked.saturating_sub(left),
             total,
-            &format!("{left} items have a copy too many or too few"),
+            &format!(
+                "{} still {} too many or too few copies",
+                counted(left, "item"),
+                agreeing(left, "has", "have")
+            ),
         );
         let has_ended = now.rebalance.is_none() && left == 0;
         if has_ended || !waits || !context.looks_again().await {
@@ -352,7 +367,7 @@ async fn rebalance(args: RebalanceArgs, context: &Context) -> Result<Exit, Comma
     drop(bar);
     context.out.show(&now, || {
         if waits && has_ended {
-            "every copy is where it belongs".to_owned()
+            "rebalancing has finished, and every copy is on the node where it belongs".to_owned()
         } else {
             format!("{message}; `tenure copies status` shows the progress")
         }
@@ -374,10 +389,10 @@ async fn dry_run(of: OfService, context: &Context) -> Result<Exit, CommandError>
         ]
     });
     let heading = format!(
-        "{} copies of {} items would move ({})",
-        plan.moves,
-        plan.looked,
-        wording::size(plan.bytes)
+        "{} would move ({}); {} checked",
+        counted(plan.moves, "copy"),
+        wording::size(plan.bytes),
+        counted(plan.looked, "item")
     );
     let text = || {
         if plan.nodes.is_empty() {
@@ -410,12 +425,12 @@ impl Step {
             Self::Drain => BlockingItems {
                 count: report.drain,
                 named: &report.drain_items,
-                why: "could not be replaced elsewhere",
+                why: "cannot be moved to any other node",
             },
             Self::Removal => BlockingItems {
                 count: report.removal,
                 named: &report.removal_items,
-                why: "would have too few fresh copies",
+                why: "would have too few up-to-date copies",
             },
         }
     }
@@ -428,8 +443,8 @@ pub(super) fn describe_obstacles(all: &[ObstacleReport], step: Step) -> String {
         let BlockingItems { count, named, why } = step.of(report);
         if count == 0 {
             return format!(
-                "  {service}: no obstacle; the node has copies of {} items",
-                report.items
+                "  {service}: no obstacle; the node has copies of {}",
+                counted(report.items, "item")
             );
         }
         let more = match count.saturating_sub(named.len() as u64) {
@@ -437,7 +452,8 @@ pub(super) fn describe_obstacles(all: &[ObstacleReport], step: Step) -> String {
             unnamed => format!(" and {unnamed} more"),
         };
         format!(
-            "  {service}: {count} items {why}: {}{more}",
+            "  {service}: {} {why} ({}{more})",
+            counted(count, "item"),
             named.join(", ")
         )
     }))

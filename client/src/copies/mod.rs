@@ -314,7 +314,9 @@ impl Copies {
 /// "no effect" would write a second time.
 fn without_refusal<'a>(mut refusals: impl Iterator<Item = &'a ItemRefusal>) -> Result<(), Error> {
     refusals.next().map_or(Ok(()), |refusal| {
-        let last = format!("the first answer was lost, and the request was refused when it was sent again: {refusal}");
+        let last = format!(
+            "the answer to the first attempt was lost, and the retry was refused ({refusal})"
+        );
         Err(Error::OutcomeUnknown { last })
     })
 }
@@ -336,6 +338,6 @@ fn same_number<T>(answers: Vec<T>, asked: usize) -> Result<Vec<T>, Error> {
         return Ok(answers);
     }
     Err(Error::unreadable(format!(
-        "the request had {asked} items, the answer has {answered}"
+        "the number of results ({answered}) differs from the number of items in the request ({asked})"
     )))
 }

@@ -1,4 +1,4 @@
-//! A process that holds copies of items. It joins the cluster as a node, reports its state, and gets orders
+//! A process that stores copies of items. It joins the cluster as a node, reports its state, and gets orders
 //! to fetch, drop and verify copies.
 
 mod book;
@@ -69,7 +69,9 @@ setters!(StorageNodeOptions {
 #[non_exhaustive]
 pub enum StorageNodeError {
     /// The servers belong to another cluster: name the right ones.
-    #[error("the servers belong to cluster {found:?}, not to {expected:?}: name the right servers")]
+    #[error(
+        "the servers belong to cluster {found:?}, but this storage node is configured for cluster {expected:?}. Check the addresses of the servers and the name of the cluster"
+    )]
     OtherCluster {
         /// The cluster of the servers.
         found: String,
@@ -78,7 +80,7 @@ pub enum StorageNodeError {
     },
     /// The node was removed from the cluster. To join again, start the process with an empty directory.
     #[error(
-        "node {node} was removed from the cluster ({reason}): start with an empty directory to join again"
+        "node {node} was removed from the cluster ({reason}). To join again, start the storage node with an empty data directory"
     )]
     Removed {
         /// The name of the removed node.
@@ -87,20 +89,22 @@ pub enum StorageNodeError {
         reason: Note,
     },
     /// Another process has joined with the same node name: give each process its own name.
-    #[error("another process has joined as node {node}: give each process its own name")]
+    #[error(
+        "another process has joined the cluster as node {node}. Give each storage node its own name"
+    )]
     Displaced {
         /// The node name that both processes use.
         node: NodeName,
     },
     /// The cluster refuses the options; a retry cannot help.
-    #[error("the cluster refuses this node: {0}")]
+    #[error("the cluster refused to let this storage node join; {0}")]
     Refused(Error),
     /// The runtime is shutting down.
     #[error("the sessions with the servers ended, because the runtime is shutting down")]
     Ended,
 }
 
-/// A process that holds copies, as a member of the cluster. Dropping it ends its sessions. The cluster then
+/// A process that stores copies, as a member of the cluster. Dropping it ends its sessions. The cluster then
 /// treats the node as silent, and waits for its return.
 ///
 /// The process may carry out several orders at the same time. An order stays open until the process reports
@@ -243,7 +247,7 @@ async fn join(client: &Client, options: &StorageNodeOptions) -> Result<Member, S
         JoinError::Refused(Error::Rejected(_)) => StorageNodeError::Displaced { node: spec.name },
         JoinError::Refused(error) => StorageNodeError::Refused(error),
     })?;
-    tracing::info!(member = %joined.member, node = %options.node, "joined");
+    tracing::info!(member = %joined.member, node = %options.node, "joined the cluster as a storage node");
     Ok(joined.member)
 }
 

@@ -94,7 +94,7 @@ impl Order {
 impl Drop for Order {
     fn drop(&mut self) {
         if !self.is_reported {
-            let why = "the process dropped the order without a reason".to_owned();
+            let why = "the storage node abandoned the work without reporting a result".to_owned();
             let failed = OrderProgress::Failed(why);
             self.book.tell(&self.name(), self.serial, failed);
         }

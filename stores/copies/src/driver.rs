@@ -78,8 +78,8 @@ pub(crate) fn make(
     let settings: Settings = settings::typed(table)?;
     if !settings.directory.is_absolute() {
         return Err(SettingsError(format!(
-            "directory = {:?} is relative: give the whole path",
-            settings.directory
+            "`directory` must be an absolute path, but it is \"{}\"",
+            settings.directory.display()
         )));
     }
     Ok(Box::new(StorageNodeDriver {
@@ -177,7 +177,7 @@ impl Driver for StorageNodeDriver {
     fn act(&mut self, _: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(std::future::ready(Err(DriverError::Unsupported {
             driver: "files or git",
-            why: "has no primary: its service must be of the kind copies",
+            why: "has no primary, so it works only for a service with kind=copies",
         })))
     }
 
@@ -221,21 +221,24 @@ impl CopyDriver for ServerHandle {
         &self,
         order: CopyOrder,
     ) -> DriverFuture<'_, Result<Option<StoredCopy>, DriverError>> {
-        Box::pin(self.run("an order", |server| async move {
-            let stored = server.carry_out(order).await?;
-            Ok(stored.map(|stored| StoredCopy {
-                version: stored.id.version,
-                checksum: stored.id.checksum(),
-                size: stored.size,
-            }))
-        }))
+        Box::pin(self.run(
+            "cannot fetch, verify or delete a copy",
+            |server| async move {
+                let stored = server.carry_out(order).await?;
+                Ok(stored.map(|stored| StoredCopy {
+                    version: stored.id.version,
+                    checksum: stored.id.checksum(),
+                    size: stored.size,
+                }))
+            },
+        ))
     }
 
     fn capacity(&self) -> DriverFuture<'_, Result<Capacity, DriverError>> {
         if self.started.get().is_none() {
             return Box::pin(std::future::ready(Ok(Capacity::default())));
         }
-        Box::pin(self.run("measuring the directory", |server| {
+        Box::pin(self.run("cannot measure the free disk space", |server| {
             blocking(move || Ok(capacity_of(&server)))
         }))
     }

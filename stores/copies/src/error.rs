@@ -120,7 +120,7 @@ impl From<io::Error> for Error {
         if matches!(source.kind(), StorageFull | QuotaExceeded) {
             ErrorKind::Full
                 .caused_by(source)
-                .reword(|why| format!("{why}: free some space, or add a storage node"))
+                .reword(|why| format!("{why}. Free some disk space, or add a storage node"))
         } else {
             ErrorKind::Unavailable.caused_by(source)
         }
@@ -131,7 +131,7 @@ impl From<serde_json::Error> for Error {
     fn from(source: serde_json::Error) -> Self {
         ErrorKind::Invalid
             .caused_by(source)
-            .reword(|why| format!("a message cannot be read: {why}"))
+            .reword(|why| format!("a message to or from a storage node cannot be read: {why}"))
     }
 }
 
@@ -155,5 +155,7 @@ impl From<tenure_client::Error> for Error {
 
 /// Names the path in the error of an operation on it.
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Error {
-    move |source| Error::from(source).reword(|why| format!("{}: {why}", path.display()))
+    move |source| {
+        Error::from(source).reword(|why| format!("cannot access {}: {why}", path.display()))
+    }
 }

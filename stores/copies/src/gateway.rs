@@ -117,7 +117,7 @@ impl Placement {
             let at = found.storage_nodes.get(node)?;
             let name = match &at.name {
                 Some(name) => name.to_string(),
-                None => node.to_string(),
+                None => format!("id:{node}"),
             };
             Some(Peer {
                 node: *node,
@@ -185,7 +185,9 @@ impl Gateway {
             .resolve(service, consistency)
             .await?;
         let Policy::Copies(policy) = resolved.service.policy else {
-            return Err(ErrorKind::Invalid.error(format!("{service} is not of the kind copies")));
+            return Err(ErrorKind::Invalid.error(format!(
+                "{service} stores no items, because it is not a service with kind=copies"
+            )));
         };
         let peer = |instance: &Instance| {
             let node = resolved
@@ -236,7 +238,8 @@ impl Gateway {
             return Ok(());
         }
         Err(ErrorKind::Invalid.error(format!(
-            "no storage node of {} stores {}: check the service, and the driver in its agents' files",
+            "{} does not store {}, or its storage nodes have not started. Check the name of the service, and `driver` \
+             in the configuration files of its agents",
             self.copies.service(), kind.word()
         )))
     }
@@ -270,7 +273,9 @@ impl Gateway {
         }
         let placed = self.copies.place(&[PlaceItem::new(name.clone())]).await?;
         Placement::of_first(&placed)?.ok_or_else(|| {
-            ErrorKind::Raced.error(format!("{name} was removed meanwhile: try again"))
+            ErrorKind::Raced.error(format!(
+                "{name} was removed while it was being written. Try again"
+            ))
         })
     }
 
@@ -343,7 +348,7 @@ pub(crate) async fn gather<T: 'static>(
         }
     }
     if !pending.is_empty() {
-        errors.push(ErrorKind::Unavailable.error("a storage node does not answer"));
+        errors.push(ErrorKind::Unavailable.error("a storage node did not answer in time"));
     }
     Gathered {
         replies,

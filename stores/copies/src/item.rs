@@ -39,7 +39,7 @@ impl ItemKind {
         let name = ItemName::new(bare.unwrap_or(text)).map_err(|source| {
             ErrorKind::Invalid
                 .caused_by(source)
-                .reword(|why| format!("name {text:?}: {why}"))
+                .reword(|why| format!("{why} (the name is {text:?})"))
         })?;
         self.check(&name)?;
         Ok(name)
@@ -55,12 +55,12 @@ impl ItemKind {
         } else if escape(name).len() > NAME_BYTES_MAX {
             "it has more than 250 bytes, where each `/` and `%` counts as three"
         } else if self == Self::Git && has_part(|it| it == OWN_DIRECTORY || it.ends_with(".git")) {
-            "a part is `.tenure`, or ends in `.git` before the end"
+            "a part between slashes is `.tenure` or ends in `.git`"
         } else {
             return Ok(());
         };
         Err(ErrorKind::Invalid.error(format!(
-            "name {text:?}: {problem}; use one such as team/report"
+            "{text:?} is not a valid item name, because {problem}. Use a name such as team/report"
         )))
     }
 }
@@ -133,7 +133,11 @@ impl FromStr for VersionId {
             let bytes = blake3::Hash::from_hex(sum).ok()?;
             Self::of(version.parse().ok()?, Checksum::new(bytes.as_bytes()).ok())
         });
-        parsed.ok_or_else(|| ErrorKind::Invalid.error(format!("{text:?} is not VERSION-CHECKSUM")))
+        parsed.ok_or_else(|| {
+            ErrorKind::Invalid.error(format!(
+                "{text:?} is not a version id of the form VERSION-CHECKSUM"
+            ))
+        })
     }
 }
 

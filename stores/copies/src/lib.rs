@@ -26,7 +26,7 @@ pub use error::{Error, ErrorKind};
 pub use gateway::{Adopted, Adoption, Condition, Fetched, Gateway, Written};
 pub use git::{ProtocolVersion, serve_ssh};
 pub use item::ItemKind;
-pub use repair::{DataLoss, Rebuilt};
+pub use repair::{LossConsent, Rebuilt};
 
 use tenure_agent::driver::DriverKind;
 
@@ -54,8 +54,11 @@ fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 fn random() -> Result<u64, Error> {
-    getrandom::u64()
-        .map_err(|source| ErrorKind::Unavailable.error(format!("no random numbers: {source}")))
+    getrandom::u64().map_err(|source| {
+        ErrorKind::Unavailable.error(format!(
+            "the operating system provides no random numbers: {source}"
+        ))
+    })
 }
 
 /// Runs work that waits for a disk or for `git`. It runs to its end, also if the caller goes away.

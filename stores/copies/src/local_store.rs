@@ -126,7 +126,7 @@ impl LocalStore {
     pub(crate) fn is_empty(&self) -> Result<bool, Error> {
         if !self.directory.is_dir() {
             return Err(ErrorKind::Unavailable.error(format!(
-                "{} is gone: mount its disk, or make the directory on a new one",
+                "the data directory {} does not exist. Mount its disk, or create the directory if the disk is new",
                 self.directory.display()
             )));
         }

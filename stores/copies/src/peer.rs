@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 use tenure_client::Credentials;
-use tenure_core::{Endpoint, NodeId, access::Principal, copies::ItemName};
+use tenure_core::{Endpoint, Millis, NodeId, access::Principal, copies::ItemName};
 use tenure_proto::{identity::Presented, net::Security};
 use tokio::time::{Instant, timeout};
 
@@ -150,17 +150,22 @@ impl Peer {
 
     /// Adds the storage node's name to the error of a request.
     pub(crate) fn failed(&self, error: Error) -> Error {
-        error.reword(|why| format!("storage node {}: {why}", self.name))
+        error.reword(|why| format!("on storage node {}, {why}", self.name))
     }
 
     fn unreachable(&self, error: Error) -> Error {
-        error.reword(|why| format!("storage node {}: {}: {why}", self.name, self.endpoint))
+        error.reword(|why| {
+            format!(
+                "storage node {} cannot be reached at {}: {why}",
+                self.name, self.endpoint
+            )
+        })
     }
 
     fn connection_failed(&self, source: hyper::Error) -> Error {
         ErrorKind::Unavailable
             .caused_by(source)
-            .reword(|why| format!("storage node {}: {why}", self.name))
+            .reword(|why| format!("the request to storage node {} failed: {why}", self.name))
     }
 }
 
@@ -249,7 +254,7 @@ impl PeerClient {
                 Ok(())
             } else {
                 Err(format!(
-                    "{} answers there, not {expected}",
+                    "the process there identifies as {}, but a valid certificate of {expected} is required",
                     presented.principal
                 ))
             }
@@ -261,7 +266,8 @@ impl PeerClient {
             None => Security::Plain,
         };
         let Ok(opened) = timeout(CONNECT_WITHIN, security.open(to.endpoint.as_str())).await else {
-            return Err(ErrorKind::Unavailable.error("no answer"));
+            return Err(ErrorKind::Unavailable
+                .error(format!("no answer within {}", Millis::from(CONNECT_WITHIN))));
         };
         let socket = opened.map_err(|source| ErrorKind::Unavailable.caused_by(source))?;
         let handshake = http1::handshake(TokioIo::new(socket)).await;

@@ -46,7 +46,7 @@ pub(crate) async fn listen(
     let listener = bind(address).await.map_err(|source| {
         ErrorKind::Invalid
             .caused_by(source)
-            .reword(|why| format!("it cannot listen at {address}: {why}"))
+            .reword(|why| format!("the storage node cannot listen on {address}: {why}"))
     })?;
     let acceptor = credentials.map(|credentials| Acceptor {
         tls_identity: credentials.tls_identity().clone(),
@@ -194,7 +194,7 @@ impl Port {
             .decode_utf8()
             .map_err(|source| {
                 ErrorKind::Invalid
-                    .error("the path is not UTF-8")
+                    .error("the path of the URL is not valid UTF-8")
                     .with_source(source)
             })?
             .into_owned();

@@ -29,11 +29,11 @@ const PAGE: usize = 1_024;
 
 /// Whether the operator has agreed that a repair may lose writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DataLoss {
+pub enum LossConsent {
     /// The repair fails if it might lose a write.
-    Refuse,
+    Withheld,
     /// The operator has given `--accept-loss`.
-    Accept,
+    Given,
 }
 
 /// The result of a rebuild.
@@ -186,8 +186,8 @@ impl Gateway {
     /// never sets an item back, and deletes nothing. Returns when the storage nodes serve.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] if a storage node does not answer, unless `loss` is accepted. A retry is safe.
-    pub async fn rebuild(&self, loss: DataLoss) -> Result<Rebuilt, Error> {
+    /// [`ErrorKind::Unavailable`] if a storage node does not answer, without consent to a `loss`. A retry is safe.
+    pub async fn rebuild(&self, loss: LossConsent) -> Result<Rebuilt, Error> {
         self.refresh(Consistency::Linearizable).await?;
         let before = self.list_catalog().await?;
         let disks = self.list_disks(loss).await?;
@@ -226,8 +226,13 @@ impl Gateway {
         late.sort_by_key(|it| Reverse(it.id));
         for copy in late {
             if refused.remove(copy.name) {
-                self.relabel(copy.name, copy.peer, DataLoss::Refuse, Some(copy.id.sum))
-                    .await?;
+                self.relabel(
+                    copy.name,
+                    copy.peer,
+                    LossConsent::Withheld,
+                    Some(copy.id.sum),
+                )
+                .await?;
                 in_catalog.insert(copy.name.clone());
             }
         }
@@ -315,7 +320,7 @@ impl Gateway {
         })
     }
 
-    async fn list_disks(&self, loss: DataLoss) -> Result<Disks, Error> {
+    async fn list_disks(&self, loss: LossConsent) -> Result<Disks, Error> {
         let peers = self.peers();
         let pending = self.ask_all::<Inventory>(&peers, &PeerRequest::Inventory, &Bytes::new());
         let Gathered {
@@ -328,20 +333,22 @@ impl Gateway {
                 absent.push(peer.name);
             }
         }
-        if !inventories.is_empty() && (absent.is_empty() || loss == DataLoss::Accept) {
+        if !inventories.is_empty() && (absent.is_empty() || loss == LossConsent::Given) {
             return Ok(Disks {
                 inventories,
                 absent,
             });
         }
         let Some(error) = error else {
-            return Err(
-                ErrorKind::Unavailable.error("the service has no storage node: start its agents")
-            );
+            return Err(ErrorKind::Unavailable.error(
+                "the service has no storage nodes yet. Start its agents, and run the command again",
+            ));
         };
-        Err(error.with_kind(ErrorKind::Unavailable).reword(|why| {
-            format!("{why}; it may have the latest writes, so start it, or give --accept-loss")
-        }))
+        Err(error.with_kind(ErrorKind::Unavailable).reword(|why| format!(
+            "the catalog was not rebuilt, because {} could not be searched for the latest writes; {why}. Make sure that \
+             every storage node runs, and try again. If at least one does, --accept-loss rebuilds without the others, \
+             which can lose the writes that only they have", tenure_core::wording::listed(&absent)
+        )))
     }
 
     /// Ends the pause that a restore has begun. An operator's own pause stays.
@@ -379,20 +386,18 @@ impl Gateway {
     /// replaced.
     ///
     /// # Errors
-    /// [`ErrorKind::Unexpected`] if the item has a fresh copy, unless `loss` is accepted. [`ErrorKind::Absent`] if the storage node
+    /// [`ErrorKind::Unexpected`] if the item has a fresh copy, without consent to a `loss`. [`ErrorKind::Absent`] if the storage node
     /// has nothing. [`ErrorKind::Damaged`] for a repository that fails `git fsck`. A retry is safe.
     pub async fn accept(
         &self,
         name: &ItemName,
         storage_node: &str,
-        loss: DataLoss,
+        loss: LossConsent,
     ) -> Result<Written, Error> {
         let peers = self.peers();
         let Some(peer) = peers.iter().find(|it| it.name == storage_node) else {
             let service = self.copies.service();
-            return Err(
-                ErrorKind::Invalid.error(format!("{storage_node} is no storage node of {service}"))
-            );
+            return Err(ErrorKind::Invalid.error(format!("{storage_node} is not a storage node of {service}. `tenure copies status` lists them")));
         };
         self.relabel(name, peer, loss, None).await
     }
@@ -402,13 +407,14 @@ impl Gateway {
         &self,
         name: &ItemName,
         peer: &Peer,
-        loss: DataLoss,
+        loss: LossConsent,
         sum: Option<Sum>,
     ) -> Result<Written, Error> {
         let placement = self.place(name).await?;
-        if !placement.located.fresh.is_empty() && loss == DataLoss::Refuse {
+        if !placement.located.fresh.is_empty() && loss == LossConsent::Withheld {
             return Err(ErrorKind::Unexpected.error(format!(
-                "{name} has a fresh copy, which this would replace: give --accept-loss if you mean that"
+                "{name} still has an up-to-date copy, so nothing was changed. To overwrite that copy with the data \
+                 on {}, which may be older or damaged, run `tenure copies accept` with --accept-loss", peer.name
             )));
         }
         let request = PeerRequest::Item(name.clone(), ItemRequest::CurrentVersion);
@@ -435,7 +441,7 @@ impl Gateway {
         let stored: StoredVersion = self.peer_client.call(peer, &relabel, Body::empty()).await?;
         if sum.is_some_and(|it| it != stored.id.sum) {
             return Err(peer.failed(
-                ErrorKind::Damaged.error(format!("its copy of {name} differs from its checksum")),
+                ErrorKind::Damaged.error(format!("the copy of {name} does not match its checksum")),
             ));
         }
         let candidate = reported(name, stored.id, stored.size, vec![peer.node]);

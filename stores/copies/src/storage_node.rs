@@ -19,7 +19,11 @@ use std::{
 };
 use sweep::SweepOutcome;
 use tenure_client::Consistency;
-use tenure_core::{Era, Health, NodeName, copies::ItemName};
+use tenure_core::{
+    Era, Health, Millis, NodeName,
+    copies::ItemName,
+    wording::{agreeing, counted},
+};
 use tenure_proto::{file_lock::FileLock, net::Incoming};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -117,7 +121,7 @@ impl StorageServer {
         }
         let report = self.health();
         if report.health == Health::Failing {
-            tracing::warn!(directory = %self.local_store.directory.display(), why = report.note, "the storage node does not serve");
+            tracing::warn!(directory = %self.local_store.directory.display(), why = report.note, "this storage node cannot read or write its copies");
         }
     }
 
@@ -126,7 +130,9 @@ impl StorageServer {
         match self.directory_state() {
             DirectoryState::Unknown | DirectoryState::Claimed(_) => HealthReport {
                 health: Health::Starting,
-                note: format!("the catalog of {service} does not know its directory yet"),
+                note: format!(
+                    "the data directory is not registered in the catalog of {service} yet"
+                ),
             },
             DirectoryState::Broken(error) => HealthReport {
                 health: Health::Failing,
@@ -135,7 +141,9 @@ impl StorageServer {
             DirectoryState::Foreign => HealthReport {
                 health: Health::Failing,
                 note: format!(
-                    "its directory has data that this catalog does not know: run `tenure copies rebuild --service {service}`, or give it an empty directory"
+                    "the data directory is not in use, because it has data that the catalog does not know, such as after a \
+                     restore. To keep the data, run `tenure copies rebuild --service {service}`. To start without \
+                     them, configure an empty directory"
                 ),
             },
             DirectoryState::Bound(_) => HealthReport {
@@ -152,8 +160,9 @@ impl StorageServer {
             return String::new();
         };
         format!(
-            "{} items on its disk are not in the catalog, and are deleted after a week; the first is {first}",
-            unknown.len()
+            "the disk has {} that the catalog does not assign to this node, and Tenure will delete {} there after a week. The first is {first}",
+            counted(unknown.len(), "item"),
+            agreeing(unknown.len(), "it", "them")
         )
     }
 
@@ -282,8 +291,7 @@ impl StorageServer {
                 && service_kind != local_store.kind
             {
                 return Err(ErrorKind::Invalid.error(format!(
-                    "the other storage nodes store {}: change its driver",
-                    service_kind.word()
+                    "the driver stores {}, but most storage nodes of the service store {}. Change `driver` in the agent's configuration file", local_store.kind.word(), service_kind.word()
                 )));
             }
             next_state(local_store, before, catalog, binding)
@@ -292,7 +300,10 @@ impl StorageServer {
         let checked = match timeout(DISK_WITHIN, &mut check).await {
             Ok(checked) => checked,
             Err(_) => {
-                let error = ErrorKind::Unavailable.error("its disk does not answer");
+                let error = ErrorKind::Unavailable.error(format!(
+                    "the disk of the data directory has not responded within {}",
+                    Millis::from(DISK_WITHIN)
+                ));
                 self.set_directory_state(DirectoryState::Broken(error));
                 check.await
             }
@@ -327,7 +338,7 @@ fn lock_directory(local_store: &LocalStore) -> Result<FileLock, Error> {
     let directory = File::open(&local_store.directory)?;
     let directory_lock = FileLock::acquire(directory).map_err(|source| {
         let message = format!(
-            "another storage node uses {}: give each its own directory",
+            "the data directory {} cannot be locked, probably because another storage node uses it. Give each storage node its own directory",
             local_store.directory.display()
         );
         ErrorKind::Invalid.error(message).with_source(source)

@@ -27,7 +27,9 @@ pub(crate) fn pipe() -> (Pipe, Body) {
     let chunks = stream::try_unfold(receiver, |mut receiver| async {
         match receiver.recv().await {
             Some(chunk) => Ok(chunk.map(|it| (it, receiver))),
-            None => Err(io::Error::other("the sender has failed")),
+            None => Err(io::Error::other(
+                "the sender stopped before the end of the data",
+            )),
         }
     });
     (Pipe(sender), Body::from_stream(chunks))
@@ -65,7 +67,7 @@ pub(crate) fn produce(work: impl FnOnce(&mut Pipe) -> Result<(), Error> + Send +
     let (mut pipe, body) = pipe();
     tokio::task::spawn_blocking(move || match work(&mut pipe) {
         Ok(()) => Handle::current().block_on(pipe.finish(IDLE_MAX)),
-        Err(why) => tracing::info!(%why, "a transfer has ended early"),
+        Err(why) => tracing::info!(%why, "a transfer ended before all data were sent"),
     });
     body
 }
@@ -83,14 +85,15 @@ pub(crate) async fn next(
     body: &mut BodyDataStream,
     within: Duration,
 ) -> Result<Option<Bytes>, Error> {
-    let cut_short = |error: Error| error.reword(|why| format!("the data were cut short: {why}"));
+    let cut_short = |error: Error| error.reword(|why| format!("the transfer broke off ({why})"));
     match timeout(within, body.next()).await {
         Ok(chunk) => chunk
             .transpose()
             .map_err(|source| cut_short(ErrorKind::Unavailable.caused_by(source))),
-        Err(_) => Err(cut_short(
-            ErrorKind::Unavailable.error(format!("none came for {} s", within.as_secs())),
-        )),
+        Err(_) => Err(cut_short(ErrorKind::Unavailable.error(format!(
+            "no data arrived for {}",
+            tenure_core::Millis::from(within)
+        )))),
     }
 }
 
@@ -111,7 +114,10 @@ pub(crate) async fn read_all(body: Body, limit: usize) -> Result<Vec<u8>, Error>
     let mut all = Vec::new();
     while let Some(chunk) = next(&mut body, IDLE_MAX).await? {
         if all.len() + chunk.len() > limit {
-            return Err(ErrorKind::Invalid.error(format!("a message has more than {limit} bytes")));
+            return Err(ErrorKind::Invalid.error(format!(
+                "a request or response is larger than the limit of {}",
+                tenure_core::wording::size(limit as u64)
+            )));
         }
         all.extend_from_slice(&chunk);
     }

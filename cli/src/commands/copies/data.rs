@@ -19,12 +19,12 @@ use std::{
 };
 use tenure_client::ops::OpsErrorKind;
 use tenure_copies::{
-    Condition, DataLoss, Error, ErrorKind, Fetched, Gateway, ItemKind, ProtocolVersion, Written,
+    Condition, Error, ErrorKind, Fetched, Gateway, ItemKind, LossConsent, ProtocolVersion, Written,
 };
 use tenure_core::{
     NodeName, ServiceName,
     copies::ItemName,
-    wording::{self, join},
+    wording::{self, agreeing, counted, join, listed},
 };
 
 /// A transfer that ends sooner shows no bar.
@@ -35,7 +35,7 @@ const DRAW_EVERY: Duration = Duration::from_millis(200);
 pub enum DataCommand {
     /// Store a file
     #[command(after_help = "\
-Exit code 0 means that enough storage nodes have the file on their disks, and that the catalog has it.
+Exit code 0 means that enough storage nodes have written the file to disk, and that the catalog records it.
 
 Example:
   tenure copies put photos/cat.jpg cat.jpg
@@ -47,10 +47,10 @@ Example:
         file: PathBuf,
         #[command(flatten)]
         of: OfService,
-        /// Refuse if the item exists
+        /// Fail if the item already exists
         #[arg(long)]
         new: bool,
-        /// Refuse unless the item has this version
+        /// Fail unless the item has this version
         #[arg(long, value_name = "VERSION", conflicts_with = "new")]
         expected: Option<u64>,
     },
@@ -71,14 +71,15 @@ Example:
         item: ItemName,
         #[command(flatten)]
         of: OfService,
-        /// Refuse unless the item has this version
+        /// Fail unless the item has this version
         #[arg(long, value_name = "VERSION")]
         expected: Option<u64>,
     },
-    /// Store all files, or all repositories, that lie below a directory
+    /// Import all files, or all Git repositories, from a directory tree
     #[command(after_help = "\
-The path below the directory is the item's name. The directory stays as it is, and no item is replaced. So you can repeat
-the command. Exit code 1 when something was left out; the output names it.
+Each item is named after its path within the directory. The command changes nothing in the directory and replaces no
+item, so it is safe to repeat. Exit code 1 when the directory has nothing to import, or when something was left out;
+the output says what.
 
 Example:
   tenure copies adopt /srv/old-git --service git-server")]
@@ -88,42 +89,42 @@ Example:
         #[command(flatten)]
         of: OfService,
     },
-    /// Enter what the storage nodes' disks have into the catalog, such as after a restore
+    /// Rebuild the catalog of items from the storage nodes' disks, such as after a restore
     #[command(after_help = "\
-Each item gets the latest version that any disk has. Nothing is set back or deleted, so you can repeat the command.
-Exit code 1 when a storage node was left out, when the catalog has items that no disk has, or when a late storage node's
-version conflicts with a newer write.
+Each item gets the latest version that any disk has. Nothing is rolled back or deleted, so it is safe to repeat.
+Exit code 1 when a storage node was left out, when the catalog has items that no disk has, or when the version on a
+storage node that returned late conflicts with a newer write.
 
 Example:
   tenure copies rebuild --service git-server")]
     Rebuild {
         #[command(flatten)]
         of: OfService,
-        /// Go on without the storage nodes that do not answer, although they may have the latest writes
+        /// Rebuild without the storage nodes that do not answer; writes that only they have can be lost
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Make what one storage node has of an item its next version, when no copy is fresh
+    /// Make one storage node's copy of an item the current version, when no copy is up to date
     #[command(after_help = "\
-The data may be old or damaged, so look at them first. Tenure then replaces the other copies with them.
+That copy may be old or damaged, so inspect it first. Tenure then overwrites all other copies with it.
 
 Example:
   tenure copies accept photos/cat.jpg --from storage-1")]
     Accept {
         /// Name of the item
         item: ItemName,
-        /// Node whose data to take
+        /// Storage node whose copy to use
         #[arg(long, value_name = "NODE")]
         from: NodeName,
         #[command(flatten)]
         of: OfService,
-        /// Also if the item has a fresh copy, which is then lost
+        /// Proceed even if the item has an up-to-date copy, which is then overwritten
         #[arg(long)]
         accept_loss: bool,
     },
     /// Serve git over SSH; sshd runs this as a forced command
     #[command(after_help = "\
-It reads git's command from SSH_ORIGINAL_COMMAND. docs/guides/copies.md has the lines for sshd.
+The command reads git's request from SSH_ORIGINAL_COMMAND. docs/guides/copies.md shows how to configure sshd.
 
 Example:
   tenure copies git-shell --service git-server")]
@@ -195,14 +196,14 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
             gateway
                 .remove(&item, expected.map_or(Condition::Any, Condition::Version))
                 .await?;
-            context.say(&format!("{item} is removed"))
+            context.say(&format!("{item} was removed"))
         }
         DataCommand::Adopt { directory, of } => {
             adopt(&open(of.service, context).await?, &directory, context).await
         }
         DataCommand::Rebuild { of, accept_loss } => {
             let gateway = open(of.service, context).await?;
-            rebuild(&gateway, data_loss(accept_loss), context).await
+            rebuild(&gateway, loss_consent(accept_loss), context).await
         }
         DataCommand::Accept {
             item,
@@ -213,7 +214,7 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
             let gateway = open(of.service, context).await?;
             let item = named(&gateway, item)?;
             let written = gateway
-                .accept(&item, from.as_str(), data_loss(accept_loss))
+                .accept(&item, from.as_str(), loss_consent(accept_loss))
                 .await?;
             stored(&written, context)
         }
@@ -228,19 +229,21 @@ pub(super) async fn run(command: DataCommand, context: &Context) -> Result<Exit,
 }
 
 /// The meaning of the flag `--accept-loss`.
-fn data_loss(accept_loss: bool) -> DataLoss {
+fn loss_consent(accept_loss: bool) -> LossConsent {
     if accept_loss {
-        DataLoss::Accept
+        LossConsent::Given
     } else {
-        DataLoss::Refuse
+        LossConsent::Withheld
     }
 }
 
 fn stored(written: &Written, context: &Context) -> Result<Exit, CommandError> {
     let size = wording::size(written.bytes);
     let text = format!(
-        "{} is stored: version {}, {size}, {} copies",
-        written.item, written.version, written.copies
+        "{} is stored: version {}, {size}, {}",
+        written.item,
+        written.version,
+        counted(written.copies, "copy")
     );
     context.out.show(written, || escape(&text))?;
     Ok(Exit::Ok)
@@ -306,12 +309,12 @@ async fn get(
     };
     if !is_confirmed {
         remark(
-            "no quorum of servers answers: this is the latest version among the storage nodes that answer",
+            "this version may be out of date, because no quorum of Tenure's servers is reachable. It is the latest one on the storage nodes that answered",
         );
     }
     let text = || {
         escape(&format!(
-            "{} is fetched: version {}, {}",
+            "{} was fetched: version {}, {}",
             got.item,
             got.version,
             wording::size(got.bytes)
@@ -342,11 +345,17 @@ async fn adopt(
             Err(why) => left_out.push(format!("{}: {why}", adopted.path)),
         }
         let done = stored + known + left_out.len() as u64;
-        bar.draw(done, total as u64, &format!("of {total} items"));
+        bar.draw(
+            done,
+            total as u64,
+            &format!("of {}", counted(total, "item")),
+        );
     }
     drop(bar);
     let mut text = vec![format!(
-        "{stored} items stored, {known} were there already, {} left out",
+        "{} stored, {known} {} there already, {} left out",
+        counted(stored, "item"),
+        agreeing(known, "was", "were"),
         left_out.len()
     )];
     text.extend(left_out.iter().map(|it| format!("  {it}")));
@@ -357,27 +366,21 @@ async fn adopt(
 
 async fn rebuild(
     gateway: &Gateway,
-    loss: DataLoss,
+    loss: LossConsent,
     context: &Context,
 ) -> Result<Exit, CommandError> {
     let rebuilt = gateway.rebuild(loss).await?;
     let mut text = vec![format!(
-        "the catalog has {} items as they are on the disks of {}",
-        rebuilt.items,
-        rebuilt.storage_nodes.join(", ")
+        "The catalog now has {} from the disks of {}.",
+        counted(rebuilt.items, "item"),
+        listed(&rebuilt.storage_nodes)
     )];
     if !rebuilt.absent.is_empty() {
-        text.push(format!(
-            "left out: {}; repeat this command when they are back",
-            rebuilt.absent.join(", ")
-        ));
+        text.push(format!("The rebuild left out {}, so the latest writes may be missing. Run this command again when {} back.", listed(&rebuilt.absent), agreeing(rebuilt.absent.len(), "that storage node is", "those storage nodes are")));
     }
-    text.extend(describe_items(
-        &rebuilt.outdated,
-        "on the disks were removed since; `tenure copies accept` brings one back",
-    ));
-    text.extend(describe_items(&rebuilt.conflicts, "stay as they are, although a late storage node has a higher version; it keeps that for a week, in its place or in .tenure/trash"));
-    text.extend(describe_items(&rebuilt.missing, "are on no disk in the catalog's version; `tenure copies accept` takes an older one, or if they were removed after the backup, repeat `tenure copies remove`"));
+    text.extend(describe_items(&rebuilt.outdated, "found on a disk, but left out as already removed. To bring an item back, run `tenure copies accept ITEM --from NODE`. Affected"));
+    text.extend(describe_items(&rebuilt.conflicts, "left unchanged, although a storage node that returned late has a higher version from another catalog. That node keeps its version for a week, in place or in .tenure/trash"));
+    text.extend(describe_items(&rebuilt.missing, "not found on any disk in the version that the catalog expects. If an item was removed after the backup, run `tenure copies remove ITEM` again. Otherwise `tenure copies accept ITEM --from NODE` continues with an older version, and gives up the later writes. Affected"));
     context.out.show(&rebuilt, || lines(text))?;
     Ok(Exit::ok_if(
         rebuilt.absent.is_empty() && rebuilt.missing.is_empty() && rebuilt.conflicts.is_empty(),
@@ -392,9 +395,13 @@ fn describe_items(items: &[ItemName], what: &str) -> Option<String> {
     }
     let named = join(&items[..items.len().min(NAMED_MAX)], ", ");
     let more = if items.len() > NAMED_MAX {
-        ", and more (--json has all)"
+        ", and more (--json lists them all)"
     } else {
         ""
     };
-    Some(format!("{} items {what}: {named}{more}", items.len()))
+    Some(format!(
+        "{} {} {what}: {named}{more}",
+        counted(items.len(), "item"),
+        agreeing(items.len(), "was", "were")
+    ))
 }

@@ -9,7 +9,10 @@ use tenure_client::{
     copies::{RebalanceStatus, RepairStatus, StorageNodeSummary},
     ops::CopiesView,
 };
-use tenure_core::{ServiceName, wording};
+use tenure_core::{
+    ServiceName,
+    wording::{self, agreeing, counted},
+};
 
 pub(super) async fn run(
     service: Option<ServiceName>,
@@ -36,7 +39,7 @@ pub(super) async fn run(
         bar.draw(
             total - left,
             total,
-            &format!("{left} items lack copies{pace}"),
+            &format!("{} under-replicated{pace}", counted(left, "item")),
         );
     };
     drop(bar);
@@ -54,7 +57,11 @@ pub(super) async fn run(
 fn text(out: Out, status: &CopiesView) -> String {
     let mut lines = vec![heading(status)];
     for (copies, items) in &status.summary.by_usable {
-        lines.push(format!("  {items} with {copies} fresh"));
+        lines.push(format!(
+            "  {} with {}",
+            counted(items, "item"),
+            counted(copies, "up-to-date copy")
+        ));
     }
     lines.extend(status.repair.iter().flat_map(repair));
     lines.extend(
@@ -75,24 +82,27 @@ fn text(out: Out, status: &CopiesView) -> String {
 fn heading(status: &CopiesView) -> String {
     let name = &status.service;
     let summary = &status.summary;
-    let items = summary.items;
+    let items = counted(summary.items, "item");
     let bytes = wording::size(summary.bytes);
     let lacking = match summary.under_replicated {
-        0 => "none lacks copies".to_owned(),
+        0 => "none is under-replicated".to_owned(),
         lacking => {
             let missing = wording::size(summary.missing_bytes);
-            format!("{lacking} lack copies, {missing} left to copy")
+            format!(
+                "{lacking} {} under-replicated, with {missing} left to copy",
+                agreeing(lacking, "is", "are")
+            )
         }
     };
     let unwritten = match summary.unwritten {
         0 => String::new(),
         unwritten => format!(", {unwritten} not written yet"),
     };
-    format!("{name}: {items} items, {bytes}{unwritten}; {lacking}")
+    format!("{name}: {items}, {bytes}{unwritten}; {lacking}")
 }
 
 fn running(repair: &RepairStatus) -> String {
-    let mut text = format!("{} transfers run", repair.running);
+    let mut text = format!("{} running", counted(repair.running, "transfer"));
     if repair.bytes_per_second > 0 {
         let rate = wording::size(repair.bytes_per_second);
         text.push_str(&format!(", {rate}/s"));
@@ -107,47 +117,70 @@ fn running(repair: &RepairStatus) -> String {
 fn repair(repair: &RepairStatus) -> Vec<String> {
     let mut lines = Vec::new();
     if repair.running > 0 || repair.items > 0 || repair.done > 0 {
-        let done = repair.done;
+        let done = counted(repair.done, "copy");
         let bytes = wording::size(repair.done_bytes);
         let running = running(repair);
-        let failed = repair.failed;
+        let failed = counted(repair.failed, "attempt");
         lines.push(format!(
-            "repair: {running}; under this leader: {done} copies made ({bytes}), {failed} attempts failed"
+            "repair: {running}; {done} made ({bytes}) and {failed} failed since the last leader election"
         ));
     }
     if repair.paused {
-        lines.push("repair is paused: `tenure resume` ends the pause".to_owned());
+        lines.push("repair is paused; `tenure resume` ends the pause".to_owned());
     }
     let waits = [
-        (repair.waits_for_grace, "wait for their lost node to return"),
+        (
+            repair.waits_for_grace,
+            "waiting for a lost node to return (`repair_grace`)",
+        ),
         (
             repair.waits_for_limits,
-            "wait for other transfers to finish",
+            "waiting for other transfers to finish",
         ),
-        (repair.waits_after_failure, "failed and will be retried"),
-        (repair.no_source, "have no readable fresh copy now"),
-        (repair.no_room, "cannot be copied: no other node has room"),
+        (
+            repair.waits_after_failure,
+            "waiting for a retry after a failed transfer",
+        ),
+        (
+            repair.no_source,
+            "without an up-to-date copy that can be read now",
+        ),
+        (repair.no_room, "waiting because no other node has room"),
     ];
     for (items, why) in waits {
         if items > 0 {
-            lines.push(format!("  {items} {why}"));
+            lines.push(format!("  {} {why}", counted(items, "item")));
         }
     }
     lines
 }
 
 fn rebalance(status: RebalanceStatus) -> String {
-    let state = if status.paused { "is paused" } else { "runs" };
+    let state = if status.paused {
+        "is paused"
+    } else {
+        "is running"
+    };
     let bytes = wording::size(status.bytes);
     format!(
-        "rebalancing {state}: {} of {} checked, {} copies to move ({bytes})",
-        status.looked, status.total, status.moves
+        "rebalancing {state}: {} of {} checked, {} to move ({bytes})",
+        status.looked,
+        counted(status.total, "item"),
+        counted(status.moves, "copy")
     )
 }
 
 fn storage_nodes(out: Out, storage_nodes: &[StorageNodeSummary]) -> String {
     let header = [
-        "node", "zone", "state", "weight", "items", "fresh", "bytes", "free", "load",
+        "node",
+        "zone",
+        "state",
+        "weight",
+        "items",
+        "up to date",
+        "bytes",
+        "free",
+        "load",
     ];
     out.table(header, storage_nodes, |storage_node| {
         [

@@ -105,9 +105,9 @@ impl Gateway {
         }
         output.flush().await?;
         if item::sum(hasher.finalize()) != id.sum {
-            return Err(
-                ErrorKind::Damaged.error(format!("{name} was damaged on its way: try again"))
-            );
+            return Err(ErrorKind::Damaged.error(format!(
+                "the downloaded data of {name} do not match their checksum. Try again"
+            )));
         }
         Ok(Fetched {
             written: Written::new(&name, id, hasher.count(), 1),
@@ -203,7 +203,9 @@ impl Gateway {
         existing: Option<VersionId>,
     ) -> Result<Option<Written>, Error> {
         if source.is_symlink() || !source.is_file() {
-            return Err(ErrorKind::Invalid.error("it is a link or a special file"));
+            return Err(ErrorKind::Invalid.error(
+                "only regular files can be stored, and this is a symbolic link or a special file",
+            ));
         }
         let file = File::open(source).map_err(at(source))?;
         if let Some(existing) = existing {
@@ -266,7 +268,7 @@ fn ensure_same_content(
         return Ok(());
     }
     Err(ErrorKind::Unexpected.error(format!(
-        "{name} exists with other content, at version {}",
+        "{name} already exists with different content (version {}), and was not replaced",
         existing.version
     )))
 }

@@ -42,7 +42,8 @@ impl Gateway {
         request: impl Fn(VersionId) -> ItemRequest,
         mut body: impl FnMut() -> Body,
     ) -> Result<Response<Body>, Error> {
-        let mut last_error = ErrorKind::Unavailable.error("all its storage nodes are lost");
+        let mut last_error = ErrorKind::Unavailable
+            .error("the catalog lists none on a storage node that is available");
         // The copies may have moved since the first round.
         for within in [SPARE_WITHIN, NEEDED_WITHIN] {
             let mut target = self.read_target(name).await?;
@@ -68,7 +69,7 @@ impl Gateway {
         }
         Err(last_error
             .with_kind(ErrorKind::Unavailable)
-            .reword(|why| format!("no fresh copy of {name} can be read: {why}")))
+            .reword(|why| format!("no up-to-date copy of {name} can be read; {why}")))
     }
 
     async fn read_target(&self, name: &ItemName) -> Result<ReadTarget, Error> {
@@ -110,9 +111,7 @@ impl Gateway {
         let pending = self.ask_all::<VersionId>(&self.peers(), &request, &Bytes::new());
         let replies = gather(pending, 1, SPARE_WITHIN).await.replies;
         let Some(id) = replies.iter().map(|it| it.value).max() else {
-            return Err(ErrorKind::Unavailable.error(format!(
-                "no quorum of servers answers, and no storage node that answers has {name}"
-            )));
+            return Err(ErrorKind::Unavailable.error(format!("{name} cannot be read, because no quorum of Tenure's servers is reachable, and no reachable storage node has a copy")));
         };
         let with_highest = replies.into_iter().filter(|it| it.value == id);
         Ok(ReadTarget {

@@ -17,7 +17,7 @@ use axum::body::BodyDataStream;
 use bytes::Bytes;
 use std::{collections::BTreeMap, time::Duration};
 use tenure_client::copies::{ItemRefusal, Reported};
-use tenure_core::copies::ItemName;
+use tenure_core::{copies::ItemName, wording::counted};
 use tokio::time::{Instant, sleep};
 
 /// How long a write goes on when other writes come first.
@@ -91,11 +91,14 @@ impl Gateway {
         if available >= needed {
             return Ok(needed);
         }
-        let too_few =
-            format!("a write of {name} needs {needed} storage nodes, and {available} can take it");
+        let too_few = format!(
+            "a write of {name} needs {} (`write_min`), but {available} could store it",
+            counted(needed, "storage node")
+        );
         let Some(error) = error else {
-            return Err(ErrorKind::Unavailable
-                .error(format!("{too_few}; `tenure copies status` shows them")));
+            return Err(ErrorKind::Unavailable.error(format!(
+                "{too_few}. `tenure copies status` shows the state of each storage node"
+            )));
         };
         let kind = match error.kind {
             // More storage nodes would not have helped.
@@ -239,7 +242,7 @@ impl Gateway {
 }
 
 fn no_result() -> Error {
-    ErrorKind::Unavailable.error("the leader has not answered")
+    ErrorKind::Unavailable.error("the leader's answer does not say whether the change was made")
 }
 
 /// Copies the data into each pipe, and leaves out those that fail or stall. Gives up when fewer than `needed` remain.
@@ -301,9 +304,8 @@ impl Condition {
         match (self, current) {
             (Self::Any, _) | (Self::Absent, None) => Ok(()),
             (Self::Version(wanted), Some(current)) if wanted == current => Ok(()),
-            (Self::Absent | Self::Version(_), Some(current)) => {
-                Err(ErrorKind::Unexpected.error(format!("{name} exists, at version {current}")))
-            }
+            (Self::Absent, Some(current)) => Err(ErrorKind::Unexpected.error(format!("{name} already exists, at version {current}, so nothing was changed"))),
+            (Self::Version(wanted), Some(current)) => Err(ErrorKind::Unexpected.error(format!("{name} exists, at version {current} instead of the expected version {wanted}, so nothing was changed"))),
             (Self::Version(_), None) => Err(no_such_item(ErrorKind::Unexpected, name)),
         }
     }

@@ -116,7 +116,9 @@ fn run_with(
             .caused_by(source)
             .reword(|why| format!("git cannot be started: {why}"))
     })?;
-    let no_pipe = || ErrorKind::Unavailable.error("git has no pipes");
+    let no_pipe = || {
+        ErrorKind::Unavailable.error("git was started, but its input and output are not connected")
+    };
     let mut stdin = child.stdin.take().ok_or_else(no_pipe)?;
     let stdout = child.stdout.take().ok_or_else(no_pipe)?;
     let stderr = child.stderr.take().ok_or_else(no_pipe)?;
@@ -136,8 +138,8 @@ fn run_with(
         Some(_) if stderr.reports_full_disk() => {
             Err(io::Error::from(io::ErrorKind::StorageFull).into())
         }
-        Some(_) => Err(failure.error(format!("git: {}", stderr.errors.trim_end()))),
-        None => Err(ErrorKind::Unavailable.error(format!("git has ended with {status}"))),
+        Some(_) => Err(failure.error(format!("git failed ({})", stderr.errors.trim_end()))),
+        None => Err(ErrorKind::Unavailable.error(format!("git was terminated ({status})"))),
     }
 }
 
@@ -176,7 +178,7 @@ pub(crate) fn check_version() -> Result<(), Error> {
         .filter_map(|it| it.trim().parse::<u32>().ok());
     if numbers.take(2).lt([2, 36]) {
         return Err(ErrorKind::Unavailable.error(format!(
-            "{} is too old: install 2.36 or later",
+            "{} is too old to sync its writes to disk. Install git 2.36 or later",
             version.trim()
         )));
     }
@@ -245,7 +247,7 @@ pub(crate) fn index_pack(
         ErrorKind::Invalid,
         no_remarks,
     );
-    stored.map_err(|error| error.reword(|why| format!("the pack cannot be stored: {why}")))
+    stored.map_err(|error| error.reword(|why| format!("the pack cannot be stored; {why}")))
 }
 
 /// Checks that the repository has all that the new refs lead to, and that each branch is a commit.
@@ -265,7 +267,7 @@ pub(crate) fn check(work: &Path, before: Option<&Refs>, after: &Refs) -> Result<
     for ((name, id), kind) in new.iter().zip(String::from_utf8_lossy(&kinds).lines()) {
         if name.starts_with(BRANCHES) && kind != "commit" {
             return Err(ErrorKind::Invalid.error(format!(
-                "{name}: {id} is not a commit of the push or the repository"
+                "the branch {name} cannot point to {id}, which is not a commit in the push or in the repository"
             )));
         }
     }
@@ -276,7 +278,9 @@ pub(crate) fn check(work: &Path, before: Option<&Refs>, after: &Refs) -> Result<
     }
     let rev_list = git(work, &["rev-list", "--objects", "--stdin", "--quiet"]);
     run(rev_list, revisions, ErrorKind::Invalid).map_err(|error| {
-        error.reword(|why| format!("objects are missing, as in a shallow clone: {why}"))
+        error.reword(|why| {
+            format!("objects are missing, as when you push from a shallow clone; {why}")
+        })
     })?;
     Ok(())
 }
@@ -302,7 +306,7 @@ pub(crate) fn check_loose_refs(repository: &Path) -> Result<(), Error> {
     while let Some(directory) = directories.pop() {
         if !directory.is_dir() {
             return Err(ErrorKind::Damaged.error(format!(
-                "{}: somebody has changed the refs past Tenure",
+                "{} was changed directly on the disk, bypassing Tenure",
                 directory.display()
             )));
         }
@@ -384,7 +388,7 @@ pub(crate) fn fsck(repository: &Path) -> Result<(), Error> {
         is_remark,
     );
     match String::from_utf8_lossy(&missing).lines().next() {
-        Some(line) => Err(ErrorKind::Damaged.error(format!("git fsck: {line}"))),
+        Some(line) => Err(ErrorKind::Damaged.error(format!("`git fsck` found damage ({line})"))),
         None => checked,
     }
 }

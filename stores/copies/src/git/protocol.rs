@@ -80,7 +80,7 @@ async fn advertise(gateway: &Gateway, name: &ItemName) -> Result<String, Error> 
 fn read_commands(input: &mut dyn Read) -> Result<Vec<Change>, Error> {
     let invalid = || {
         ErrorKind::Invalid.error(
-            "the push has a ref whose name is not UTF-8, has too many refs, or is not one of git",
+            "the push cannot be read. It has too many refs, has a ref name that is not UTF-8, or does not follow the Git protocol",
         )
     };
     let mut input = input.take(MESSAGE_BYTES_MAX as u64 / 4);
@@ -165,7 +165,11 @@ async fn read_wants(body: Body, content_encoding: &str) -> Result<Bytes, Error> 
     flate2::read::GzDecoder::new(sent.as_slice())
         .take(MESSAGE_BYTES_MAX as u64 / 4)
         .read_to_end(&mut wants)
-        .map_err(|source| ErrorKind::Invalid.caused_by(source))?;
+        .map_err(|source| {
+            ErrorKind::Invalid
+                .caused_by(source)
+                .reword(|why| format!("the request is not valid gzip: {why}"))
+        })?;
     Ok(wants.into())
 }
 
@@ -233,9 +237,7 @@ pub(crate) async fn serve_http(
             .filter(|(_, service)| content_type == format!("application/x-{service}-request"))
     };
     let Some((name, service @ (UPLOAD | RECEIVE))) = route else {
-        return Err(ErrorKind::Absent.error(
-            "this port serves git's smart HTTP, without LFS: use git clone, fetch or push",
-        ));
+        return Err(ErrorKind::Absent.error("this port supports only git clone, fetch and push over smart HTTP. Git LFS is not supported"));
     };
     let name = ItemKind::Git.name(name.trim_end_matches('/'))?;
     let answer = if is_advertisement {
@@ -273,7 +275,7 @@ pub async fn serve_ssh(
 ) -> Result<(), Error> {
     let Some((service @ (UPLOAD | RECEIVE), path)) = command.split_once(' ') else {
         return Err(ErrorKind::Invalid.error(format!(
-            "{command:?} is not allowed: this credentials file serves git clone, fetch and push"
+            "the command {command:?} is not allowed. This SSH login is only for git clone, fetch and push"
         )));
     };
     let path = path

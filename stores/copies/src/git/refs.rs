@@ -55,8 +55,7 @@ impl Refs {
 
     pub(crate) fn parse(text: &[u8]) -> Result<Self, Error> {
         Self::try_parse(text).ok_or_else(|| {
-            ErrorKind::Invalid
-                .error("a ref has a name that is not UTF-8, or an id that is not SHA-1")
+            ErrorKind::Invalid.error("the refs cannot be read. Tenure supports only valid ref names in UTF-8, and SHA-1 object ids")
         })
     }
 
@@ -90,9 +89,9 @@ impl Refs {
             }
             let now = self.all.get(name).map_or(ZERO, String::as_str);
             if now != old && now != new {
-                return Err(
-                    ErrorKind::Invalid.error(format!("{name} has changed meanwhile: fetch first"))
-                );
+                return Err(ErrorKind::Invalid.error(format!(
+                    "another push has changed {name}, so fetch first and then push again"
+                )));
             }
             if new == ZERO {
                 after.all.remove(name);
@@ -103,9 +102,8 @@ impl Refs {
         for name in after.all.keys() {
             let mut directories = name.match_indices('/').map(|(at, _)| &name[..at]);
             if let Some(other) = directories.find(|it| after.all.contains_key(*it)) {
-                return Err(
-                    ErrorKind::Invalid.error(format!("{other} and {name} cannot both exist"))
-                );
+                return Err(ErrorKind::Invalid
+                    .error(format!("the refs {other} and {name} cannot both exist")));
             }
         }
         let usual = [

@@ -124,8 +124,10 @@ impl LockedItem<'_> {
         }
         let is_recent_enough = |version: &Version| wanted.is_none_or(|id| version.id.covers(id));
         let Some(version) = self.latest()?.filter(is_recent_enough) else {
-            return Err(ErrorKind::Absent
-                .error(format!("it has no sound and current copy of {}", self.name)));
+            return Err(ErrorKind::Absent.error(format!(
+                "the copy of {} is missing, out of date or damaged",
+                self.name
+            )));
         };
         if let Err(error) = self.apply_refs(version) {
             if error.kind == ErrorKind::Damaged {
@@ -173,7 +175,7 @@ impl LockedItem<'_> {
     pub(super) fn stored(&self, version: Version) -> Result<StoredVersion, Error> {
         let size = self.size(version)?;
         let Some(marker) = self.local_store.marker()? else {
-            return Err(ErrorKind::Unavailable.error("its directory has just been replaced"));
+            return Err(ErrorKind::Unavailable.error("the data directory has just been replaced"));
         };
         Ok(StoredVersion {
             id: version.id,
@@ -184,7 +186,7 @@ impl LockedItem<'_> {
 
     /// Marks a version as damaged. All versions of a repository share their objects, and so their fate.
     pub(crate) fn quarantine(&self, id: VersionId, why: &Error) -> Result<(), Error> {
-        tracing::warn!(item = %self.name, %why, "a copy is damaged");
+        tracing::warn!(item = %self.name, %why, "the copy on this node is damaged, and has been quarantined");
         for version in self.versions()? {
             if self.is_git() || version.id == id {
                 self.set_state(version, VersionState::Damaged)?;
@@ -215,9 +217,10 @@ impl LockedItem<'_> {
             .latest()?
             .is_some_and(|it| it.id.version >= attempt.version)
         {
-            return Err(
-                ErrorKind::Raced.error(format!("other writes to {} keep coming first", self.name))
-            );
+            return Err(ErrorKind::Raced.error(format!(
+                "concurrent writes to {} keep overtaking this one. Try again",
+                self.name
+            )));
         }
         let sum = match push {
             None => uploaded_sum(&work)?,
@@ -296,7 +299,7 @@ impl LockedItem<'_> {
 
     /// Stages what the disk has now under a new version, whatever its checksum was.
     pub(crate) fn relabel(&self, version: u64, write_id: u64) -> Result<StoredVersion, Error> {
-        let absent = || ErrorKind::Absent.error(format!("it has nothing of {}", self.name));
+        let absent = || ErrorKind::Absent.error(format!("there is no copy of {}", self.name));
         let versions = self.versions()?.into_iter();
         let best = versions.max_by_key(|it| (it.state != VersionState::Staged, it.id));
         let sum = if self.is_git() {
@@ -366,7 +369,7 @@ impl LockedItem<'_> {
             .own_path("trash")
             .join(now.as_nanos().to_string());
         make_directory(&trash)?;
-        tracing::warn!(item = %self.name, to = %trash.display(), "a copy is replaced; the old one is kept for a week");
+        tracing::warn!(item = %self.name, to = %trash.display(), "replacing the copy on this node; the old copy stays in the trash directory for a week");
         let suffix = if self.is_git() { ".git" } else { "" };
         fs::rename(&self.root, trash.join(escape(self.name) + suffix)).map_err(at(&self.root))
     }
@@ -379,7 +382,10 @@ impl LockedItem<'_> {
 
 /// The checksum of the file that was uploaded into the directory of a write.
 fn uploaded_sum(work: &Path) -> Result<Sum, Error> {
-    let lost = || ErrorKind::Unavailable.error("it has lost the upload");
+    let lost = || {
+        ErrorKind::Unavailable
+            .error("the uploaded data are gone, as happens when the agent restarts during a write")
+    };
     let bytes = fs::read(work.join(SUM_FILE)).map_err(|source| lost().with_source(source))?;
     bytes.try_into().map_err(|_| lost())
 }

@@ -48,7 +48,7 @@ impl VersionReader {
         let is_at_end = self.hasher.count() >= self.size;
         if is_at_end && sum(self.hasher.finalize()) != self.id.sum {
             return Err(ErrorKind::Damaged.error(format!(
-                "{}: the data differ from their checksum",
+                "the file {} does not match its checksum",
                 self.path.display()
             )));
         }
@@ -76,5 +76,5 @@ impl VersionReader {
 fn unreadable(path: &Path, source: io::Error) -> Error {
     ErrorKind::Damaged
         .caused_by(source)
-        .reword(|why| format!("{}: {why}", path.display()))
+        .reword(|why| format!("cannot read {}: {why}", path.display()))
 }

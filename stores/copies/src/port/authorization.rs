@@ -39,7 +39,8 @@ impl Authorizer {
     ) -> Result<(), Error> {
         let Some(caller) = remote.presented() else {
             return Err(ErrorKind::Denied.error(
-                "this cluster needs a credentials file: use https, with the credentials file as certificate and key",
+                "this cluster requires a client certificate. Connect with https, and pass your credentials file as both \
+                 the certificate and the key",
             ));
         };
         match self.decide(gateway, caller, access).await? {
@@ -48,7 +49,8 @@ impl Authorizer {
                 Ok(())
             }
             Decision::Denied(why) => {
-                Err(ErrorKind::Denied.error(format!("{} is refused: {why}", caller.principal)))
+                Err(ErrorKind::Denied
+                    .error(format!("access is denied to {}; {why}", caller.principal)))
             }
         }
     }
@@ -104,7 +106,8 @@ fn decide_without_servers(
     match cached {
         Some(cached) if is_storage_node || access == Access::Read => Ok(cached.decision),
         None if is_storage_node => Ok(Decision::Allowed),
-        Some(_) | None => Err(ErrorKind::Unavailable
-            .error("no server answers, so the credentials file cannot be checked")),
+        Some(_) | None => Err(ErrorKind::Unavailable.error(
+            "the client certificate cannot be checked, because Tenure's servers do not answer",
+        )),
     }
 }

@@ -33,7 +33,7 @@ pub(super) async fn serve_http(
             Ok(response)
         }
         other => Err(ErrorKind::Invalid.error(format!(
-            "{other} is not served: use GET, HEAD, PUT or DELETE"
+            "the method {other} is not supported. Use GET, HEAD, PUT or DELETE"
         ))),
     }
 }
@@ -49,7 +49,8 @@ fn with_etag(mut response: Response<Body>, version: u64) -> Response<Body> {
 fn condition(headers: &HeaderMap) -> Result<Condition, Error> {
     let unsupported = || {
         ErrorKind::Invalid.error(
-        "a file is written as a whole; the conditions are `If-Match: \"VERSION\"` and `If-None-Match: *`",
+        "the request has a range or a condition that is not supported. A file is always written as a whole, with \
+         either `If-Match: \"VERSION\"`, `If-None-Match: *` or no condition",
     )
     };
     if headers.contains_key(header::CONTENT_RANGE)

@@ -71,7 +71,9 @@ impl Port {
                 });
                 match sound.await? {
                     Some(_) => json(&()),
-                    None => Err(ErrorKind::Damaged.error("its copy is not sound")),
+                    None => Err(ErrorKind::Damaged.error(format!(
+                        "the copy of {name} is missing, out of date or damaged"
+                    ))),
                 }
             }
             ItemRequest::Read(id) => self.read(name.clone(), id).await,
@@ -134,9 +136,8 @@ impl Port {
         let body = stream::read_all(body, MESSAGE_BYTES_MAX).await?;
         let push: Option<Push> = serde_json::from_slice(&body)?;
         if push.is_some() != (server.local_store.kind == ItemKind::Git) {
-            return Err(
-                ErrorKind::Invalid.error("it has another driver than the other storage nodes")
-            );
+            return Err(ErrorKind::Invalid
+                .error("the agent's `driver` differs from that of the other storage nodes"));
         }
         server.catch_up(name, attempt).await?;
         let staged = server
@@ -251,7 +252,9 @@ impl Port {
             DirectoryState::Foreign => false,
             DirectoryState::Unknown | DirectoryState::Broken(_) => {
                 self.server.ensure_usable(Access::Write)?;
-                return Err(ErrorKind::Unavailable.error("it has just started"));
+                return Err(
+                    ErrorKind::Unavailable.error("the data directory has only just become usable")
+                );
             }
         };
         self.server
@@ -312,7 +315,7 @@ fn repack_in_background(server: Arc<StorageServer>, repository: PathBuf) {
             return;
         };
         if let Err(why) = git::repack(&repository) {
-            tracing::warn!(repository = %repository.display(), %why, "the packs were not merged");
+            tracing::warn!(repository = %repository.display(), %why, "`git repack` failed; Tenure will try again after the next push");
         }
     });
 }

@@ -122,7 +122,8 @@ impl StorageServer {
             // The directory must outlive this thread's work, also if the task is dropped.
             let _work = work;
             if local_store.receive(write_id, &mut download.data)? != id.sum {
-                return Err(ErrorKind::Damaged.error("the fetched data differ from their checksum"));
+                return Err(ErrorKind::Damaged
+                    .error("the data from the other storage node do not match their checksum"));
             }
             if let Some(pack) = download.pack {
                 local_store.receive_pack(&name, write_id, download.base, pack)?;

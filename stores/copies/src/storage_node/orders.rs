@@ -82,7 +82,8 @@ impl StorageServer {
             }
         }
         Err(ErrorKind::Unavailable.error(format!(
-            "no other storage node shows a sound copy, so {} keeps its own; `tenure copies accept` can take it",
+            "{} keeps its copy, because no other storage node could verify an intact one. If the others are lost, \
+             `tenure copies accept` makes this copy current, although it may be out of date",
             self.node
         )))
     }

@@ -86,7 +86,7 @@ impl StorageServer {
             let is_still_on_disk = self
                 .with_item(&name, move |item| {
                     if is_due {
-                        tracing::warn!(item = %item.name, "data that the catalog has not known for a week are deleted");
+                        tracing::warn!(item = %item.name, "deleting a copy that the catalog has not assigned to this node for a week");
                         item.drop_up_to(u64::MAX)?;
                     }
                     Ok(!item.versions()?.is_empty())
