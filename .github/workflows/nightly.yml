@@ -40,6 +40,7 @@ jobs:
           - { check: stress aimed, install: tests mysql }
           - { check: stress trials, install: tests mysql }
           - { check: verify alerts, install: tests alerts }
+          - { check: book, tool: mdbook@0.5.2 }
           - { check: verify mutants, tool: cargo-mutants }
     steps:
       - uses: actions/checkout@v4

@@ -10,12 +10,22 @@ const REFERENCE: &str = include_str!("../../docs/reference/configuration.md");
 
 fn pages() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let docs = fs::read_dir(root.join("docs")).unwrap();
-    docs.map(|entry| entry.unwrap().path())
-        .filter(|path| path.is_file())
-        .chain([root.join("README.md"), root.join("ARCHITECTURE.md")])
-        .map(|path| fs::read_to_string(path).unwrap())
-        .collect()
+    let mut pages = Vec::new();
+    let mut paths = Vec::from(
+        ["docs", "README.md", "ARCHITECTURE.md", "client/README.md"].map(|it| root.join(it)),
+    );
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(
+                fs::read_dir(path)
+                    .unwrap()
+                    .map(|entry| entry.unwrap().path()),
+            );
+        } else if path.extension().is_some_and(|it| it == "md") {
+            pages.push(fs::read_to_string(path).unwrap());
+        }
+    }
+    pages
 }
 
 /// The first subcommand or long option in `arguments` that does not exist. Values may be placeholders.
@@ -48,7 +58,10 @@ fn every_command_and_option_on_the_pages_exists() {
     assert_eq!(unknown_word(&cli, "node drain NODE [--now]"), Some("--now"));
     let pages = pages().concat().replace("target/release/", "");
     let pieces = pages.split(['`', '\n']);
-    let lines: Vec<&str> = pieces.filter_map(|it| it.strip_prefix("tenure ")).collect();
+    let lines: Vec<&str> = pieces
+        .map(|it| it.trim_start().trim_start_matches("$ "))
+        .filter_map(|it| it.strip_prefix("tenure "))
+        .collect();
     assert!(lines.len() > 50, "only {} commands", lines.len());
     for line in lines {
         assert_eq!(unknown_word(&cli, line), None, "tenure {line}");

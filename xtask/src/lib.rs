@@ -5,6 +5,7 @@
 )]
 
 pub mod benches;
+pub mod book;
 pub mod ci;
 pub mod clients;
 pub mod debian;

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use xtask::stage::Failure;
 use xtask::tools::{self, Need};
-use xtask::{benches, ci, clients, features, fuzz, long, mutants, planted, simulate, system};
+use xtask::{benches, book, ci, clients, features, fuzz, long, mutants, planted, simulate, system};
 
 /// Builds, tests and measures Tenure. CONTRIBUTING.md says when to run what.
 #[derive(Parser)]
@@ -33,6 +33,8 @@ enum Task {
     Verify(Verify),
     /// Measure a release build beside its peers.
     Bench(benches::Bench),
+    /// Build the documentation as a searchable book, in target/book/html.
+    Book,
 }
 
 #[derive(Subcommand)]
@@ -101,5 +103,6 @@ fn run(task: Task) -> Result<(), Failure> {
         Task::Verify(Verify::Clients) => clients::check(),
         Task::Verify(Verify::Alerts(alerts)) => alerts.run(),
         Task::Bench(bench) => bench.run(),
+        Task::Book => book::build(),
     }
 }

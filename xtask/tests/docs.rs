@@ -11,6 +11,7 @@ const ROOT_PAGES: &[&str] = &[
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "SECURITY.md",
+    "client/README.md",
 ];
 /// A newcomer reads the whole README.
 const README_LINES_MAX: usize = 150;
@@ -140,10 +141,8 @@ fn missing(repository: &Repository, document: &str, text: &str) -> Vec<String> {
 /// Every page, as its path below the root and its text.
 fn documents(root: &Path) -> Vec<(String, String)> {
     let mut pages: Vec<String> = ROOT_PAGES.iter().map(|page| (*page).to_owned()).collect();
-    for entry in std::fs::read_dir(root.join("docs")).expect("the directory of pages") {
-        let name = entry.expect("an entry").file_name();
-        pages.push(format!("docs/{}", name.to_str().expect("a plain name")));
-    }
+    let docs = source::files(&root.join("docs")).expect("the pages");
+    pages.extend(docs.iter().map(|file| format!("docs/{}", file.path)));
     pages.retain(|page| page.ends_with(".md"));
     let read = |page: String| {
         let text = std::fs::read_to_string(root.join(&page));
@@ -160,6 +159,36 @@ fn what_the_documents_name_is_there() {
         .flat_map(|(document, text)| missing(&repository, document, text))
         .collect();
     assert!(complaints.is_empty(), "\n  {}\n", complaints.join("\n  "));
+}
+
+#[test]
+fn the_book_has_every_page() {
+    let summary =
+        std::fs::read_to_string(root().join("docs/SUMMARY.md")).expect("the table of contents");
+    let is_listed = |page: &str| {
+        let link = page
+            .strip_prefix("docs/")
+            .map_or(format!("../{page}"), str::to_owned);
+        page == "docs/SUMMARY.md" || summary.contains(&format!("]({link})"))
+    };
+    let pages = documents(&root()).into_iter().map(|(page, _)| page);
+    let unlisted: Vec<String> = pages.filter(|page| !is_listed(page)).collect();
+    assert!(unlisted.is_empty(), "docs/SUMMARY.md lacks {unlisted:?}");
+}
+
+/// `tests/access/shown.rs` compares each marked block with what the commands really print.
+#[test]
+fn every_shown_output_is_marked_for_its_test() {
+    for (page, text) in documents(&root()) {
+        let lines: Vec<&str> = text.lines().map(str::trim).collect();
+        for pair in lines.windows(2).filter(|pair| pair[1] == "```console") {
+            assert!(
+                pair[0].starts_with("<!-- output: "),
+                "{page} shows output that no test compares, after: {}",
+                pair[0]
+            );
+        }
+    }
 }
 
 #[test]
