@@ -3,7 +3,9 @@
 //! Each has up to three parts: what is so ([`Blocker::about`]), why ([`Blocker::why`]), and what to do.
 
 use super::{agreeing, counted, listed, quoted};
-use crate::decision::{Blocker, BlockerKind, Missing, ProofGap, SwitchoverStep, Unusable};
+use crate::decision::{
+    Blocker, BlockerKind, Missing, PassedOver, ProofGap, SwitchoverStep, Unusable,
+};
 use crate::{LossPolicy, NodeName, RunbookCode, ServiceName, Subject, runbook};
 use std::fmt::{self, Display, Formatter};
 
@@ -53,7 +55,7 @@ impl Blocker {
                     format!("{LOOK}; `tenure explain {service}` shows the state of each.")
                 }
             };
-            return format!("{} {next}", self.why());
+            return format!("{} {next}", foreseen(gap));
         }
         if let Self::MayLiveOnPledges { service, node } = self {
             return format!(
@@ -128,7 +130,7 @@ impl Blocker {
                     .to_owned()
             }
             Self::NotReported { service, node } => {
-                format!("The agent of {node} is running, but does not report {service}.")
+                format!("No agent on {node} reports {service}.")
             }
             Self::Starting { node } => format!("{node} is still starting."),
             Self::Idle { node, idle } => format!(
@@ -176,7 +178,8 @@ impl Blocker {
             Self::NotProven {
                 gap, storm: true, ..
             } => format!(
-                "Many nodes were lost at once, so for now Tenure allows no loss under any policy. {gap}"
+                "Many nodes were lost at once, or the service has only just failed over, so for now Tenure allows no \
+                 loss under any policy. {gap}"
             ),
             Self::MayHaveMore { best, awaited, .. } => format!(
                 "{} may be about to return with newer data than {best} has, so Tenure waits for a while.",
@@ -300,7 +303,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
              --fenced`."
         ),
         Blocker::RollCall { service, missing } => format!(
-            "Start the agent on {0}. Only if you are sure that the store on {0} is off, run `tenure failover \
+            "Start the agent on {0}. Only if you are sure that nothing runs there, run `tenure failover \
              {service} --fenced`.",
             listed(missing)
         ),
@@ -315,7 +318,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
                 .to_owned()
         }
         Blocker::NotReported { node, .. } => {
-            format!("Check that agent.toml on {node} has this service.")
+            format!("Check that the agent on {node} runs, and has this service in agent.toml.")
         }
         Blocker::ServersSilent { .. } | Blocker::NoQuorum => {
             "Run `tenure raft status`, and check the network between the servers.".to_owned()
@@ -337,11 +340,12 @@ fn advice(blocker: &Blocker) -> Option<String> {
         Blocker::NotProven {
             service, gap, loss, ..
         } => after_gap(service, gap, *loss),
-        Blocker::MayHaveMore { service, .. } => format!(
-            "To go on at once and give up that data, run `tenure failover {service} --accept-loss`."
+        Blocker::MayHaveMore { service, best, .. } => format!(
+            "The wait ends by itself. To go on at once and give up that data, run `tenure failover {service} --to \
+             {best} --accept-loss`."
         ),
         Blocker::NoCandidate { excluded } if excluded.is_empty() => {
-            "Bring the primary back, or add a replica.".to_owned()
+            "Add a replica, and bring the primary back if it is down.".to_owned()
         }
         Blocker::NoCandidate { .. } => "Fix one of these causes.".to_owned(),
         Blocker::NoOtherInstance { service, .. } => {
@@ -417,15 +421,22 @@ pub(super) fn resume(scope: &Subject) -> String {
 
 /// A loss is the advice only if no instance can complete the proof any more.
 fn after_gap(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String {
-    // `failover` cannot name the restarted primary itself.
-    let may_fail_over = loss != LossPolicy::Never && !matches!(gap, ProofGap::Restarted { .. });
-    let accept = if may_fail_over {
-        format!("run `tenure failover {service} --accept-loss`")
-    } else {
-        format!("run `tenure service set {service} loss=available`")
+    let fail_over = format!("run `tenure failover {service} --accept-loss`");
+    let allow = format!("run `tenure service set {service} loss=available`");
+    let accept = match loss {
+        // `failover` cannot name the restarted primary itself.
+        _ if matches!(gap, ProofGap::Restarted { .. }) => allow,
+        LossPolicy::Never => allow,
+        // The option never allows more than the policy does.
+        LossPolicy::Bounded(_) => format!("{fail_over}. If the loss exceeds loss_bound, {allow}"),
+        LossPolicy::Available => fail_over,
     };
-    if let ProofGap::AheadButUnfit { node, .. } = gap {
-        return format!("Fix that, and {node} takes over without a loss.");
+    if let ProofGap::AheadButUnfit { node, why, .. } = gap {
+        return if *why == PassedOver::NotNamed {
+            format!("Name {node} instead, and nothing is lost.")
+        } else {
+            format!("Fix that, and {node} takes over without a loss.")
+        };
     }
     let code = runbook::of_gap(gap);
     if code == RunbookCode::ReplicasMissing {
@@ -436,7 +447,7 @@ fn after_gap(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String 
     let first = if code == RunbookCode::CopiesRestarted {
         "Start any instance that is still down."
     } else if matches!(gap, ProofGap::NoWriteAcks | ProofGap::OnlyPrimaryInSync) {
-        "If you can, get the old primary running again, because it has the latest data."
+        "If you can, get the old primary running again, because it may have the latest data."
     } else {
         "Compare the data of the instances first, because any of them may have the latest writes."
     };
@@ -502,6 +513,23 @@ impl Display for ProofGap {
             ),
         }
     }
+}
+
+/// A forecast treats a replica without a link as if it had restarted, so it must not claim a restart.
+fn foreseen(gap: &ProofGap) -> String {
+    let is_absent = |it: &Missing| matches!(it.why, Unusable::NoAnswer | Unusable::Restarted);
+    if let ProofGap::TooFewHeard { missing, .. } | ProofGap::NoneInSyncHeard { missing } = gap
+        && !missing.is_empty()
+        && missing.iter().all(is_absent)
+    {
+        let nodes: Vec<&NodeName> = missing.iter().map(|it| &it.node).collect();
+        let verb = agreeing(nodes.len(), "is", "are");
+        return format!(
+            "{} {verb} down or not in sync, so {UNPROVEN}.",
+            listed(&nodes)
+        );
+    }
+    gap.to_string()
 }
 
 /// Says why these replicas do not count. Those with the same cause share a clause.

@@ -147,8 +147,8 @@ impl Display for Finding {
             ),
             Problem::ItemsUnreadable(count) => write!(
                 f,
-                "{} of {name} cannot be read, because every up-to-date copy is on a lost storage node. Bring those \
-                 nodes back; `tenure copies status` lists them.",
+                "{} of {name} cannot be read, because every up-to-date copy is damaged or on a lost storage node. Bring \
+                 lost nodes back first; `tenure copies status` lists them.",
                 counted(count, "item")
             ),
             Problem::ItemsSuspect(count) => write!(
@@ -243,8 +243,8 @@ impl Display for Finding {
             } => write!(
                 f,
                 "Tenure's server {server} has another history than the leader: its log has entry {entry}, but that of \
-                 server {leader} ends at {leader_entry}. Run `tenure raft remove {server}`, and add a new server with \
-                 an empty data directory."
+                 server {leader} ends at {leader_entry}. Check that it reaches the other servers. If this lasts, keep its \
+                 data directory, and follow the runbook to replace it."
             ),
             Problem::NotJoined(raft) => write!(
                 f,
@@ -253,19 +253,22 @@ impl Display for Finding {
             ),
             Problem::DirectoryLost(why) => write!(
                 f,
-                "Tenure's {subject} is running, but could not start again, because its data directory is gone ({why}). \
+                "Tenure's {subject} is running, but its data directory is gone ({why}), so it would not survive a \
+                 restart. \
                  Replace this server before you stop any other."
             ),
             Problem::DiskLow { free, total } => write!(
                 f,
-                "The disk of {name} is nearly full, with {} of {} free. Free some space.",
+                "The disk of {name} is nearly full, with {} of {} free. Free some space, but delete nothing in Tenure's \
+                 own directories.",
                 size(*free),
                 size(*total)
             ),
             Problem::DiskFull { free, total } => write!(
                 f,
-                "The disk of {name} is full, with {} of {} free. As leader, this server refuses all changes except \
-                 failovers, removals and revocations. Free some space.",
+                "The disk of {name} is full, with {} of {} free. As leader, this server refuses writes of files and \
+                 repositories, and all changes except failovers, removals and revocations. Free some space, but delete \
+                 nothing in Tenure's data directory.",
                 size(*free),
                 size(*total)
             ),
@@ -333,17 +336,18 @@ fn of_access(f: &mut Formatter<'_>, who: &Subject, problem: &AccessProblem) -> f
     match problem {
         AccessProblem::Open => write!(
             f,
-            "The cluster has no authentication, so anyone who can reach {who} has all rights. Restrict its ports, or \
-             set up a secure cluster with `tenure init`."
+            "The cluster has no authentication, so anyone who can reach a server's port has all rights. Restrict those \
+                 ports with a firewall, and plan to move to a secure cluster."
         ),
         AccessProblem::UserExpires(left) => write!(
             f,
-            "The credentials of {who} expire in {left}. To extend them, make a new join token with `tenure invite user`."
+            "The credentials of {who} expire in {left}. To extend them, get a new join token from `tenure invite user`, \
+                 and run `tenure join TOKEN --again` with it."
         ),
         AccessProblem::OldKey { days } => write!(
             f,
-            "The key of {who} is {} old, and should have been renewed. Run `tenure access renew` with its credentials \
-             file, or revoke it if it is unused.",
+            "The key of {who} is {} old, and should have been renewed. For a node, start its agent. For a user, run \
+                 `tenure access renew` with its credentials file. If it is unused, revoke it.",
             counted(days, "day")
         ),
         AccessProblem::JoinTokenForMany { id, uses } => write!(
@@ -365,8 +369,8 @@ fn of_access(f: &mut Formatter<'_>, who: &Subject, problem: &AccessProblem) -> f
         ),
         AccessProblem::ReplacedKeyUsed { from } => write!(
             f,
-            "Somebody at {from} used an old key of {who}, so its credentials file was copied or stolen. Replace those \
-             credentials with a new join token from `tenure invite`."
+            "Somebody at {from} used an old key of {who}, so its credentials file was copied or stolen. If you do not know the copy, revoke \
+                 those credentials with `tenure access revoke`, and follow the runbook."
         ),
         AccessProblem::SeveralPlaces(places) => write!(
             f,
@@ -376,7 +380,8 @@ fn of_access(f: &mut Formatter<'_>, who: &Subject, problem: &AccessProblem) -> f
         ),
         AccessProblem::ClockApart(by) => write!(
             f,
-            "The clock of {who} is off by {by}, so join tokens and credentials may expire at the wrong time. Check NTP \
+            "The clock of {who} differs from the leader's by {by}, so join tokens and credentials may expire at the \
+                 wrong time. Check NTP \
              on the servers."
         ),
     }
