@@ -21,7 +21,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 async fn work(lease: &Validity) {
     while lease.is_valid() {
-        // Send the epoch with each request. The receiver can then refuse an old storage node.
+        // Send the epoch with each request, so that the receiver can refuse a former primary.
         println!("working in epoch {}", lease.epoch());
         tokio::time::sleep(Duration::from_secs(1)).await;
     }

@@ -39,12 +39,12 @@ async fn prints(process: &Process, words: &str) {
 }
 
 #[test]
-fn the_front_page_shows_the_examples_as_they_are() {
-    let page = include_str!("../../client/README.md");
-    for example in [
-        include_str!("../../client/examples/follow.rs"),
-        include_str!("../../client/examples/hold.rs"),
-    ] {
+fn the_pages_show_the_examples_as_they_are() {
+    let front_page = include_str!("../../client/README.md");
+    let tutorial = include_str!("../../docs/tutorial/hold-a-role.md");
+    let follow = include_str!("../../client/examples/follow.rs");
+    let hold = include_str!("../../client/examples/hold.rs");
+    for (page, example) in [(front_page, follow), (front_page, hold), (tutorial, hold)] {
         // The line before is for this repository's lints.
         let (_, code) = example.split_once(")]\n").expect("an attribute");
         says(page, code.trim_start());
