@@ -23,7 +23,7 @@ use super::{Directory, StateError};
 const FILE: &str = "kept";
 const KIND: Kind = Kind {
     magic: *b"TENUREAK",
-    version: 2,
+    version: 3,
 };
 
 /// Upper bounds, in bytes, for the parts of a record: one service, one pledger, and the rest. A service's bound allows
@@ -251,7 +251,7 @@ mod tests {
         }
     }
 
-    const SERVICES: &str = "\"services\":{\"a\":{\"epoch\":4,\"holds\":4,\"held\":4,\"run\":4,\
+    const SERVICES: &str = "\"services\":{\"a\":{\"epoch\":4,\"writes_in\":4,\"wrote_in\":4,\"run\":4,\
         \"data_intact\":true,\"leased_until\":4000,\"pledged_until\":7,\"surveyed\":1}}";
 
     #[test]
@@ -271,13 +271,13 @@ mod tests {
         let bytes = directory.read(FILE).unwrap().unwrap();
         let text = String::from_utf8_lossy(&bytes);
         assert!(
-            text.contains("\"surveyed\":1,\"terms\":[2,true]}"),
+            text.contains("\"surveyed\":1,\"ack_settings\":{\"write_acks\":2,\"strict\":true}}"),
             "{text}"
         );
     }
 
     #[test]
-    fn golden_record_of_format_version_2() {
+    fn golden_record_of_format_version_3() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
         let (mut file, _) = open(&directory, 1);
@@ -295,9 +295,9 @@ mod tests {
             "{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{SERVICES},\
              \"pledgers\":{{\"a\":{{\"2\":\"b:7\"}}}},\"rules\":{{\"lease\":1000,\"heartbeat\":100,\
              \"drift_permille\":10,\"control_loss\":\"pledge\",\"pledge_max\":0,\"lifecycle\":null}},\
-             \"membership records\":{{}},\"high-water mark\":{{\"restored\":0,\"term\":0,\"revision\":0}}}}"
+             \"membership_records\":{{}},\"high_water_mark\":{{\"restored\":0,\"term\":0,\"revision\":0}}}}"
         );
-        assert_eq!(place[..10].escape_ascii().to_string(), "TENUREAK\\x02\\x00");
+        assert_eq!(place[..10].escape_ascii().to_string(), "TENUREAK\\x03\\x00");
         assert_eq!(
             place[18..=end].escape_ascii().to_string(),
             body.escape_default().to_string().replace("\\'", "'")

@@ -112,7 +112,7 @@ mod tests {
 
     fn identity() -> Identity {
         Identity {
-            cluster: "prod-1".to_owned(),
+            cluster: "site-1".to_owned(),
             node: "db-1".to_owned(),
             id: NodeId(3),
             incarnation: Incarnation(2),
@@ -125,7 +125,7 @@ mod tests {
     fn golden_identity_of_format_version_1() {
         let bytes = envelope::encode(KIND, &identity()).unwrap();
         let expected = b"TENUREAI\x01\x00Q\x00\x00\x00p\"\x9b\xf0\
-            {\"cluster\":\"prod-1\",\"node\":\"db-1\",\"id\":3,\"incarnation\":2,\
+            {\"cluster\":\"site-1\",\"node\":\"db-1\",\"id\":3,\"incarnation\":2,\
             \"boot\":\"b\",\"lease\":1000}";
         assert_eq!(
             bytes.escape_ascii().to_string(),
@@ -137,17 +137,17 @@ mod tests {
     fn only_an_intact_and_matching_identity_is_accepted() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::open(place.path()).unwrap();
-        let read = || Identity::read(&directory, "prod-1", "db-1");
+        let read = || Identity::read(&directory, "site-1", "db-1");
         assert_eq!(read(), Ok(None));
         identity().write(&directory).unwrap();
         assert_eq!(read(), Ok(Some(identity())));
         let path = directory.file(FILE);
         let other = Identity::read(&directory, "prod-2", "db-1").unwrap_err();
         assert!(
-            matches!(&other, StateError::OtherCluster { found, .. } if found == "prod-1"),
+            matches!(&other, StateError::OtherCluster { found, .. } if found == "site-1"),
             "{other}"
         );
-        let other = Identity::read(&directory, "prod-1", "db-2").unwrap_err();
+        let other = Identity::read(&directory, "site-1", "db-2").unwrap_err();
         assert!(
             matches!(&other, StateError::OtherNode { found, .. } if found == "db-1"),
             "{other}"

@@ -132,7 +132,7 @@ pub struct PersistentState {
 /// The rules of the latest grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PersistentRules {
-    /// How long a grant or a pledge holds.
+    /// How long a grant or a pledge lasts.
     pub lease: Millis,
     /// The interval between heartbeats.
     pub heartbeat: Millis,
@@ -154,10 +154,8 @@ pub struct PersistentService {
     /// The latest epoch that the agent has heard of.
     pub epoch: Epoch,
     /// The epoch in which the instance may be taking writes, if any.
-    #[serde(rename = "blockers")]
     pub writes_in: Option<Epoch>,
     /// The latest epoch in which the instance took writes.
-    #[serde(rename = "blocked")]
     pub wrote_in: Option<Epoch>,
     /// The process that the driver saw last.
     pub run: u64,
@@ -171,9 +169,9 @@ pub struct PersistentService {
     pub surveyed: Epoch,
     /// The primary that the latest directive named. Without it a restarted agent could not pledge to any
     /// primary.
-    #[serde(rename = "storage_node", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub leaseholder: Option<Member>,
-    /// The terms of the last promotion: how many replicas must have a write, and whether that is strict.
+    /// The settings of the last promotion.
     /// None while unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ack_settings: Option<AckSettings>,

@@ -10,7 +10,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
 use super::{Presented, PrivateKey, invalid};
 use crate::{secret, v1};
 
-const FIRST_LINE: &str = "# Tenure credentials file, version 1. Keep this file secret.\n";
+const FIRST_LINE: &str = "# Tenure credentials file, version 2. Keep this file secret.\n";
 const SERVER: &str = "# server ";
 const CA: &str = "# CA ";
 

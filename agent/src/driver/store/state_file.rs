@@ -10,7 +10,7 @@ use crate::driver::DriverError;
 use crate::lock;
 
 /// The format version. A change of the fields of any kept state needs a new one.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
 /// The JSON of a file.
 #[derive(Serialize, Deserialize)]
@@ -151,7 +151,7 @@ mod tests {
         write(&"a".to_owned(), &path).unwrap();
         assert_eq!(latest(), (Some("a".to_owned()), false));
         let whole = std::fs::read(&path).unwrap();
-        assert_eq!(whole, br#"{"version":2,"state":"a"}"#);
+        assert_eq!(whole, br#"{"version":3,"state":"a"}"#);
         let truncated = (0..whole.len()).map(|end| &whole[..end]);
         for garbage in truncated.chain([&[0xff, 0xfe][..], br#"{"version":1,"state":"a"}"#]) {
             std::fs::write(&path, garbage).unwrap();
