@@ -49,6 +49,12 @@ fn the_pages_show_the_examples_as_they_are() {
         let (_, code) = example.split_once(")]\n").expect("an attribute");
         says(page, code.trim_start());
     }
+    let (_, excerpt) = include_str!("../../README.md")
+        .split_once("```rust\n")
+        .expect("an excerpt");
+    for line in excerpt.lines().take_while(|it| *it != "```") {
+        says(hold, line.trim());
+    }
 }
 
 #[tokio::test]
