@@ -7,7 +7,7 @@ use testkit::failover::network::Host;
 use super::identities::says;
 use super::pages::{Deployment, own_loopback};
 
-const FIRST_DEPLOYMENT: &str = include_str!("../../docs/tutorial/first-cluster.md");
+const FIRST_CLUSTER: &str = include_str!("../../docs/tutorial/first-cluster.md");
 const KILL_SERVER: &str = "kill -9 %'tenure server'; wait %'tenure server' || true";
 const START_SERVER: &str = "tenure server >> server.log 2>&1 &";
 
@@ -21,7 +21,7 @@ async fn deployment() -> Deployment {
     let mut deployment = Deployment::on(&[Host::LOOPBACK; 3], &own_loopback());
     deployment
         .follow(
-            FIRST_DEPLOYMENT
+            FIRST_CLUSTER
                 .split("\n# On machine 1\nkill -9")
                 .next()
                 .expect("a part"),
@@ -105,11 +105,12 @@ async fn a_survivor_goes_on_alone() {
     let mut deployment = deployment().await;
     move_and_write(&mut deployment).await;
     deployment.paste([3], KILL_SERVER).await;
-    deployment.paste(
-        [1],
-        "tenure cluster may-stop --id 1 && exit; tenure restore deployment.backup --yes && exit",
-    )
-    .await;
+    deployment
+        .paste(
+            [1],
+            "tenure cluster may-stop --id 1 && exit; tenure restore tenure.backup --yes && exit",
+        )
+        .await;
     deployment.paste([2], KILL_SERVER).await;
     let began = Instant::now();
     deployment.follow(section("Most servers are lost")).await;
@@ -136,14 +137,14 @@ async fn a_backup_from_before_a_move_disturbs_no_client_and_old_servers_stop() {
     deployment
         .paste(
             [1],
-            "rm -r server server.toml; head -c -1 deployment.backup > cut; echo wrong > wrong",
+            "rm -r server server.toml; head -c -1 tenure.backup > cut; echo wrong > wrong",
         )
         .await;
     for source in [
         "cut",
         "redis.conf",
-        "deployment.backup",
-        "deployment.backup --passphrase-file wrong",
+        "tenure.backup",
+        "tenure.backup --passphrase-file wrong",
     ] {
         deployment.paste([1], &format!("tenure restore {source} --address 10.0.0.1 --yes && exit; test ! -e server -a ! -e server.toml")).await;
     }
@@ -224,7 +225,7 @@ async fn a_node_that_joined_after_the_backup_comes_back_without_an_alarm() {
 #[ignore = "needs redis-server"]
 async fn a_service_that_the_backup_lacks_serves_on_and_is_shown() {
     let mut deployment = Deployment::on(&[Host::LOOPBACK; 3], &own_loopback());
-    let (before, after) = FIRST_DEPLOYMENT
+    let (before, after) = FIRST_CLUSTER
         .split_once("tenure service start")
         .expect("the step");
     let add = before
@@ -238,11 +239,12 @@ async fn a_service_that_the_backup_lacks_serves_on_and_is_shown() {
             "until [ $(tenure node list | grep -c 'db-.*active') = 3 ]; do sleep 0.1; done",
         )
         .await;
-    deployment.paste(
-        [1],
-        "echo secret > passphrase; tenure backup deployment.backup --passphrase-file passphrase",
-    )
-    .await;
+    deployment
+        .paste(
+            [1],
+            "echo secret > passphrase; tenure backup tenure.backup --passphrase-file passphrase",
+        )
+        .await;
     deployment
         .paste(
             [1],
