@@ -69,7 +69,7 @@ groups:
             {{ $labels.service }} is down.
           description: >-
             Run `tenure status`. It shows the cause, and a code in brackets that names the runbook entry to follow.
-          runbook: docs/guides/operating.md
+          runbook: docs/runbook/README.md
 
       - alert: TenureServiceUnknown
         expr: max by (cluster, service) (tenure_service_status == 3)
@@ -122,7 +122,7 @@ groups:
           description: >-
             Run `tenure explain {{ $labels.service }}` to see what would block the failover, and fix that while the
             primary is still up.
-          runbook: docs/guides/operating.md
+          runbook: docs/runbook/README.md
 
       - alert: TenureWritesMaybeLost
         expr: |
@@ -194,7 +194,7 @@ groups:
         annotations:
           summary: Items of {{ $labels.service }} are down to one up-to-date copy or none ({{ $value }} in all).
           description: >-
-            One more failure could lose them. Run `tenure copies status {{ $labels.service }}` to see the progress of
+            One more failure could lose them. Run `tenure copies status --service {{ $labels.service }}` to see the progress of
             the repair, and bring back any storage node that is down.
           runbook: docs/runbook/items-under-replicated.md
 

@@ -11,6 +11,7 @@ mod pages;
 mod raw;
 mod released;
 mod serving;
+mod shown;
 mod slips;
 mod streams;
 mod table;

@@ -31,14 +31,16 @@ fn pages() -> Vec<String> {
 /// The first subcommand or long option in `arguments` that does not exist. Values may be placeholders.
 fn unknown_word<'a>(mut command: &clap::Command, arguments: &'a str) -> Option<&'a str> {
     let arguments = arguments.split(['#', '|', ';', '>', '&']).next()?;
-    for word in arguments.split_whitespace().take_while(|it| *it != "--") {
+    let mut words = arguments.split_whitespace().take_while(|it| *it != "--");
+    while let Some(word) = words.next() {
         let word = word.trim_matches(['[', ']']);
         if let Some(long) = word.strip_prefix("--") {
-            if !command
-                .get_arguments()
-                .any(|it| it.get_long() == Some(long))
-            {
+            let mut options = command.get_arguments();
+            let Some(option) = options.find(|it| it.get_long() == Some(long)) else {
                 return Some(word);
+            };
+            if option.get_action().takes_values() {
+                words.next();
             }
         } else if command.has_subcommands() && word != "COMMAND" {
             let Some(below) = command.find_subcommand(word) else {

@@ -121,7 +121,7 @@ async fn without_a_leader_the_deadline_passes_and_nothing_happened() {
     let client = connect(&cluster, 0, within(Duration::from_millis(300))).await;
     let error = client.admin().add_node(name("a"), None).await.unwrap_err();
     assert!(
-        matches!(&error, Error::Deadline { last, .. } if last.contains("there is no leader")),
+        matches!(&error, Error::Deadline { last, .. } if last.contains("have no leader")),
         "{error:?}"
     );
     assert!(error.is_retryable() && !error.may_have_happened());
@@ -329,7 +329,7 @@ async fn invalid_input_is_refused_before_anything_is_sent() {
             .await
             .unwrap_err();
         assert!(
-            matches!(&error, Error::Invalid(why) if why.contains("endpoint")),
+            matches!(&error, Error::Invalid(why) if why.contains("server address is invalid")),
             "{error:?}"
         );
     }

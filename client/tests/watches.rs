@@ -167,7 +167,7 @@ async fn the_watch_leaves_silent_and_outdated_servers() {
     assert_eq!(revision(&next(&mut watch).await.unwrap()), 6);
     let silent = next(&mut watch).await.unwrap();
     assert!(
-        matches!(&silent, WatchEvent::Interrupted { why } if why.contains("silent")),
+        matches!(&silent, WatchEvent::Interrupted { why } if why.contains("sent nothing")),
         "{silent:?}"
     );
     assert_eq!(revision(&next(&mut watch).await.unwrap()), 7);

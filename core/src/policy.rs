@@ -38,7 +38,7 @@ impl fmt::Display for ServiceKind {
 #[rustfmt::skip]
 pub enum LossPolicy {
     /// Only an instance that is proven to hold every acknowledged write takes over. Otherwise the service
-    /// is held.
+    /// is blocked.
     #[n(0)] Never,
     /// An instance may take over if it lacks at most this many bytes (or transactions) of position.
     #[n(1)] Bounded(#[n(0)] u64),
@@ -139,7 +139,7 @@ impl Default for PeersPolicy {
 #[serde(default, deny_unknown_fields)]
 #[rustfmt::skip]
 pub struct CopiesPolicy {
-    /// How many fresh copies each item should have; 1 to 16.
+    /// How many up-to-date copies each item should have; 1 to 16.
     #[n(0)] pub copies: u32,
     /// How many copies a write must reach; 1 to `copies`.
     #[n(1)] pub write_min: u32,

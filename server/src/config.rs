@@ -80,7 +80,7 @@ pub(crate) struct Retention {
 /// ```toml
 /// cluster = "prod-1"
 /// server = 1
-/// data_dir = "/var/lib/tenure"
+/// data_dir = "/var/lib/tenure/server"
 ///
 /// [raft]
 /// listen = "10.0.0.1:7401"

@@ -135,7 +135,7 @@ listen = "0.0.0.0:7401"
 listen = "127.0.0.1:7400"
 "#;
     let refused = parse(text).expect_err("unspecified");
-    assert!(refused.contains("set raft.advertise"), "{refused}");
+    assert!(refused.contains("Set raft.advertise"), "{refused}");
 }
 
 #[test]

@@ -302,7 +302,10 @@ async fn a_removal_that_would_end_the_quorum_is_refused() {
             (removed != Err(MembershipError::Busy)).then_some(removed)
         });
         let why = refused.await.expect_err("refused").to_string();
-        assert!(why.contains(&format!("Server {dead} does not")), "{why}");
+        assert!(
+            why.contains(&format!("unreachable ones (server {dead})")),
+            "{why}"
+        );
     }
     remove(&cluster, dead).await;
     cluster.write("still-works").await;

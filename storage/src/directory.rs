@@ -366,7 +366,7 @@ mod tests {
                 "version",
                 mine(),
                 changed(8, 1),
-                "format version 1 (byte 8)",
+                "format version 1 (at byte 8)",
             ),
             ("length", mine(), changed(10, 0), "damaged at byte 10"),
             (

@@ -131,7 +131,7 @@ pub enum OpenError {
     },
     /// The file does not begin like our files of this kind.
     #[error(
-        "{} was not written by Tenure, because it starts with {found} instead of {expected}. Check data_dir \
+        "{} was not written by Tenure, because its first bytes are {found} instead of {expected}. Check data_dir \
          in the configuration, or put the right file back",
         path.display()
     )]

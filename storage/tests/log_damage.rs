@@ -277,7 +277,7 @@ fn missing_and_foreign_segments_are_refused() {
         ),
         (with("notes.wal", Vec::new()), "not a valid segment name"),
         (changed(FIRST, 0, b'X'), "was not written by Tenure"),
-        (changed(FIRST, 8, 2), "format version 2 (byte 8)"),
+        (changed(FIRST, 8, 2), "format version 2 (at byte 8)"),
         (changed(FIRST, 20, 1), "does not match its checksum"),
     ];
     for (files, says) in cases {

@@ -102,7 +102,7 @@ async fn damaged_directories_are_refused_with_file_and_offset_and_left_alone() {
         &alone,
         &directory,
         &[
-            "has format version 99 (byte 8)",
+            "has format version 99 (at byte 8)",
             "the version of Tenure that wrote it",
         ],
     );

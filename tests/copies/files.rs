@@ -22,7 +22,10 @@ async fn bad_requests_change_nothing(deployment: &Deployment, big: &[u8]) {
         let said = deployment
             .says(&["copies", "put", "--", name, "big"], 3)
             .await;
-        assert!(said.contains(&format!("name {name:?}")), "{said}");
+        assert!(
+            said.contains(&format!("{name:?} is not a valid item name")),
+            "{said}"
+        );
         assert_eq!(
             deployment
                 .application

@@ -20,7 +20,7 @@ use tenure_core::{
 pub const WHICH: &str = "\
 There are three ways to take a node out of use:
   pin NODE down     moves nothing, but gives the node no new primaries
-  drain NODE        also moves its primaries and copies away; it still serves as a replica or peer
+  drain NODE        also moves its primaries and copies away, and send it no new requests; its replicas keep running
   maintenance NODE  moves its primaries away, and raises no alarm while the node is off
 `unpin` removes a pin, and `activate` ends a drain or maintenance.";
 

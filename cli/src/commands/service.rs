@@ -55,7 +55,7 @@ Example:
     /// Choose the first primary of a service, and wait until the service can fail over
     #[command(after_help = "\
 Tenure never chooses the first primary, because only you know which instance has your data. The
-other instances become its replicas, and lose their own data.
+other instances become its replicas. One that is not its replica yet loses its own data.
 
 The command waits for the agents and replicas, for at most --deadline. If the service still has a
 problem then, the exit code is 1. It is safe to run the command again.

@@ -45,7 +45,7 @@ impl Admin {
     /// when the new primary has confirmed, or when the old one continues.
     ///
     /// # Errors
-    /// [`Error::held`] says why the leader held the switchover or rolled it back. [`Error::OutcomeUnknown`]
+    /// [`Error::blocked`] says why the leader refused the switchover or rolled it back. [`Error::OutcomeUnknown`]
     /// when there was no answer: check [`Admin::receipts`] before you repeat the call. After all other errors
     /// the call had no effect, and [`Error::is_retryable`] says whether a retry may help.
     pub async fn switchover(

@@ -35,7 +35,7 @@ pub struct ItemsAtRisk {
     pub unreadable: u64,
     /// Those with fewer storage nodes than a write needs, until the repair.
     pub unwritable: u64,
-    /// How many fresh copies the policy wants.
+    /// How many up-to-date copies the policy wants.
     pub wanted: u32,
     /// How long the repair waits for a lost node.
     pub repair_grace_ms: u64,

@@ -24,7 +24,7 @@ pub struct Item {
     #[n(2)] pub checksum: Option<Checksum>,
     /// The size of that version in bytes. 0 if the service does not report sizes.
     #[n(3)] pub size: u64,
-    /// How many fresh copies are wanted. 0 in the stored form, if the policy decides.
+    /// How many up-to-date copies are wanted. 0 in the stored form, if the policy decides.
     #[n(4)] pub wanted: u8,
     /// Whether the policy decides how many copies are wanted.
     #[n(5)] pub follows: bool,

@@ -142,6 +142,9 @@ mod tests {
         let elapsed = Duration::from_secs(2);
         assert_eq!(estimate(10, 40, elapsed), ", of about 40 B; about 6 s left");
         assert_eq!(estimate(0, 40, elapsed), "");
-        assert_eq!(estimate(50, 40, elapsed), ", of about 40 B; about 0 s left");
+        assert_eq!(
+            estimate(50, 40, elapsed),
+            ", of about 40 B; about 0 ms left"
+        );
     }
 }

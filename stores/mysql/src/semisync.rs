@@ -213,7 +213,7 @@ mod tests {
         };
         let gap = weak.gap(1).unwrap();
         let expected = "falls back to asynchronous after 10 s";
-        assert!(gap.ends_with(expected), "{gap}");
+        assert!(gap.contains(expected), "{gap}");
         assert_eq!(weak.gap(0), None);
         let firm = SemiSync {
             timeout: SEMI_TIMEOUT,

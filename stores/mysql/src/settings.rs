@@ -197,7 +197,7 @@ mod tests {
             ),
             (
                 "password = 'a'\non_diverged = 'merge'",
-                "unknown variant, expected `save-and-resync` or `blocker`",
+                "unknown variant, expected `save-and-resync` or `block`",
             ),
             ("password = 'a'\nstart = []", "start = [] names no program"),
             (

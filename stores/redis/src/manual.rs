@@ -18,7 +18,7 @@ const SETTINGS: [(&str, Treatment, &str); 17] = [
     ("repl-diskless-sync-delay", Honoured, "A replica that waits for its full resynchronization counts as starting, for a minute at most."),
     ("repl-rdb-channel", Honoured, "The login stays open until the resynchronization ends. Valkey has `dual-channel-replication-enabled`."),
     ("client-output-buffer-limit", Named, "The agent points to it after the third full resynchronization in a row."),
-    ("maxmemory", Named, "A replica at its limit is promoted last. The comparison warns if that limit is below its primary's."),
+    ("maxmemory", Named, "A replica at its limit is promoted last. Tenure warns if that limit is below its primary's."),
     ("databases", Named, "A replica that has rejected a command of its primary is never promoted. An older release can cause that too."),
     ("tls-replication", Named, "It must be `yes` if the agent uses TLS."),
     ("rename-command", Named, "The agent warns about each command that it needs and cannot find. Give it the new names in `renamed`."),

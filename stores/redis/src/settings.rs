@@ -226,7 +226,7 @@ mod tests {
             ("username = 'a'", "username = \"a\" is set without password"),
             (
                 "replication_username = 'a'",
-                "set replication_password or replication_password_file too",
+                "Set replication_password or replication_password_file too",
             ),
             (
                 "password = 'a'\npassword_file = 'b'",

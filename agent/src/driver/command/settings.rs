@@ -110,7 +110,7 @@ mod tests {
             ("program = ['a']\nx = 1", "unknown field `x`"),
             (
                 "program = ['a']\n[within]\nfly = '1s'",
-                "within.fly is not a verb: use observe, promote",
+                "within.fly is not a verb of a driver script. Use one of observe, promote",
             ),
             (
                 "program = ['a']\n[within]\nfence = '1ms'",

@@ -185,7 +185,7 @@ impl ServiceState {
     }
 
     pub fn service_forecast(&self, view: &View<'_>) -> ServiceForecast {
-        // The leader retries a held change twice a second. Monitoring must keep showing the blocker during a retry.
+        // The leader retries a blocked change twice a second. Monitoring must keep showing the blocker during a retry.
         let blocked = if self.is_changing() {
             self.blocked.as_ref().map(|(blocker, _)| blocker.clone())
         } else {

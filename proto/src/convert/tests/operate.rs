@@ -240,7 +240,7 @@ fn holds_explanations_and_forecasts_come_back_as_they_were() {
 }
 
 #[test]
-fn a_decision_and_a_hold_exclude_one_another() {
+fn a_decision_and_a_blocker_exclude_one_another() {
     let blocker = || v1::Blocker::from(&Blocker::NoQuorum);
     let newer = v1::Blocker {
         code: 9_999,
@@ -249,7 +249,7 @@ fn a_decision_and_a_hold_exclude_one_another() {
     for (decision, blocker, field) in [
         ("", None, "blocker"),
         ("promotes", Some(blocker()), "blocker"),
-        ("", Some(newer), "hold.code"),
+        ("", Some(newer), "blocker.code"),
     ] {
         let wire = v1::ExplainResponse {
             decision: (!decision.is_empty()).then(|| unknown(decision)),

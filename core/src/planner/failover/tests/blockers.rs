@@ -1,4 +1,4 @@
-//! Tests of every reason for which `choose` holds a failover.
+//! Tests of every reason for which `choose` blocks a failover.
 
 use super::*;
 
@@ -27,13 +27,13 @@ pub(super) fn one_too_few(heard: usize, node: &str, why: Unusable) -> ProofGap {
 }
 
 #[track_caller]
-fn held(blocker: Blocker, change: Change) {
+fn blocked_by(blocker: Blocker, change: Change) {
     assert_eq!(changed(change).choose(), Err(blocker));
 }
 
 #[track_caller]
 fn lacks(gap: ProofGap, change: Change) {
-    held(unproven(gap, LossPolicy::Never), change);
+    blocked_by(unproven(gap, LossPolicy::Never), change);
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn a_policy_can_allow_an_unproven_failover() {
 #[test]
 fn a_failover_is_held_if_no_instance_may_take_over() {
     let excluded = Vec::new();
-    held(Blocker::NoCandidate { excluded }, |it| {
+    blocked_by(Blocker::NoCandidate { excluded }, |it| {
         it.candidates.clear()
     });
     let all = [
@@ -59,13 +59,13 @@ fn a_failover_is_held_if_no_instance_may_take_over() {
         (name("n4"), FAILING),
     ];
     let excluded = all.map(|(node, why)| Excluded { node, why }).into();
-    held(Blocker::NoCandidate { excluded }, |it| {
+    blocked_by(Blocker::NoCandidate { excluded }, |it| {
         it.of(2).unfit = Some(pinned());
         it.of(3).answered = false;
         it.of(4).unfit = Some(FAILING);
     });
     let (service, node) = (word(ServiceName::new, "db"), NodeId(9));
-    held(
+    blocked_by(
         Blocker::NoInstance {
             service,
             node: node.into(),
@@ -76,10 +76,10 @@ fn a_failover_is_held_if_no_instance_may_take_over() {
         node: name("n3"),
         why,
     };
-    held(unfit(pinned()), |it| {
+    blocked_by(unfit(pinned()), |it| {
         (it.only, it.of(3).unfit) = (Some(3), Some(pinned()));
     });
-    held(unfit(PassedOver::NoAnswer), |it| {
+    blocked_by(unfit(PassedOver::NoAnswer), |it| {
         (it.only, it.of(3).answered) = (Some(3), false);
     });
 }
