@@ -15,7 +15,7 @@ use super::identities::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_invite_admits_one_key() {
+async fn a_join_token_admits_one_key() {
     let cluster = start(Options::servers(1)).await;
     let line = cluster
         .invite(TokenOptions::new(AccessRole::Reader, "ann"))
@@ -33,16 +33,12 @@ async fn an_invite_admits_one_key() {
 
     let before = applied().await;
     refused(join(&line[..line.len() - 4], "x").await, "miscopied");
+    let guessed = JoinToken {
+        secret: [7; 16],
+        ..parsed.clone()
+    };
     refused(
-        join(
-            &JoinToken {
-                secret: [7; 16],
-                ..parsed.clone()
-            }
-            .text(),
-            "x",
-        )
-        .await,
+        join(&guessed.text(), "x").await,
         "unknown, withdrawn or expired",
     );
     let elsewhere = Invitation::parse(

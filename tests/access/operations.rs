@@ -99,26 +99,7 @@ async fn a_running_redis_is_checked_and_adopted_and_its_writer_notices_nothing()
         ":7421: the port is free",
     );
 
-    deployment
-        .paste(
-            [2],
-            "redis-cli -h 10.0.0.2 CONFIG SET requirepass other; echo other > ~/other",
-        )
-        .await;
-    let said = exits(
-        &mut deployment,
-        2,
-        1,
-        "tenure adopt --port 6379 --password-file ~/other",
-    )
-    .await;
-    says(said, "the same login on the primary");
-    deployment
-        .paste(
-            [2],
-            "redis-cli -h 10.0.0.2 -a other CONFIG SET requirepass $REDISCLI_AUTH",
-        )
-        .await;
+    another_password_is_refused(&mut deployment).await;
 
     // Nobody may name the first primary before its replicas have their agents, nor name a replica.
     let (agents, start) = ADOPT.split_once("# On machine 1").expect("two parts");
@@ -335,20 +316,7 @@ async fn a_reload_adds_a_service_under_load_and_a_balance_spreads_the_two() {
         "db-3 is now the primary of cache (epoch 2)",
     );
 
-    let hooking = r#"printf "[[hooks]]\nname='note'\nevents=['*']\nprogram=['/bin/sh', '-c', 'cat >> $HOME/events']\n" >> server.toml
-        printf "[backup]\ndir='$HOME/backups'\nevery='1s'\n[timing]\nheartbeat='20ms'\n" >> server.toml; kill -HUP $SERVER
-        until_said 'In effect now: hooks or traces; backup. Needs a restart: timing' cat server.log
-        until_said '.backup$' ls ~/backups"#;
-    deployment.paste(1..=3, hooking).await;
-    deployment.paste([1], "tenure node unpin db-2").await;
-    let has_event = async || {
-        (1..=3)
-            .any(|it| deployment.read(it, "events").contains("db-2"))
-            .then_some(())
-    };
-    super::identities::WAIT
-        .eventually("the hook's event", has_event)
-        .await;
+    a_reload_adds_a_hook_and_backups(&mut deployment).await;
 }
 
 #[tokio::test]
@@ -453,4 +421,44 @@ async fn a_server_without_a_quorum_and_an_agent_without_a_server_are_ready_and_f
             );
         }
     }
+}
+
+async fn a_reload_adds_a_hook_and_backups(deployment: &mut Deployment) {
+    let hooking = r#"printf "[[hooks]]\nname='note'\nevents=['*']\nprogram=['/bin/sh', '-c', 'cat >> $HOME/events']\n" >> server.toml
+        printf "[backup]\ndir='$HOME/backups'\nevery='1s'\n[timing]\nheartbeat='20ms'\n" >> server.toml; kill -HUP $SERVER
+        until_said 'In effect now: hooks or traces; backup. Needs a restart: timing' cat server.log
+        until_said '.backup$' ls ~/backups"#;
+    deployment.paste(1..=3, hooking).await;
+    deployment.paste([1], "tenure node unpin db-2").await;
+    let has_event = async || {
+        (1..=3)
+            .any(|it| deployment.read(it, "events").contains("db-2"))
+            .then_some(())
+    };
+    super::identities::WAIT
+        .eventually("the hook's event", has_event)
+        .await;
+}
+
+async fn another_password_is_refused(deployment: &mut Deployment) {
+    deployment
+        .paste(
+            [2],
+            "redis-cli -h 10.0.0.2 CONFIG SET requirepass other; echo other > ~/other",
+        )
+        .await;
+    let said = exits(
+        deployment,
+        2,
+        1,
+        "tenure adopt --port 6379 --password-file ~/other",
+    )
+    .await;
+    says(said, "the same login on the primary");
+    deployment
+        .paste(
+            [2],
+            "redis-cli -h 10.0.0.2 -a other CONFIG SET requirepass $REDISCLI_AUTH",
+        )
+        .await;
 }

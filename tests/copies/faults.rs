@@ -284,16 +284,7 @@ async fn strike(deployment: &mut Deployment, journal: &Mutex<Journal>, fault: Fa
             deployment.says(&["node", "activate", &name], 0).await;
         }
         Fault::Leader => deployment.lose_leader().await,
-        Fault::Restore => {
-            deployment.shell("rm -f old; tenure backup old", 0).await;
-            goes_on(deployment, journal, 2 * ITEMS).await;
-            deployment.restore("old").await;
-            for service in [FILES, GIT] {
-                deployment
-                    .says(&["copies", "rebuild", "--service", service], 0)
-                    .await;
-            }
-        }
+        Fault::Restore => restore_an_old_backup(deployment, journal).await,
     }
     goes_on(deployment, journal, 2).await;
 }
@@ -412,4 +403,15 @@ fn every_fresh_copy_has_every_acknowledged_write() {
     };
     std::thread::scope(|scope| scope.spawn(inside).join())
         .unwrap_or_else(|why| std::panic::resume_unwind(why));
+}
+
+async fn restore_an_old_backup(deployment: &mut Deployment, journal: &Mutex<Journal>) {
+    deployment.shell("rm -f old; tenure backup old", 0).await;
+    goes_on(deployment, journal, 2 * ITEMS).await;
+    deployment.restore("old").await;
+    for service in [FILES, GIT] {
+        deployment
+            .says(&["copies", "rebuild", "--service", service], 0)
+            .await;
+    }
 }

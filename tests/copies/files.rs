@@ -47,6 +47,12 @@ async fn bad_requests_change_nothing(deployment: &Deployment, big: &[u8]) {
         .says(&["copies", "remove", "a/big", "--expected", "7"], 1)
         .await;
     deployment.says(&["copies", "get", "none", "back"], 1).await;
+    cut_uploads_leave_nothing(deployment, big, &before).await;
+}
+
+/// `before` is the list of items, which must stay the same.
+async fn cut_uploads_leave_nothing(deployment: &Deployment, big: &[u8], before: &str) {
+    let at = deployment.stores[0].port(FILES);
     for item in ["a/big", "new"] {
         let mut wire = deployment
             .application
@@ -98,15 +104,8 @@ async fn a_file_is_stored_three_times_and_bad_requests_change_nothing() {
             .iter()
             .all(|it| it.1.as_ref() == Some(&big))
     );
-    assert_eq!(
-        deployment
-            .application
-            .http(at, "PUT", "empty", b"")
-            .await
-            .expect("an answer")
-            .0,
-        200
-    );
+    let stored = deployment.application.http(at, "PUT", "empty", b"").await;
+    assert_eq!(stored.expect("an answer").0, 200);
     assert_eq!(
         deployment
             .application
@@ -289,21 +288,7 @@ async fn after_a_restore_one_command_brings_back_every_later_write() {
 
     // An operator who takes the old catalog as it is must not make the storage nodes lose anything.
     deployment.says(&["resume", FILES], 0).await;
-    deployment
-        .wait("the storage nodes refuse the catalog", async || {
-            let said = String::from_utf8_lossy(
-                &deployment
-                    .begin(&["copies", "status"])
-                    .await
-                    .expect("it ends")
-                    .stdout,
-            )
-            .into_owned();
-            (said.matches("tenure copies rebuild").count() == 4)
-                .then_some(())
-                .ok_or(said)
-        })
-        .await;
+    four_storage_nodes_refuse_the_catalog(&deployment).await;
     assert!(
         deployment
             .says(&["copies", "rebuild"], 3)
@@ -787,4 +772,22 @@ async fn a_rebuild_names_an_item_whose_disks_are_all_behind_the_catalog() {
         output.status.code() == Some(1) && said.contains("has 0 items"),
         "{said}"
     );
+}
+
+async fn four_storage_nodes_refuse_the_catalog(deployment: &Deployment) {
+    deployment
+        .wait("the storage nodes refuse the catalog", async || {
+            let said = String::from_utf8_lossy(
+                &deployment
+                    .begin(&["copies", "status"])
+                    .await
+                    .expect("it ends")
+                    .stdout,
+            )
+            .into_owned();
+            (said.matches("tenure copies rebuild").count() == 4)
+                .then_some(())
+                .ok_or(said)
+        })
+        .await;
 }

@@ -41,5 +41,5 @@ pub enum Unconfirmed {
 /// Makes a [`Barrier`] for the primary at an endpoint. It connects to nothing yet.
 pub type Barriers = Arc<dyn Fn(&Endpoint) -> Box<dyn Barrier> + Send + Sync>;
 
-/// The type of [`Kind::barriers`](super::Kind::barriers).
+/// The type of [`Kind::barriers`](super::DriverKind::barriers).
 pub type MakeBarriers = fn(toml::Table) -> Result<Barriers, SettingsError>;

@@ -1,4 +1,4 @@
-//! The interface between the agent and a kind of store. A store with a primary implements [`reconcile::Store`], and
+//! The interface between the agent and a kind of store. A store with a primary implements [`reconcile::ReconciledStore`], and
 //! [`reconcile::Reconciler`] makes a driver of it.
 //!
 //! A [`Driver`] carries out [`Action`]s and reports what it observes. It decides nothing. Its caller:
@@ -184,7 +184,7 @@ impl PartialEq for DriverKind {
     }
 }
 
-/// The kinds that every agent has. A program adds those of stores with [`Config::with_stores`](crate::Config::with_stores).
+/// The kinds that every agent has. A program adds those of stores with [`Config::with_stores`](crate::AgentConfig::with_stores).
 pub const BUILT_IN: [DriverKind; 2] = [
     DriverKind {
         name: "command",

@@ -209,11 +209,7 @@ pub(super) async fn restore(args: RestoreArgs, context: &Context) -> Result<Exit
             )
         }
     };
-    let actor = context
-        .global
-        .actor
-        .clone()
-        .unwrap_or_else(|| Note::truncated(&std::env::var("USER").unwrap_or_default()));
+    let actor = actor(context);
     let (server, is_secure) = (config.server(), config.is_secure() || keys.is_new);
     let recovery = RestorePlan::plan(config, backup, &keys, actor)
         .await
@@ -335,4 +331,13 @@ fn valid(state: &State) -> Vec<String> {
     valid
         .map(|(who, _)| state.subject(who).to_string())
         .collect()
+}
+
+/// Who restores, for the history.
+fn actor(context: &Context) -> Note {
+    context
+        .global
+        .actor
+        .clone()
+        .unwrap_or_else(|| Note::truncated(&std::env::var("USER").unwrap_or_default()))
 }

@@ -185,6 +185,22 @@ impl Joining<'_> {
         )
     }
 
+    /// Under which name the node joins: that of its configuration, of `--name`, of the join token, or of its host.
+    fn node_details(
+        &self,
+        config: Option<&tenure_agent::AgentConfig>,
+    ) -> Result<JoinDetails, CommandError> {
+        let name = config.map(|it| it.node()).or(self.args.name.as_ref());
+        Ok(match name {
+            Some(name) => match config.and_then(tenure_agent::AgentConfig::joined_as) {
+                Some(id) => JoinDetails::Returning(name.clone(), id),
+                None => JoinDetails::Node(name.clone()),
+            },
+            None if self.invitation.is_named() => JoinDetails::Invited,
+            None => JoinDetails::Node(host_name()?),
+        })
+    }
+
     async fn node(&self) -> Result<Exit, CommandError> {
         let (file, state) = (self.home.agent(), self.home.data.join("agent"));
         let is_agent = self.args.out.is_none();
@@ -205,21 +221,7 @@ impl Joining<'_> {
             }
             return self.unchanged(&path);
         }
-        let place = match config
-            .as_ref()
-            .map(|it| it.node())
-            .or(self.args.name.as_ref())
-        {
-            Some(name) => match config
-                .as_ref()
-                .and_then(tenure_agent::AgentConfig::joined_as)
-            {
-                Some(id) => JoinDetails::Returning(name.clone(), id),
-                None => JoinDetails::Node(name.clone()),
-            },
-            None if self.invitation.is_named() => JoinDetails::Invited,
-            None => JoinDetails::Node(host_name()?),
-        };
+        let place = self.node_details(config.as_ref())?;
         let pledges = SocketAddr::new(self.address()?, self.args.port.unwrap_or(PLEDGE_PORT));
         if is_agent && config.is_none() {
             check_free(&[SocketAddr::new(pledges.ip(), 0)])?;

@@ -122,10 +122,13 @@ impl Recent {
     }
 }
 
+/// Writes one line to the log.
+type WriteLine = dyn Fn(&[u8]) -> io::Result<()> + Send + Sync;
+
 /// Passes the log's lines to `output`, except for repeated warnings and errors.
 #[derive(Clone)]
 pub struct RepeatFilter {
-    output: Arc<dyn Fn(&[u8]) -> io::Result<()> + Send + Sync>,
+    output: Arc<WriteLine>,
     format: Format,
     recent: Arc<Mutex<Recent>>,
 }

@@ -5,6 +5,10 @@ use crate::NodeId;
 use crate::copies::{CopiesRefusal, Counted, ITEM_NAME_BYTES_MAX, NameFault, Obstacles};
 use std::fmt;
 
+#[expect(
+    clippy::too_many_lines,
+    reason = "a table with one row for each refusal"
+)]
 impl fmt::Display for CopiesRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

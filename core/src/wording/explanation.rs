@@ -67,6 +67,7 @@ impl Display for SwitchoverStep {
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "a table with one row for each fact")]
 impl Display for Fact {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {

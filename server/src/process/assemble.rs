@@ -73,15 +73,11 @@ pub(super) async fn assemble(
     let peers = links.peers.clone();
     let hub = HeartbeatHub::new(config.server);
     let meters = Meters::new(store.log.reader());
-    let raft = Raft::new(
-        id,
-        Arc::new(raft_config(&config)?),
-        Network::new(links.clone()),
-        store.log,
-        store.machine,
-    )
-    .await
-    .map_err(|error| StartError::Consensus(error.to_string()))?;
+    let settings = Arc::new(raft_config(&config)?);
+    let network = Network::new(links.clone());
+    let raft = Raft::new(id, settings, network, store.log, store.machine)
+        .await
+        .map_err(|error| StartError::Consensus(error.to_string()))?;
     peers.attach(raft.clone());
     let service = Service::new(peers.clone(), raft.clone(), store.inbox, hub.clone());
     tokio::spawn(serve_raft(service, listener, acceptor));

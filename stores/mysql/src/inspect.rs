@@ -191,12 +191,7 @@ async fn read(
         version: Some(version.to_owned()),
         ..Inspection::default()
     };
-    let release = Vec::from_iter(
-        version
-            .split(['.', '-'])
-            .map_while(|it| it.parse::<u32>().ok()),
-    );
-    if dialect == Dialect::MySql && release.as_slice() < OLDEST_MYSQL.as_slice() {
+    if dialect == Dialect::MySql && is_too_old(version) {
         found.lacks.push(InspectionFinding::critical(format!(
             "MySQL {version} is too old. Upgrade it to 8.0.26 or newer"
         )));
@@ -204,11 +199,8 @@ async fn read(
     }
     let account = format!("'{}'", own.text("account").replace('@', "'@'"));
     let shown = Vec::from_iter(rows(&said, 1).iter().map(|it| it.first().to_owned()));
-    let wanted = [
-        rights(dialect),
-        for_events(connections, dialect, version).await,
-    ]
-    .concat();
+    let mut wanted = rights(dialect);
+    wanted.extend(for_events(connections, dialect, version).await);
     let missing = grants(&wanted, &account, &shown);
     if !missing.is_empty() {
         let statements = [vec![UNLOGGED.to_owned()], missing].concat();
@@ -406,6 +398,13 @@ async fn starts_read_only(process: Option<i32>) -> Option<bool> {
     };
     let last = options.split(['\n', '\0']).filter_map(value).next_back();
     Some(last.is_some_and(|it| !["=0", "=off", "=false"].contains(&it.as_str())))
+}
+
+/// Whether a version of MySQL, such as `8.0.25-log`, is older than the agent supports.
+fn is_too_old(version: &str) -> bool {
+    let parts = version.split(['.', '-']);
+    let release: Vec<u32> = parts.map_while(|it| it.parse().ok()).collect();
+    release.as_slice() < OLDEST_MYSQL.as_slice()
 }
 
 #[cfg(test)]

@@ -6,6 +6,19 @@
 //! breaks, the agent compares the histories before it attaches the replica again.
 
 mod describe;
+
+/// What only this instance has, in words.
+fn extra_writes(tail: &Tail) -> String {
+    match tail.counted {
+        Some(counted) => format!(
+            "{} ({})",
+            wording::counted(counted.changes, "change"),
+            wording::size(tail.bytes)
+        ),
+        None => "data from another replication history".to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests;
 
@@ -235,14 +248,7 @@ fn before_attach(
     };
     let is_harmless = tail.counted.is_some_and(|counted| counted.changes == 0);
     if !is_harmless && facts.settings.on_diverged == OnDiverged::Block {
-        let what = match tail.counted {
-            Some(counted) => format!(
-                "{} ({})",
-                wording::counted(counted.changes, "change"),
-                wording::size(tail.bytes)
-            ),
-            None => "data from another replication history".to_owned(),
-        };
+        let what = extra_writes(tail);
         return Next::Blocked(format!(
             "{here} has {what} that the primary {primary} lacks, and on_diverged is \"block\". Save what you need, \
              then discard the rest by running REPLICAOF {host} {port} on {here}, or set on_diverged = \
