@@ -59,7 +59,7 @@ pub(crate) async fn identity(
 ) -> Result<Membership, Error> {
     let known = Identity::read(directory, &config.cluster, config.node.as_str())?;
     if let Some(known) = known.as_ref().filter(|known| known.boot == boot) {
-        tracing::info!(member = %known.member(), "resuming this node's membership, because the machine has not rebooted since it joined");
+        tracing::info!(node = %config.node, incarnation = %known.member().incarnation, "resuming this node's membership, because the machine has not rebooted since it joined");
         return Ok(Membership {
             identity: known.clone(),
             joined_now: false,
@@ -85,7 +85,7 @@ pub(crate) async fn identity(
         lease: joined.longest_lease.max(earlier),
     };
     identity.write(directory)?;
-    tracing::info!(member = %joined.member, node = %config.node, "joined the cluster");
+    tracing::info!(node = %config.node, incarnation = %joined.member.incarnation, "joined the cluster");
     Ok(Membership {
         identity,
         joined_now: true,

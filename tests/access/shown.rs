@@ -72,9 +72,17 @@ impl Cluster {
         self.machines.paste([machine], &capture).await;
         let home = self.machines.read(machine, "home");
         let output = self.machines.read(machine, "output");
-        output
-            .replace(&self.network, "10.0.0.")
+        let output = output
             .replace(home.trim(), "/root")
+            .replace("127.0.0.1", "10.0.0.1");
+        // The reader's addresses are shorter. A column that follows one must stay where it is.
+        let padding = " ".repeat(self.network.len() - "10.0.0.".len());
+        let cells = output.split_inclusive("  ").map(|cell| {
+            let is_address = cell.trim_start().starts_with(&self.network)
+                && cell.trim().split_whitespace().count() == 1;
+            cell.replace(&self.network, "10.0.0.") + if is_address { &padding } else { "" }
+        });
+        cells.collect()
     }
 
     async fn record(&mut self, machine: usize, command: &str) {
@@ -102,9 +110,7 @@ impl Cluster {
                 "tenure invite user ann --role admin | xargs tenure join",
             )
             .await;
-        self.machines
-            .paste([1], "tenure cluster set fast_lease=5s")
-            .await;
+
         self.record(1, "tenure service add redis-server kind=primary replicas=2")
             .await;
         self.record(1, "tenure invite node --uses 3 --services redis-server")
@@ -124,12 +130,7 @@ impl Cluster {
             "tenure service start redis-server --on db-1 2> /dev/null",
         )
         .await;
-        self.machines
-            .paste(
-                [1],
-                "tenure cluster set fast_lease=1s; tenure status --wait",
-            )
-            .await;
+        self.machines.paste([1], " tenure status --wait").await;
         for shown in self.book.of("setup") {
             let recorded = |command: &str| {
                 let mut all = self.installed.iter();
@@ -210,7 +211,7 @@ impl Cluster {
                 "pid=$(cat redis.pid); kill -9 $pid; wait $pid || true; start_redis",
             )
             .await;
-        self.until("[ $(tenure explain redis-server | grep -c ', running, ') = 3 ]")
+        self.until("[ $(tenure explain redis-server | grep -c 'running.*position unknown') = 2 ]")
             .await;
         self.machines.paste([1], "tenure resume redis-server").await;
         self.until("tenure status | grep 'CRITICAL .copies-restarted'")

@@ -179,7 +179,10 @@ fn timeline(view: &ReceiptView) -> Vec<String> {
         (at.0, what)
     };
     let mut steps = vec![(0, start)];
-    steps.extend(account.timeline.iter().map(step));
+    // A switchover counts from the pause of its writes, which comes after the decision.
+    let is_shown =
+        |(phase, _): &(&Phase, &Millis)| **phase != Phase::Detected || !is_planned(&view.record);
+    steps.extend(account.timeline.iter().filter(is_shown).map(step));
     steps.sort_by_key(|(at, _)| *at);
     let width = steps.last().map_or(0, |(at, _)| at.to_string().len());
     let line = |(at, what)| format!("{at:>width$} ms  {what}");

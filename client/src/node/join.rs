@@ -117,7 +117,7 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Runner, Registrar
     };
     let joined = member::join_alone(&client, &config.spec).await;
     let joined = joined.map_err(|why| NodeError::of_join(why, &name, &services))?;
-    tracing::info!(member = %joined.member, node = %name, "joined");
+    tracing::info!(node = %name, incarnation = %joined.member.incarnation, "joined");
 
     let (tell, messages) = mpsc::unbounded_channel();
     let (mut instances, mut specs) = (Vec::new(), Vec::new());

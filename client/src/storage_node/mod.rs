@@ -247,7 +247,7 @@ async fn join(client: &Client, options: &StorageNodeOptions) -> Result<Member, S
         JoinError::Refused(Error::Rejected(_)) => StorageNodeError::Displaced { node: spec.name },
         JoinError::Refused(error) => StorageNodeError::Refused(error),
     })?;
-    tracing::info!(member = %joined.member, node = %options.node, "joined the cluster as a storage node");
+    tracing::info!(node = %options.node, incarnation = %joined.member.incarnation, "joined the cluster as a storage node");
     Ok(joined.member)
 }
 

@@ -80,7 +80,7 @@ impl Display for Fact {
             Self::Primary { node, epoch } => write!(f, "{node} is primary in epoch {epoch}"),
             Self::InSync { nodes } => write!(
                 f,
-                "{} {} in sync",
+                "{} {} recorded as in sync",
                 listed(nodes),
                 agreeing(nodes.len(), "is", "are")
             ),
@@ -107,12 +107,9 @@ impl Display for Fact {
                 sees_primary,
                 note,
             } => {
-                let (process, role) = (process(*presence), role(*primary_state, *linked));
-                write!(
-                    f,
-                    "{node}: heartbeat {silent} ago, {process}, {}, {role}",
-                    state_of(*health)
-                )?;
+                let process = process(*presence, *health);
+                let role = role(*primary_state, *linked);
+                write!(f, "{node}: heartbeat {silent} ago, {process}, {role}")?;
                 progress(f, *offset, *stalled, *sees_primary)?;
                 f.write_str(&aside(note))
             }
@@ -171,19 +168,18 @@ impl Display for LeaseLimit {
     }
 }
 
-fn process(presence: Presence) -> &'static str {
+/// The health of a process that has exited is that of its last report, so it would mislead.
+fn process(presence: Presence, health: Health) -> String {
+    let health = match health {
+        Health::Unknown => "health unknown".to_owned(),
+        Health::Starting | Health::Healthy | Health::Degraded | Health::Failing => {
+            health.to_string()
+        }
+    };
     match presence {
-        Presence::Running => "running",
-        Presence::Exited => "process exited",
-        Presence::Unknown => "unreachable for its agent",
-    }
-}
-
-fn state_of(health: Health) -> String {
-    if health == Health::Unknown {
-        "health unknown".to_owned()
-    } else {
-        health.to_string()
+        Presence::Running => format!("running, {health}"),
+        Presence::Exited => "process exited or restarted".to_owned(),
+        Presence::Unknown => format!("unreachable for its agent, {health}"),
     }
 }
 

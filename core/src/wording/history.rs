@@ -27,6 +27,7 @@ impl fmt::Display for HistoryEvent {
                 write!(f, "{service} was removed from {node}")
             }
             Self::Changed(Subject::Settings) => write!(f, "settings were changed"),
+            Self::Changed(Subject::Automation) => write!(f, "the failover settings were changed"),
             Self::Unknown(unknown) => unknown.fmt(f),
             Self::Added(subject) => write!(f, "{subject} was added"),
             Self::Changed(subject) => write!(f, "{subject} was changed"),

@@ -94,9 +94,13 @@ fn wrapped(line: &str) -> String {
     if line.starts_with("tenure1-") {
         return format!("{}...\n", line.chars().take(40).collect::<String>());
     }
+    // A line break would make JSON invalid.
+    if line.trim_start().starts_with('"') {
+        return format!("{line}\n");
+    }
     // The text of a row continues below its last column.
     let indent = line
-        .get(..40)
+        .get(..70)
         .and_then(|it| it.rfind("  "))
         .map_or(4, |at| at + 2);
     let mut lines = String::new();
