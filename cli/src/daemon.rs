@@ -75,6 +75,9 @@ impl DaemonArgs {
             WhenStderrIsFull::Wait => None,
             WhenStderrIsFull::DropLines => Some(LogQueue::start().map_err(no_thread)?),
         };
+        if let Some(queue) = &queue {
+            queue.drain_on_panic();
+        }
         let repeats = match queue.clone() {
             Some(queue) => RepeatFilter::new(format, move |line| queue.clone().write_all(line)),
             None => RepeatFilter::new(format, |line| io::stderr().write_all(line)),
@@ -201,7 +204,8 @@ fn allow_more_files() {
         maximum,
     };
     if let Err(why) = setrlimit(Resource::Nofile, limit) {
-        tracing::warn!(%why, current, wanted, "cannot raise the limit of open files, so this process may run out of connections");
+        tracing::warn!(%why, current, wanted, "cannot raise the limit of open files, so this process may run out of \
+            connections. Raise `LimitNOFILE` in its systemd unit");
     }
 }
 

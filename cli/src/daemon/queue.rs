@@ -6,14 +6,17 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
-use std::time::Duration;
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, channel, sync_channel};
+use std::time::{Duration, Instant};
 use tenure_core::wording::counted;
 
 /// Further lines are dropped while this many wait.
 const LINES_MAX: usize = 4_096;
 /// How long the exit waits for the last lines.
 const WRITTEN_WITHIN: Duration = Duration::from_millis(200);
+
+/// The pause between two attempts to put the last write into a full queue.
+const RETRY_AFTER: Duration = Duration::from_millis(5);
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -37,11 +40,30 @@ impl LogQueue {
     /// Makes a last write after the lines so far, and waits a moment for it.
     pub fn end_with(&self, write: impl FnOnce() + Send + 'static) {
         let (waiter, written) = channel::<()>();
-        drop(self.jobs.try_send(Box::new(|| {
+        let mut job: Job = Box::new(|| {
             write();
             drop(waiter);
-        })));
-        let _either_way = written.recv_timeout(WRITTEN_WITHIN);
+        });
+        // The channel has no send with a timeout, and a plain send would wait for ever while stderr is not read.
+        let deadline = Instant::now() + WRITTEN_WITHIN;
+        while let Err(TrySendError::Full(returned)) = self.jobs.try_send(job) {
+            if Instant::now() >= deadline {
+                return;
+            }
+            job = returned;
+            std::thread::sleep(RETRY_AFTER);
+        }
+        let _either_way = written.recv_timeout(deadline.saturating_duration_since(Instant::now()));
+    }
+
+    /// Makes a panic wait for the lines so far. A release build aborts on a panic, so no destructor would do that.
+    pub fn drain_on_panic(&self) {
+        let queue = self.clone();
+        let report = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            queue.end_with(|| {});
+            report(panic);
+        }));
     }
 }
 
@@ -72,5 +94,22 @@ impl Write for LogQueue {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_exit_does_not_wait_for_ever_for_a_full_queue() {
+        let (jobs, waiting) = sync_channel::<Job>(1);
+        let mut queue = LogQueue {
+            jobs,
+            dropped: Arc::default(),
+        };
+        queue.write_all(b"fills the queue").unwrap();
+        queue.end_with(|| unreachable!("nobody works on the queue"));
+        assert_eq!(waiting.try_iter().count(), 1);
     }
 }
