@@ -296,7 +296,8 @@ impl Handle {
         self.ended().await?;
         // Without this, an agent that cannot start again would seem to have stopped on request.
         let failed =
-            Error::System("the agent has stopped for a reload, and cannot start again".to_owned());
+            Error::System("the agent has stopped for a reload, and cannot start again. Fix the error in its log, then \
+                start it".to_owned());
         self.ended = watch::channel(Some(Err(failed))).1;
         let lasting = self.lasting.clone();
         match async {
@@ -346,7 +347,8 @@ impl Handle {
         let hands_over = self.config.services().any(|(_, it)| it == OnStop::HandOver);
         if hands_over && !self.leave(within).await {
             tracing::warn!(
-                "the agent is stopping although other nodes have not yet taken over all of its roles"
+                "the agent is stopping although other nodes have not yet taken over all of its roles. Run `tenure \
+                 status` to check that each service has a primary"
             );
         }
         self.stop().await

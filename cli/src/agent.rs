@@ -166,7 +166,8 @@ async fn serve(
 fn at_once(why: &str) -> CommandError {
     tracing::warn!(why, "the agent exited without finishing its shutdown");
     let sentence = format!(
-        "the agent exited without finishing its shutdown, because {why}. Its instances were left as they are"
+        "the agent exited without finishing its shutdown, because {why}. Its instances were left as they are, and \
+         Tenure cannot manage them until you start the agent again"
     );
     CommandError::fatal(sentence)
 }

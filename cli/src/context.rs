@@ -86,8 +86,8 @@ impl Context {
             let header = client.admin().status(Consistency::ANY_AGE).await?.header;
             output::remark(&match header.age.0 {
                 u64::MAX => format!(
-                    "Server {} has not been in contact with a quorum since it started, so its data may be of \
-                     any age.",
+                    "Server {} has not been in contact with a quorum since it started, so its data may be of any age. \
+                     Run `tenure raft status` to check the servers.",
                     header.server
                 ),
                 _ => format!(

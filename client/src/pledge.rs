@@ -127,7 +127,8 @@ async fn serve_through(
         if let Err(error) = served {
             tracing::error!(
                 %error,
-                "stopped listening for pledge requests, so a primary cannot rely on this node while the servers are down"
+                "stopped listening for pledge requests, so a primary cannot rely on this node to keep its lease while \
+                 the servers are down. Restart this process"
             );
         }
     });

@@ -79,7 +79,7 @@ pub struct PrimaryPolicy {
     #[n(1)] pub replicas: u32,
     /// How many replicas must have a write before it is acknowledged; 0 to `replicas`.
     #[n(2)] pub write_acks: u32,
-    /// How long the leader blocks automatic failovers after a failover; up to a day.
+    /// How long the leader limits automatic failovers after a failover; up to a day.
     #[n(3)] pub anti_flap_ms: Millis,
     /// The longest outage that the loss of the primary's node should cause; up to a minute. The leader
     /// shortens leases to meet it, as far as that is safe. 0 means no objective.

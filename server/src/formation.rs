@@ -59,7 +59,8 @@ pub(crate) async fn form_once(
     }
     let written = work::blocking(move || secret::write(&mark, b"")).await;
     if let Ok(Err(why)) = written {
-        tracing::warn!(server = own, %why, "cannot write the file that marks this server as a member of a cluster");
+        tracing::warn!(server = own, %why, "cannot write the file that marks this server as a member of a cluster. The \
+            server keeps running, and tries again at its next start");
     }
     Ok(())
 }
@@ -84,7 +85,8 @@ async fn form(
     if servers.is_empty() {
         tracing::info!(
             server = own,
-            "this server is not a member of a cluster yet; waiting for the leader to add it"
+            "this server is not a member of a cluster yet; waiting for the leader to add it. Unless it joined with a \
+             join token, add it with `tenure raft add`"
         );
         return Ok(());
     }

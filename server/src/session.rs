@@ -58,7 +58,7 @@ impl Service {
             Ok(handle) => handle,
             Err(NotOpened::Full) => {
                 return Err(refusal::overloaded(
-                    "this server has reached its limit of agent sessions",
+                    "this server has reached its limit of agent sessions; the agent will retry by itself",
                 ));
             }
             Err(NotOpened::Duplicate(ago)) => {
@@ -216,7 +216,7 @@ fn leaving() -> Status {
 
 fn silent() -> Status {
     let why = format!(
-        "the server closed this session, because it received no heartbeat for {}",
+        "the server closed this session, because it received no heartbeat for {}; the agent reconnects by itself",
         Millis::from(SILENCE_MAX)
     );
     status(Code::DeadlineExceeded, because(Reason::Invalid, why))

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use thiserror::Error;
 
 /// What to do about files that can be neither trusted nor repaired.
-const REPLACE_SERVER: &str = "Nothing was changed. Put back an intact copy of the data directory that is \
-     no older than this one, or remove this server from the cluster and add it again with an empty \
-     directory and a new server id.";
+const REPLACE_SERVER: &str = "Nothing was changed. Put back an intact copy of the data directory that is no older than \
+    this one. If there is none, remove this server from the cluster and add it again with an empty directory and a new \
+    server id.";
 
 /// The operating system returned an error for a file operation.
 #[derive(Debug, Clone, Error)]
@@ -192,8 +192,8 @@ pub enum OpenError {
     },
     /// Another server has seen a later log position of this server than the directory contains.
     #[error(
-        "{} is an outdated copy of server {server}'s data directory ({why}). Running on it could lose \
-         committed changes. Start server {server} with its latest data directory, or run `tenure raft remove \
+        "{} is an outdated copy of server {server}'s data directory ({why}). Running on it could lose committed \
+         changes. Start server {server} with its latest data directory. If that is lost, run `tenure raft remove \
          {server}` and add a server with an empty directory and a new id",
         path.display()
     )]

@@ -32,7 +32,8 @@ pub(crate) fn wait_for_free_file<T>(mut open: impl FnMut() -> io::Result<T>) -> 
             Err(error) if is_exhausted(&error) && begun.elapsed() < WITHIN => {
                 if !logged {
                     logged = true;
-                    tracing::warn!(%error, "too many files are open; waiting for a free file descriptor");
+                    tracing::warn!(%error, "too many files are open; waiting for a free file descriptor. If this \
+                        recurs, raise `LimitNOFILE` in the server's systemd unit");
                 }
                 thread::sleep(PAUSE);
             }

@@ -169,8 +169,8 @@ fn rebuild(
     }
     let aside = image::set_aside(&directory.image_dir())?;
     let moved_to = aside.as_ref().map(|path| path.display().to_string());
-    tracing::warn!(%damage, moved_to, "the state image is damaged or missing, so it is being rebuilt \
-     from the Raft log");
+    tracing::warn!(%damage, moved_to, "the state image is damaged or missing, so it is being rebuilt from the Raft \
+        log. The image is only a checkpoint of that log, so nothing is lost");
     let (image, state) = open_and_load(directory, &ImageProbe::None)?;
     Ok(Opened {
         image,

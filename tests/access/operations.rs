@@ -272,7 +272,7 @@ async fn a_reload_adds_a_service_under_load_and_a_balance_spreads_the_two() {
     deployment
         .paste(
             [1],
-            "until_said 'nothing has changed' cat agent.log; cat ~/good > agent.toml",
+            "until_said 'previous configuration stays in effect' cat agent.log; cat ~/good > agent.toml",
         )
         .await;
     let adding = "tenure adopt --port 6381 --service sessions --password-file ~/given

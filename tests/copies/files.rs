@@ -299,7 +299,7 @@ async fn after_a_restore_one_command_brings_back_every_later_write() {
         .says(&["copies", "rebuild", "--accept-loss"], 1)
         .await;
     assert!(
-        said.contains("has 3 items") && said.contains("remove`: removed"),
+        said.contains("has 3 items") && said.contains("Affected: removed"),
         "{said}"
     );
     deployment.joined(4).await;

@@ -149,7 +149,7 @@ impl Feed {
         if begun.await.is_err() {
             return Err(OpsError::new(
                 OpsErrorKind::Unreachable,
-                "no server has sent the state of the cluster",
+                "no server has sent the state of the cluster. Run `tenure status` to see which servers answer",
             ));
         }
         // The caller's previous server may be ahead of this one, so wait for the caller's revision. After a timeout,

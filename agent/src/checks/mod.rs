@@ -263,7 +263,8 @@ impl CheckContext {
         if let Some(why) = &inner.unkept {
             status.errors.push(format!(
                 "the agent cannot save its state ({why}), so it accepts no new role and gives no pledges. Check the \
-                 disk of its state_dir"
+                 disk of its state_dir. Without pledges from its replicas, a primary may stop taking writes while \
+                 Tenure has no leader"
             ));
         }
         status.services = status::services(&inner, clock::now());

@@ -91,7 +91,9 @@ impl Follower {
                 }
                 Ok(news) => (routes, early_until) = (news, Instant::now() + EARLY_FOR),
                 Err(why) => {
-                    tracing::warn!(%service, %why, "the proxy cannot get routing updates from the servers; it keeps trying");
+                    tracing::warn!(%service, %why, "the proxy cannot get routing updates from the servers; it keeps \
+                        trying, and keeps its last routes meanwhile. If this lasts, check that Tenure's servers are \
+                        reachable");
                     sleep(RETRY_AFTER).await;
                     mirror = client.mirror(&filter);
                     continue;
@@ -105,7 +107,9 @@ impl Follower {
                     tracing::info!(%service, "the proxy is durable now, so it delays replies until the writes are replicated")
                 }
                 (true, false) => {
-                    tracing::warn!(%service, "the proxy is no longer durable, because the service's policy has changed")
+                    tracing::warn!(%service, "the proxy is no longer durable, because the service's policy has \
+                        changed. It now passes replies on before the writes are replicated, so a failover can lose \
+                        them")
                 }
                 (true, true) | (false, false) => {}
             }
@@ -166,14 +170,16 @@ impl Follower {
                     });
                 }
                 Ok(_) | Err(_) => {
-                    tracing::warn!(service = %self.service, "the proxy knows no instance yet, so clients have to wait")
+                    tracing::warn!(service = %self.service, "the proxy knows no instance yet, so clients have to wait \
+                        until Tenure's servers send it routes. If this lasts, check that they are reachable")
                 }
             }
         }
         loop {
             let (file, now) = (self.file.clone(), routes.borrow_and_update().clone());
             if let Ok(Err(why)) = tokio::task::spawn_blocking(move || save(&file, &now)).await {
-                tracing::warn!(%why, "cannot save the proxy's routes for the next start of the agent");
+                tracing::warn!(%why, "cannot save the proxy's routes for the next start of the agent. Clients are not \
+                    affected now. Check the disk of its state_dir");
             }
             let _never_closed = routes.changed().await;
         }

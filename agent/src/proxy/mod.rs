@@ -102,7 +102,8 @@ fn make_room(wanted: u64) -> u64 {
     let possible = wanted.min(files.saturating_sub(RESERVED_FILES).max(files / 4) / 2);
     if possible < wanted {
         tracing::warn!(
-            "the limit of open files allows the proxies only {possible} connections. Raise it to {needed}"
+            "the limit of open files allows the proxies only {possible} connections. Raise it to {needed} (LimitNOFILE \
+             in systemd), and restart the agent"
         );
     }
     possible

@@ -181,7 +181,8 @@ fn latest(path: &Path, bytes: &[u8]) -> Result<Option<Record>, StateError> {
             Ok(Decoded::Blank) => {}
             Err(error @ StateError::UnknownVersion { .. }) => return Err(error),
             Err(why) => {
-                tracing::warn!(%why, "one of the two records of the agent's state is damaged");
+                tracing::warn!(%why, "one of the two records of the agent's state is damaged, as after a crash during \
+                    a write. The agent uses the other one if that is intact");
             }
         }
     }

@@ -142,7 +142,8 @@ fn work(mut write: impl Write, shared: &Shared, tell: &watch::Sender<u64>) {
                     tracing::error!(
                         %why,
                         "the agent cannot save its state, so it accepts no new role and gives no pledges. Check the \
-                         disk of its state_dir"
+                         disk of its state_dir. Without pledges from its replicas, a primary may stop taking writes \
+                         while Tenure has no leader"
                     );
                 }
                 queue.error = Some(why);

@@ -314,7 +314,8 @@ fn consequences(recovery: &RestorePlan, is_secure: bool) -> Vec<String> {
     } else {
         let valid = valid(state);
         all.push(if valid.is_empty() {
-            "No node or user has valid credentials in the restored state.".to_owned()
+            "No node or user has valid credentials in the restored state. Each must join again, with `tenure invite` \
+             and `tenure join --again`.".to_owned()
         } else {
             format!(
                 "The credentials of {} will be valid. If you have revoked any of them since, revoke them again.",

@@ -214,8 +214,8 @@ impl Joining<'_> {
             // An interrupted run may have written only the identity.
             if is_agent && config.is_none() {
                 return Err(CommandError::local(format!(
-                    "this node has joined, but {} is missing. Restore that file, or run `tenure join --again` \
-                     with a new join token for this node",
+                    "this node has joined, but {} is missing. Restore that file. If you have no copy of it, run \
+                     `tenure join --again` with a new join token for this node",
                     file.display()
                 )));
             }

@@ -82,8 +82,8 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
     let config = match std::env::current_exe() {
         Ok(program) => config.with_probe(program),
         Err(why) => {
-            tracing::warn!(%why, "cannot find the path of this program, so the state image will not be checked in a separate \
-                 process");
+            tracing::warn!(%why, "cannot find the path of this program, so the state image will not be checked in a \
+                separate process. The server starts anyway");
             config
         }
     };

@@ -33,7 +33,8 @@ with `tenure receipts SERVICE`.
 
 To keep the primary from bouncing between machines, Tenure also limits automatic failovers for a
 while after each one (`anti_flap`). During that time it still replaces a primary whose process has
-crashed, but only once per node, and only if nothing is lost. This command ends the limit early.
+crashed, if nothing is lost and the same node has not already failed as primary in that time.
+This command ends the limit early.
 
 Example:
   tenure service ack redis-server")]

@@ -101,7 +101,8 @@ fn primaries(out: Out, status: &StatusView) -> String {
                 "confirmed" => "ok".to_owned(),
                 other => other.to_owned(),
             },
-            it.replicas_in_sync.to_string(),
+            // This is the recorded number. Without a working primary, it says nothing about the present.
+            dash((it.writes == "confirmed").then_some(it.replicas_in_sync)),
         ]
     });
     match all.len() {

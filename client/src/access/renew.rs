@@ -44,7 +44,8 @@ impl Access {
                     Err(Error::Invalid(why)) => {
                         tracing::warn!(
                             why,
-                            "the credentials file was not renewed; its old key is still valid"
+                            "the credentials file was not renewed; its old key is still valid, and Tenure will try \
+                             again later"
                         );
                         sleep(AFTER_ERROR).await;
                     }
@@ -150,7 +151,8 @@ fn lock_file(file: &Path) -> io::Result<FileLock> {
     let found = fs::symlink_metadata(file)?;
     if found.permissions().readonly() || found.is_symlink() {
         return Err(error(
-            "is read-only or a symbolic link, so its key cannot be renewed",
+            "is read-only or a symbolic link, so its key cannot be renewed. Use a regular, writable file, or replace \
+             it by joining again with a new join token",
         ));
     }
     // The file is replaced during the renewal, so a lock on it would not last.

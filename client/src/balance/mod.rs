@@ -137,7 +137,8 @@ impl Balance {
         let shown = peers.clone();
         let task = tokio::spawn(async move {
             let error = follow(pair, &shown).await;
-            tracing::warn!(%error, "stopped watching the service's peers, so their list is no longer updated");
+            tracing::warn!(%error, "stopped watching the service's peers, so their list is no longer updated. Fix the \
+                error, then restart this program");
         });
         Ok(Self {
             shared,

@@ -19,7 +19,8 @@ pub enum NodeError {
     NoService(ServiceName),
     /// Another process runs as this node.
     #[error(
-        "another process is already running as node {0}. Stop that process, or give each process a node name of its own"
+        "another process is already running as node {0}. If this process replaces it, stop that process first. If both \
+         should run, give each process a node name of its own"
     )]
     Taken(NodeName),
     /// The credentials file is not that of this node, or may not run the service.

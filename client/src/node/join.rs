@@ -226,8 +226,9 @@ fn check_name(client: &Client, config: &NodeConfig, records: &[Record]) -> Resul
         {
             let service = &it.service;
             return Err(NodeError::Invalid(format!(
-                "node {name} also runs {service}, which this process does not. Give this process a node name of \
-                 its own, or run `tenure service instance remove {service} {name}`"
+                "node {name} also runs {service}, which this process does not. If another process, such as an agent, \
+                 runs {service} there, give this process a node name of its own. If {service} is gone from that node \
+                 for good, run `tenure service instance remove {service} {name}`"
             )));
         }
     }
@@ -281,7 +282,7 @@ async fn own_address(client: &Client) -> Result<IpAddr, NodeError> {
         }
     }
     Err(NodeError::Stopped(
-        "this machine has no route to any server".to_owned(),
+        "this machine has no route to any server. Check the network and the addresses of Tenure's servers".to_owned(),
     ))
 }
 
@@ -289,7 +290,8 @@ async fn listen(client: &Client, address: SocketAddr) -> Result<PledgeListener, 
     let listener = pledge::serve_for(address, client).await;
     listener.map_err(|why| {
         NodeError::Invalid(format!(
-            "cannot listen at {address} for pledge requests from other nodes: {why}"
+            "cannot listen at {address} for pledge requests from other nodes: {why}. Choose a free port on one of this \
+             machine's own addresses"
         ))
     })
 }

@@ -210,7 +210,8 @@ impl Ops {
             }
             Selection::Named(names) if names.len() > ITEMS_PER_REQUEST_MAX => {
                 return Err(Error::Invalid(format!(
-                    "one request can name at most {ITEMS_PER_REQUEST_MAX} items, but this one names {}",
+                    "one request can name at most {ITEMS_PER_REQUEST_MAX} items, but this one names {}. Split the list \
+                     into several requests",
                     names.len()
                 )));
             }

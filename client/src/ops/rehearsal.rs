@@ -121,7 +121,7 @@ impl Ops {
         match view.outage_ms {
             Some(outage) => view.measured("According to the receipt, the outage lasted", outage),
             None => view.fail(format!(
-                "The new primary {} has not reported that it takes writes.",
+                "The new primary {} has not reported that it takes writes. Run `tenure status` to see why.",
                 view.to
             )),
         }

@@ -104,7 +104,8 @@ fn server_obstacle(status: &StatusView, server: ServerId) -> Result<Option<Strin
         return Ok(None);
     }
     Ok(Some(format!(
-        "A quorum needs {}, but stopping server {server} would leave {left} that {} healthy and up to date.",
+        "A quorum needs {}, but stopping server {server} would leave {left} that {} healthy and up to date. Run \
+         `tenure raft status` to check the other servers.",
         counted(need, "server"),
         agreeing(left, "is", "are")
     )))

@@ -209,7 +209,8 @@ impl Watch {
             return Ok(());
         }
         let why = format!(
-            "the server's state is {age} old, but may be at most {} old",
+            "the watched Tenure server may be cut off from the others, because its state is {age} old and this client \
+             accepts at most {}; the watch reconnects by itself",
             tenure_core::Millis::from(most)
         );
         Err(Lost::Elsewhere(why))

@@ -203,7 +203,7 @@ impl Blocker {
             Self::Unfit { node, why } => format!("{node} cannot become primary, because it {why}."),
             Self::AlreadyPrimary { node } => format!("{node} is the primary already."),
             Self::NotRunning { node } => {
-                format!("The store on {node} is not running, or its agent is silent.")
+                format!("The database on {node} is not running, or its agent is silent.")
             }
             Self::FirstIsUnhealthy { node, health, why } => format!(
                 "{node} cannot become the first primary while its state is \"{health}\".{}",
@@ -281,7 +281,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
         | Blocker::Unguarded { .. }
         | Blocker::AlreadyPrimary { .. } => return None,
         Blocker::WritesFail { node, .. } | Blocker::SuccessorFails { node, .. } => {
-            format!("Check the store on {node}.")
+            format!("Check the database on {node}.")
         }
         Blocker::WritesUnknown { node, .. } => format!("Check the agent's log on {node}."),
         Blocker::LoginsDiffer { .. } => {
@@ -403,7 +403,7 @@ pub(super) fn unguarded(who: impl Display, blocker: &Blocker) -> String {
         "Tenure would not replace it"
     };
     format!(
-        "{who} takes writes, but if it failed now, {outcome}. {}",
+        "{who} takes writes, but if its machine failed now, {outcome}. {}",
         blocker.forecast()
     )
 }
@@ -444,6 +444,11 @@ fn after_gap(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String 
                 gone for good, follow the runbook."
             .to_owned();
     }
+    let afterwards = if loss == LossPolicy::Never {
+        " Back up the copies first, and set loss=never again afterwards."
+    } else {
+        ""
+    };
     let first = if code == RunbookCode::CopiesRestarted {
         "Start any instance that is still down."
     } else if matches!(gap, ProofGap::NoWriteAcks | ProofGap::OnlyPrimaryInSync) {
@@ -452,7 +457,7 @@ fn after_gap(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String 
         "Compare the data of the instances first, because any of them may have the latest writes."
     };
     format!(
-        "{first} To go on with the newest data that Tenure finds, and accept that writes may be lost, {accept}."
+        "{first} To go on with the newest data that Tenure finds, and accept that writes may be lost, {accept}.{afterwards}"
     )
 }
 

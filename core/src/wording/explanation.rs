@@ -77,7 +77,9 @@ impl Display for Fact {
                 "the policy is loss={loss}, and {} must acknowledge each write",
                 counted(write_acks, "replica")
             ),
-            Self::Primary { node, epoch } => write!(f, "{node} is primary in epoch {epoch}"),
+            Self::Primary { node, epoch } => {
+                write!(f, "{node} is recorded as the primary in epoch {epoch}")
+            }
             Self::InSync { nodes } => write!(
                 f,
                 "{} {} recorded as in sync",

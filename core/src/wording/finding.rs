@@ -68,7 +68,7 @@ impl Display for Finding {
             ),
             Problem::InstanceUnhealthy { node, health, why } => write!(
                 f,
-                "{name} on {node} is {}.{} Check the store and the agent's log on {node}.",
+                "{name} on {node} is {}.{} Check {name} and its agent's log on {node}.",
                 if *health == Health::Unknown {
                     "in an unknown state".to_owned()
                 } else {

@@ -97,6 +97,12 @@ impl Receipt {
         });
         let within = within.map(|it| it.rounded_up());
         let what = "Writes that had not reached a replica";
+        // Where acknowledged writes may be lost too, the bound covers those as well.
+        let lost = if account.completeness.is_lossless() {
+            format!("{what} may be lost, but only")
+        } else {
+            "All lost writes are".to_owned()
+        };
         Some(match (&self.returned, within) {
             (Some(returned), _) if returned.has_extra_writes() => {
                 format!(
@@ -117,10 +123,10 @@ impl Receipt {
                 )
             }
             (_, Some(within)) if matches!(account.fence, FenceProof::LeaseOver { .. }) => format!(
-                "{what} may be lost, but only from the last {within} before the failure, provided that the old primary's agent stopped it."
+                "{lost} from the last {within} before the failure, provided that the old primary's agent stopped it."
             ),
             (_, Some(within)) => {
-                format!("{what} may be lost, but only from the last {within} before the failure.")
+                format!("{lost} from the last {within} before the failure.")
             }
             (_, None) => format!("{what} may be lost, and it is unknown how many."),
         })
@@ -221,7 +227,7 @@ impl Display for Completeness {
             ),
             Self::Bounded { lacks } => write!(
                 f,
-                "Acknowledged writes may be lost, because the new primary is behind the old one's last reported position by {lacks}."
+                "Acknowledged writes may be lost, because the new primary is behind the old one's last reported position by {lacks} (bytes in Redis, transactions in MySQL)."
             ),
             Self::Unknown => write!(
                 f,

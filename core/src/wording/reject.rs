@@ -61,7 +61,7 @@ fn predicate(code: RejectCode) -> &'static str {
         RejectCode::FeatureLevelTooLow => "needs a newer feature level than the cluster has",
         RejectCode::NotInBatch => "cannot be part of a batch",
         RejectCode::LossForbidden => "may lack acknowledged writes, which its policy forbids",
-        RejectCode::NotFenced => "may still be taking writes",
+        RejectCode::NotFenced => "was not replaced, because it may still be taking writes",
         RejectCode::NotProven => "is not proven to have every acknowledged write",
         RejectCode::KeptByAgents => "is managed by agents, and takes no manual changes",
         RejectCode::CopiesNeeded => "stores copies that are still needed",
@@ -100,6 +100,34 @@ fn advice(reject: &Reject) -> &'static str {
         (RejectCode::AlreadyExists, Subject::Server(_)) => {
             "to replace it, run `tenure raft remove` first"
         }
+        (RejectCode::NotFenced, _) => {
+            "a second primary would cause a split brain. Stop the old one, then run `tenure failover --fenced`"
+        }
+        (RejectCode::WrongEpoch | RejectCode::WrongIncarnation, _) => {
+            "check `tenure status`, and try again"
+        }
+        (RejectCode::NodeHoldsPrimary, _) => "move that primary with `tenure switchover` first",
+        (RejectCode::NodeHasInstances | RejectCode::ServiceHasInstances, _) => {
+            "remove them first with `tenure service instance remove`"
+        }
+        (RejectCode::NodeNotPlaceable, _) => {
+            "run `tenure node activate` first, or name another node"
+        }
+        (RejectCode::NodePinnedDown, _) => "run `tenure node unpin` first, or name another node",
+        (RejectCode::NeverPrimary, _) => "name another node, or raise its preference",
+        (RejectCode::LossForbidden | RejectCode::NotProven, _) => {
+            "the primary was not changed. `tenure explain` says what is missing"
+        }
+        (RejectCode::ServerIdUsed, _) => "give the new server another id",
+        (RejectCode::FeatureLevelTooLow, _) => {
+            "finish the upgrade with `tenure cluster finalize` first"
+        }
+        (RejectCode::RequestWindowFull, _) => "wait for their answers, and try again",
+        (RejectCode::UnknownClient, _) => {
+            "an earlier attempt may have taken effect, so check the state before you try again"
+        }
+        (RejectCode::CopiesNeeded, _) => "`tenure copies obstacles` lists the items",
+        (RejectCode::StopsWrites, _) => "add replicas first",
         (_, _) => "",
     }
 }

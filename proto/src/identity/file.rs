@@ -62,8 +62,8 @@ impl CredentialsFile {
         let own = own.filter(|_| !self.cas.is_empty());
         own.ok_or_else(|| {
             invalid(
-                "the credentials file has no CA certificate, or no certificate that matches \
-         its private key",
+                "the credentials file has no CA certificate, or no certificate that matches its private key. Put back \
+                 an intact copy, or if there is none, join again with a new join token",
             )
         })
     }

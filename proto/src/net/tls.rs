@@ -141,7 +141,8 @@ fn is_server(other: &Presented) -> Result<(), String> {
     match (other.vouched, principal) {
         (true, Principal::Server(_)) => Ok(()),
         (true, _) => Err(format!(
-            "the certificate at that address belongs to {principal}, which is not a server"
+            "the certificate at that address belongs to {principal}, which is not a server. Check that the address is \
+             that of a Tenure server"
         )),
         (false, _) => Err(format!(
             "the other side claims to be {principal} of cluster {cluster}, but has another CA than yours. \

@@ -91,8 +91,9 @@ impl Keyring {
         let found = tls_identity.own();
         if (&found.cluster, &found.principal) != (&cluster, &own) {
             return Err(io::Error::other(format!(
-                "{} belongs to {} of cluster {}, but this server is configured as {own} of cluster {cluster}. \
-                 Correct the configuration, or put this server's own credentials file back",
+                "{} belongs to {} of cluster {}, but this server is configured as {own} of cluster {cluster}. If the \
+                 file comes from another machine, put this server's own credentials file back. Otherwise correct the \
+                 configuration",
                 credentials_file.display(),
                 found.principal,
                 found.cluster

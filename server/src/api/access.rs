@@ -53,7 +53,9 @@ impl Service {
             .consensus
             .reader()
             .read(|state| keyring.signer(&state.access().cas));
-        signer.ok_or_else(|| refusal::no_quorum("the leader does not have the CA's key yet"))
+        signer.ok_or_else(|| {
+            refusal::no_quorum("the leader does not have the CA's key yet; try again shortly")
+        })
     }
 
     async fn commit(&self, author: &Author, what: AccessCommand) -> Result<Revision, Status> {

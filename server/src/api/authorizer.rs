@@ -103,7 +103,7 @@ impl Authorizer {
                     return Ok(());
                 }
                 return Err(refusal::no_quorum(
-                    "this server does not know the caller's key yet",
+                    "this server does not know the caller's key yet; try again shortly, or ask another server",
                 ));
             }
         }

@@ -120,7 +120,11 @@ impl Writer {
                 .err()
                 .map(|why| why.to_string());
             if let Some(why) = error.as_ref().filter(|_| error != standing.error) {
-                tracing::warn!(why, "the scheduled backup failed");
+                tracing::warn!(
+                    why,
+                    "the scheduled backup failed, and will be retried. If this lasts, check the \
+                    [backup] section of server.toml"
+                );
             }
             standing.error = error;
         }

@@ -101,8 +101,8 @@ impl Reads {
             Ok(result) => result?,
             Err(_) => {
                 return Err(refusal::no_quorum(
-                    "this server could not confirm with a quorum within 2 s \
-             that its state is current",
+                    "this server could not confirm with a quorum within 2 s that its state is current; try again, or \
+                     check the servers with `tenure raft status`",
                 ));
             }
         }

@@ -109,11 +109,14 @@ pub(super) fn too_stale(age_ms: u64, max_ms: u64, leader: Option<Peer>) -> Statu
     let max = Millis(max_ms);
     let detail = if age_ms == u64::MAX {
         format!(
-            "this server has not yet confirmed with a quorum that its state is current, and the read \
-         accepts only state up to {max} old"
+            "this server has not yet confirmed with a quorum that its state is current, and the read accepts only \
+             state up to {max} old; ask the leader, or try again shortly"
         )
     } else {
-        format!("this server's state is {age} old, but the read accepts only state up to {max} old")
+        format!(
+            "this server's state is {age} old, but the read accepts only state up to {max} old; ask the leader, or \
+            try again shortly"
+        )
     };
     let details = v1::Refusal {
         age_ms,

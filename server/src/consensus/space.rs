@@ -77,8 +77,8 @@ pub(crate) async fn keep(consensus: Consensus) {
         if bytes > (total / 4).clamp(LOG_BYTES.0, LOG_BYTES.1)
             && let Err(why) = shrink(&consensus).await
         {
-            tracing::warn!(server = %consensus.id(), bytes, why, "the Raft log has grown beyond its size limit, and could \
-             not be compacted");
+            tracing::warn!(server = %consensus.id(), bytes, why, "the Raft log has grown beyond its size limit, and \
+                could not be compacted. The server keeps trying; check that its disk has free space");
         }
     }
 }
@@ -100,10 +100,12 @@ async fn make_way(consensus: &Consensus) {
             let server = consensus.id();
             match consensus.transfer_leader(Some(other.peer.id)).await {
                 Ok(to) => {
-                    tracing::warn!(%server, %to, "handed leadership over, because this server's disk is full");
+                    tracing::warn!(%server, %to, "handed leadership over, because this server's disk is full. Free \
+                        some space on the disk of its data directory");
                 }
                 Err(error) => {
-                    tracing::warn!(%server, %error, "this server's disk is full, but it could not hand leadership over");
+                    tracing::warn!(%server, %error, "this server's disk is full, but it could not hand leadership \
+                        over, so the cluster refuses most changes. Free some space on the disk of its data directory");
                 }
             }
             return;

@@ -384,8 +384,9 @@ impl ControlDriver {
             let _entered = promotion.as_ref().map(Span::enter);
             match &outcome {
                 Err(why) => {
-                    tracing::info!(%server, why, "the leader could not confirm that one of its \
-                 decisions was committed")
+                    tracing::info!(%server, why, "the leader could not confirm that one of its decisions was \
+                        committed. No action is needed, because the current leader decides again from the committed \
+                        state")
                 }
                 Ok(Outcome::Done(_)) if promotion.is_some() => {
                     tracing::info!("committed the change of primary")

@@ -30,13 +30,14 @@ pub(super) async fn access(
                 .to_owned()
         }
         (false, _) if was_secure => format!(
-            "the cluster is secure, but this server's credentials file {file} is missing. Put it back, or \
-             replace the server"
+            "the cluster is secure, but this server's credentials file {file} is missing. Put it back. If it is lost, \
+             replace the server as docs/guides/servers.md describes"
         ),
         (false, false) if config.is_exposed() => format!(
-            "this server will not start without TLS, because other machines can reach it, and it has no \
-             credentials file at {file}. Run `tenure init` or `tenure join`, or set access.ca_file. To run \
-             without TLS and give every client full access, set access.open = true"
+            "this server will not start without TLS, because other machines can reach it, and it has no credentials \
+             file at {file}. Run `tenure init` for a new cluster, or `tenure join` for an existing one. If you set up \
+             servers without join tokens, set access.ca_file. To run without TLS and give every client full access, \
+             set access.open = true"
         ),
         (false, _) => return Ok(None),
     };

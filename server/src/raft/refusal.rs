@@ -33,8 +33,8 @@ pub(crate) enum PeerRefusal {
     Retired(u64),
     /// The server comes with another data directory than the first time.
     #[error(
-        "server {0} has another data directory than before, so it has lost its Raft votes. Put the right \
-         directory back, or remove server {0} and add it again with a new id"
+        "server {0} has another data directory than before, so it has lost its Raft votes. Put the right directory \
+         back. If it is lost, remove server {0} and add it again with a new id"
     )]
     OtherDirectory(u64),
     /// The server does not understand commands that the cluster uses.

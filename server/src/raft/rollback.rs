@@ -103,7 +103,8 @@ impl RollbackGuard {
             return Err(PeerRefusal::Outdated(why));
         }
         if let Err(error) = self.past.outdate(&why) {
-            tracing::error!(%error, "the data directory could not be marked as outdated");
+            tracing::error!(%error, "the data directory could not be marked as outdated. It is an old copy, so do not \
+                start a server from it again");
         }
         self.outdated.send_replace(Some(why.clone()));
         Err(PeerRefusal::Outdated(why))
@@ -173,8 +174,8 @@ impl RollbackGuard {
         match kept {
             Ok(Ok(())) => *lock(&self.kept) = known,
             Ok(Err(error)) => {
-                tracing::warn!(%error, "cannot save the other servers' log positions, which Tenure uses to \
-                 detect an outdated data directory");
+                tracing::warn!(%error, "cannot save the other servers' log positions, which Tenure uses to detect an \
+                    outdated data directory. Check this server's disk");
             }
             // This server is ending.
             Err(_) => {}

@@ -81,7 +81,8 @@ fn messages(
             Some(Body::Data(bytes))
         }
         Err(error) => {
-            tracing::warn!(%error, "cannot send a snapshot to another server");
+            tracing::warn!(%error, "cannot send a snapshot to another server. Raft will try again; if this recurs, \
+                check this server's disk");
             failed.store(true, Ordering::Relaxed);
             None
         }
@@ -137,6 +138,7 @@ pub(super) async fn receive(
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn unusable(error: tenure_storage::SnapshotError) -> Status {
-    tracing::warn!(%error, "cannot use the snapshot that the leader sent");
+    tracing::warn!(%error, "cannot use the snapshot that the leader sent. The leader will send one again; if this \
+        recurs, check the disks of both servers");
     Status::data_loss(error.to_string())
 }

@@ -18,7 +18,8 @@ use thiserror::Error;
 /// A message from another server that cannot be understood.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "a message from another server lacks {0}. That server seems to run an incompatible version of Tenure"
+    "a message from another server lacks {0}. That server seems to run an incompatible version of Tenure, so compare \
+     the versions with `tenure cluster versions`"
 )]
 pub(crate) struct Malformed(&'static str);
 

@@ -193,7 +193,8 @@ impl WalWriter {
         if self.shared.check().is_ok()
             && let Err(e) = self.seal()
         {
-            tracing::warn!(error = %e, "could not write the end marker while closing the Raft log");
+            tracing::warn!(error = %e, "could not write the end marker while closing the Raft log. No committed change \
+                is lost, but check the disk before you start this server again");
         }
     }
 

@@ -121,7 +121,8 @@ impl StorageServer {
         }
         let report = self.health();
         if report.health == Health::Failing {
-            tracing::warn!(directory = %self.local_store.directory.display(), why = report.note, "this storage node cannot read or write its copies");
+            tracing::warn!(directory = %self.local_store.directory.display(), why = report.note, "this storage node \
+                cannot read or write its copies. Check its data directory and its disk");
         }
     }
 
@@ -131,7 +132,8 @@ impl StorageServer {
             DirectoryState::Unknown | DirectoryState::Claimed(_) => HealthReport {
                 health: Health::Starting,
                 note: format!(
-                    "the data directory is not registered in the catalog of {service} yet"
+                    "the data directory is not registered in the catalog of {service} yet. The agent does that by \
+                     itself once it reaches Tenure's leader"
                 ),
             },
             DirectoryState::Broken(error) => HealthReport {

@@ -139,7 +139,8 @@ impl AckWaits {
                 "killed MySQL, because its shutdown hung on commits that waited for replicas"
             ),
             Err(why) => {
-                tracing::info!(%why, "could not kill MySQL, whose shutdown hangs on commits that wait for replicas")
+                tracing::info!(%why, "could not kill MySQL, whose shutdown hangs on commits that wait for replicas. \
+                    Kill mysqld by hand")
             }
         }
         self.process = None;

@@ -20,12 +20,14 @@ const REPLICAS_MAY_TAKE: Duration = Duration::from_secs(10);
 pub(crate) fn wait(state: &str, attached: bool) -> Wait {
     let (why, excused) = match (waits_for_replicas(state), attached) {
         (true, true) => (
-            "commits are waiting, because no attached replica sends a semi-synchronous acknowledgement".to_owned(),
+            "commits are waiting, because no attached replica sends a semi-synchronous acknowledgement. Check the \
+             replicas' disks and network".to_owned(),
             REPLICAS_MAY_TAKE,
         ),
         // Another primary would wait for the same replicas.
         (true, false) => (
-            "commits are waiting, because too few replicas are attached for semi-synchronous replication".to_owned(),
+            "commits are waiting, because too few replicas are attached for semi-synchronous replication. Check the \
+             replicas".to_owned(),
             Duration::MAX,
         ),
         (false, _) => (format!("the test write gets no reply (its thread's state is \"{state}\")"), Duration::ZERO),

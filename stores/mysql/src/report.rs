@@ -421,7 +421,8 @@ impl Mysql {
         }
         if facts.has_hole() {
             return Some(
-                "this replica's GTID set has a gap, so it lacks transactions of its primary"
+                "this replica's GTID set has a gap, so it lacks transactions of its primary. The agent tries to fetch \
+                 them again"
                     .to_owned(),
             );
         }
@@ -448,7 +449,8 @@ impl Mysql {
         let channel = own.replication.channel.as_ref().filter(|_| !own.read_only);
         advice.extend(channel.map(|(name, _)| {
             format!(
-                "the replication channel '{name}' would not move to the next primary in a failover"
+                "the replication channel '{name}' would not move to the next primary in a failover. Set it up there by \
+                 hand after each one"
             )
         }));
         advice.extend(checks.remarks.clone());

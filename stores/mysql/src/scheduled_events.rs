@@ -149,8 +149,9 @@ impl Events {
     /// At the primary: turns on the events that ran at the former primary.
     pub(crate) fn turning_on(&self) -> Option<Change> {
         let error = format!(
-            "scheduled events are off since this instance became primary ({}). Turn them on with ALTER EVENT, or \
-             grant EVENT and SET USER to the agent's account",
+            "scheduled events are off since this instance became primary ({}). Turn them on with ALTER EVENT, or grant \
+             the agent's account EVENT and also SET USER (MariaDB), SET_ANY_DEFINER (MySQL 8.2 and newer) or \
+             SET_USER_ID (older MySQL)",
             names(self.due())
         );
         let all: Vec<_> = self
@@ -163,8 +164,9 @@ impl Events {
     /// At a replica: turns off the events that would write there.
     pub(crate) fn turning_off(&self) -> Option<Change> {
         let error = format!(
-            "scheduled events run on this replica ({}). Turn them off with ALTER EVENT ... DISABLE ON SLAVE, or \
-             grant EVENT and SET USER to the agent's account",
+            "scheduled events run on this replica ({}). Turn them off with ALTER EVENT ... DISABLE ON SLAVE, or grant \
+             the agent's account EVENT and also SET USER (MariaDB), SET_ANY_DEFINER (MySQL 8.2 and newer) or \
+             SET_USER_ID (older MySQL)",
             names(&self.on)
         );
         let all = self.on.iter().map(|it| {
@@ -215,7 +217,7 @@ impl Events {
         let is_idle = !self.runs && !self.on.is_empty();
         is_idle.then(|| {
             format!(
-                "event_scheduler is off, so scheduled events do not run ({})",
+                "event_scheduler is off, so scheduled events do not run ({}). If they should, set event_scheduler = ON",
                 names(&self.on)
             )
         })

@@ -146,7 +146,7 @@ impl Checks {
             .and_then(slowest)
             .unwrap_or("a slow command".to_owned());
         let said = format!(
-            "Redis did not respond for {}, because {named} blocked it",
+            "Redis did not respond for {}, because {named} blocked it. See SLOWLOG GET",
             tenure_core::Millis(busy.as_secs() * 1_000)
         );
         self.slow = Some((said, Instant::now()));

@@ -136,7 +136,7 @@ fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
     let non_members = Vec::from_iter(admission.non_members).join(", ");
     Next::NotYet(format!(
         "the agent cannot detach {non_members}, which keeps reconnecting because it does not log in with its own \
-         account"
+         account. Stop that replica"
     ))
 }
 
@@ -173,7 +173,8 @@ fn as_replica(
     }
     if attempt.in_maintenance && own.replication.upstream.is_none() && !facts.was_primary() {
         return Next::Blocked(
-            "replication was stopped, and stays stopped while the node is in maintenance"
+            "replication was stopped, and stays stopped while the node is in maintenance. `tenure node activate NODE` \
+             ends the maintenance"
                 .to_owned(),
         );
     }
@@ -200,7 +201,7 @@ fn before_attach(
             true => Next::Wait((attempt.waited / 4).max(READ_EVERY)),
             false => Next::NotYet(format!(
                 "waiting to replicate from {primary}, where no agent has admitted this replica since Redis started. \
-                 This instance keeps its data"
+                 This instance keeps its data. Check that the primary's agent is running"
             )),
         };
     }
@@ -369,7 +370,8 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
             format!("the ACL user of the replica {it} was missing, so the agent recreated it")
         });
         let non_members = admission.non_members.iter().map(|it| {
-            format!("the agent detached {it}, because it is not a member of the service")
+            format!("the agent detached {it}, because it is not a member of the service. To keep it as a replica, run \
+                an agent for it")
         });
         let message: Vec<String> = missing.chain(non_members).collect();
         repairs.push(

@@ -185,12 +185,12 @@ fn classify(answer: Option<&Value>) -> ProbeOutcome {
     match error.code() {
         _ if said.contains(TOO_MANY) => ProbeOutcome::Untested(said),
         "NOREPLICAS" => ProbeOutcome::Buffered(format!(
-            "Redis refuses writes, because too few replicas are in sync ({said})"
+            "Redis refuses writes, because too few replicas are in sync ({said}). Check the replicas"
         )),
         "READONLY" | "LOADING" | "OOM" => ProbeOutcome::Buffered(said),
-        "MISCONF" => {
-            ProbeOutcome::Stuck(format!("Redis refuses writes after a disk error ({said})"))
-        }
+        "MISCONF" => ProbeOutcome::Stuck(format!(
+            "Redis refuses writes after a disk error ({said}). Check its disk"
+        )),
         "BUSY" => ProbeOutcome::Stuck(format!("a script blocks all other commands ({said})")),
         _ => ProbeOutcome::Untested(format!("Redis refused the test write ({said})")),
     }

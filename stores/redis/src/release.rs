@@ -204,7 +204,8 @@ impl Redis {
         let file = &own.process.file;
         if file.is_empty() {
             return Ok(
-                "Redis has no configuration file, so it loses its role at a restart".to_owned(),
+                "Redis has no configuration file, so it loses its role at a restart. Start it with a configuration \
+                 file that sets the role".to_owned(),
             );
         }
         let process = own

@@ -245,7 +245,8 @@ impl ReconciledStore for Command {
         match (&facts.answer, &facts.seen) {
             (None, _) => Next::Step(goal.clone()),
             (Some(_), Some(seen)) if contradicts(seen.role, goal) => Next::NotYet(format!(
-                "the driver script's verb `{}` succeeded, but `observe` does not show the new role",
+                "the driver script's verb `{}` succeeded, but `observe` does not show the new role. If this lasts, \
+                 check both verbs in the script",
                 verb(goal).0
             )),
             (Some(answer), _) => Next::Reached(answer.clone()),
@@ -275,7 +276,8 @@ impl ReconciledStore for Command {
         let position = self.program.ask("fence", facts).await?.position()?;
         if self.observe().await.role == Observed::Writable {
             let what =
-                "the driver script's verb `fence` succeeded, but `observe` still shows role=writable".to_owned();
+                "the driver script's verb `fence` succeeded, but `observe` still shows role=writable. If this lasts, \
+                 stop the instance's writes by hand and fix the script".to_owned();
             return Err(DriverError::UnderWay { what });
         }
         Ok(position)

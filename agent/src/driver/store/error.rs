@@ -37,11 +37,12 @@ impl std::fmt::Display for Denial {
             ),
             Self::Rights(why) => write!(
                 f,
-                "the agent's account in the store lacks a privilege ({why})"
+                "the agent's account in the store lacks a privilege ({why}). Grant it to that account"
             ),
             Self::Own(why) => write!(
                 f,
-                "the agent cannot connect because of a problem on its own machine ({why})"
+                "the agent cannot connect to the store because of a problem on its own machine ({why}). Check DNS, \
+                 free memory and ports, and the limit of open files there"
             ),
         }
     }

@@ -150,8 +150,8 @@ impl LastSeen {
         let busy = self.busy_since.get_or_insert_with(Instant::now).elapsed();
         (busy < self.time_limit).then(|| {
             format!(
-                "the store has not responded for {}, but its process is busy, probably with a long command that \
-                 blocks all others",
+                "the store has not responded for {}, but its process is busy, probably with a long command that blocks \
+                 all others. The agent waits a limited time for it to finish",
                 tenure_core::Millis(busy.as_secs() * 1_000)
             )
         })

@@ -141,7 +141,8 @@ impl<Name> StoreLogin<Name> {
         match read.transpose() {
             Ok(changed) => changed.unwrap_or(false),
             Err(why) => {
-                tracing::warn!(%why, "cannot reload the password file, so the agent keeps the previous password");
+                tracing::warn!(%why, "cannot reload the password file, so the agent keeps the previous password. Fix \
+                    the file; the agent reads it again whenever the store refuses its login");
                 false
             }
         }

@@ -96,7 +96,8 @@ impl Tls {
     /// help.
     pub fn has_changed(&self) -> bool {
         self.read_again().unwrap_or_else(|why| {
-            tracing::warn!(%why, "cannot reload the TLS files, so the agent keeps the previous certificates");
+            tracing::warn!(%why, "cannot reload the TLS files, so the agent keeps the previous certificates for its \
+                connections to the store. Fix the file that the error names; no restart is needed");
             false
         })
     }

@@ -293,8 +293,7 @@ impl Plan<'_> {
             ),
             (
                 setup.is_half_open(),
-                "Tenure's Sentinel port supports only one user. These files keep the one without a \
-                 password.",
+                "Tenure's Sentinel port supports only one user. The generated files keep the user without a password.",
             ),
             (
                 setup.get("tls-key-file-pass").is_some(),

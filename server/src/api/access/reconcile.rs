@@ -245,7 +245,7 @@ impl Upkeep {
                 if let Err(why) = added {
                     links.peers.log_error(
                         id.0,
-                        &format!("the invited server is not a voter yet: {why}"),
+                        &format!("the invited server is not a voter yet: {why}. The leader keeps trying to add it"),
                     );
                 }
             }

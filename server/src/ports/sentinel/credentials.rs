@@ -66,8 +66,8 @@ impl CredentialFiles {
             match SentinelLogin::read(&self.config) {
                 Ok(read) => self.current = read,
                 Err(why) => tracing::warn!(
-                    "{why}; the Sentinel port keeps using the credentials that it read \
-                 before"
+                    "{why}; the Sentinel port keeps using the credentials that it read before. Fix the file, and the \
+                     server will read it again by itself"
                 ),
             }
         }

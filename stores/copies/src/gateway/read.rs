@@ -111,7 +111,9 @@ impl Gateway {
         let pending = self.ask_all::<VersionId>(&self.peers(), &request, &Bytes::new());
         let replies = gather(pending, 1, SPARE_WITHIN).await.replies;
         let Some(id) = replies.iter().map(|it| it.value).max() else {
-            return Err(ErrorKind::Unavailable.error(format!("{name} cannot be read, because no quorum of Tenure's servers is reachable, and no reachable storage node has a copy")));
+            return Err(ErrorKind::Unavailable.error(format!("{name} cannot be read, because no quorum of Tenure's \
+                servers is reachable, and no reachable storage node has a copy. Check the servers with `tenure \
+                status`")));
         };
         let with_highest = replies.into_iter().filter(|it| it.value == id);
         Ok(ReadTarget {

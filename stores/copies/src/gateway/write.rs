@@ -242,7 +242,10 @@ impl Gateway {
 }
 
 fn no_result() -> Error {
-    ErrorKind::Unavailable.error("the leader's answer does not say whether the change was made")
+    ErrorKind::Unavailable.error(
+        "Tenure's leader did not say whether the change was made. Check the item before you \
+        try again",
+    )
 }
 
 /// Copies the data into each pipe, and leaves out those that fail or stall. Gives up when fewer than `needed` remain.

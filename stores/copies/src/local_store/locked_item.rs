@@ -186,7 +186,8 @@ impl LockedItem<'_> {
 
     /// Marks a version as damaged. All versions of a repository share their objects, and so their fate.
     pub(crate) fn quarantine(&self, id: VersionId, why: &Error) -> Result<(), Error> {
-        tracing::warn!(item = %self.name, %why, "the copy on this node is damaged, and has been quarantined");
+        tracing::warn!(item = %self.name, %why, "the copy on this node is damaged, and has been quarantined. Tenure \
+            replaces it if another storage node has an intact copy. Check this disk");
         for version in self.versions()? {
             if self.is_git() || version.id == id {
                 self.set_state(version, VersionState::Damaged)?;
@@ -384,7 +385,7 @@ impl LockedItem<'_> {
 fn uploaded_sum(work: &Path) -> Result<Sum, Error> {
     let lost = || {
         ErrorKind::Unavailable
-            .error("the uploaded data are gone, as happens when the agent restarts during a write")
+            .error("the uploaded data are gone, as happens when the agent restarts during a write. Try again")
     };
     let bytes = fs::read(work.join(SUM_FILE)).map_err(|source| lost().with_source(source))?;
     bytes.try_into().map_err(|_| lost())

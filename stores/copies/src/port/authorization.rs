@@ -107,7 +107,8 @@ fn decide_without_servers(
         Some(cached) if is_storage_node || access == Access::Read => Ok(cached.decision),
         None if is_storage_node => Ok(Decision::Allowed),
         Some(_) | None => Err(ErrorKind::Unavailable.error(
-            "the client certificate cannot be checked, because Tenure's servers do not answer",
+            "the client certificate cannot be checked, because Tenure's servers do not answer. Check them with `tenure \
+             status`, and try again",
         )),
     }
 }

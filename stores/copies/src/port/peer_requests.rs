@@ -137,7 +137,8 @@ impl Port {
         let push: Option<Push> = serde_json::from_slice(&body)?;
         if push.is_some() != (server.local_store.kind == ItemKind::Git) {
             return Err(ErrorKind::Invalid
-                .error("the agent's `driver` differs from that of the other storage nodes"));
+                .error("the agent's `driver` differs from that of the other storage nodes. Set the same `driver` in \
+                    the configuration files of all of them"));
         }
         server.catch_up(name, attempt).await?;
         let staged = server

@@ -142,6 +142,7 @@ pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next
     }
     let names = Vec::from_iter(facts.non_members.iter().map(|it| it.name.as_str())).join(", ");
     Next::NotYet(format!(
-        "the agent is detaching {names}, which is still attached or keeps reconnecting with another account"
+        "the agent is detaching {names}, which is still attached or keeps reconnecting with another account. If this \
+         lasts, stop replication there"
     ))
 }

@@ -48,7 +48,8 @@ pub(super) fn as_replica(
     let is_stopped = !facts.was_primary() && own.replica().is_none_or(|it| !it.applies);
     if attempt.in_maintenance && is_stopped && attempt.taken.is_empty() {
         return Next::NotYet(
-            "replication stays stopped while the node is in maintenance".to_owned(),
+            "replication stays stopped while the node is in maintenance. `tenure node activate NODE` ends the \
+             maintenance".to_owned(),
         );
     }
     if let Some(filter) = facts.replica().and_then(|it| it.filter.as_ref()) {
@@ -167,7 +168,7 @@ impl Choice<'_> {
         if found.as_ref().is_some_and(|it| self.has_primary_lost(it)) {
             return Next::NotYet(format!(
                 "the primary {primary} has lost transactions that it wrote itself, so {here} keeps its data and does \
-                 not replicate from it"
+                 not replicate from it. Save those transactions from {here} before you rebuild it"
             ));
         }
         // Both dialects say "purged".
