@@ -368,7 +368,7 @@ fn the_history_says_what_was_decided() {
         said,
         [
             "automation was paused for node c",
-            "b became primary of sql after epoch 1, because the primary's process exited (\"it exited\")",
+            "b became primary of sql and ended epoch 1, because the primary's process exited (\"it exited\")",
             "automation was paused for node b (\"a move\")",
             "automation was paused for service sql (\"a move\")",
         ]

@@ -79,7 +79,7 @@ impl Cluster {
         let padding = " ".repeat(self.network.len() - "10.0.0.".len());
         let cells = output.split_inclusive("  ").map(|cell| {
             let is_address = cell.trim_start().starts_with(&self.network)
-                && cell.trim().split_whitespace().count() == 1;
+                && cell.split_whitespace().count() == 1;
             cell.replace(&self.network, "10.0.0.") + if is_address { &padding } else { "" }
         });
         cells.collect()

@@ -152,7 +152,8 @@ impl Instance {
                 // Promise 3: a restarted store may lack the writes for which the leader chose it.
                 if self.read().await?.run != chosen {
                     return Err(io::Error::other(
-                        "the store restarted after it was chosen as primary, so it may lack writes",
+                        "the promotion was refused, because this instance restarted after it was chosen as primary, so it may \
+                         lack writes. Tenure decides again by itself; `tenure explain` shows the outcome",
                     ));
                 }
                 let lease = lease.filter(Validity::is_valid).ok_or_else(not_primary)?;

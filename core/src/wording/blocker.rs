@@ -445,19 +445,20 @@ fn after_gap(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String 
             .to_owned();
     }
     let afterwards = if loss == LossPolicy::Never {
-        " Back up the copies first, and set loss=never again afterwards."
+        " Afterwards, set loss=never again."
     } else {
         ""
     };
     let first = if code == RunbookCode::CopiesRestarted {
-        "Start any instance that is still down."
+        "Make sure that all instances are running."
     } else if matches!(gap, ProofGap::NoWriteAcks | ProofGap::OnlyPrimaryInSync) {
         "If you can, get the old primary running again, because it may have the latest data."
     } else {
         "Compare the data of the instances first, because any of them may have the latest writes."
     };
     format!(
-        "{first} To go on with the newest data that Tenure finds, and accept that writes may be lost, {accept}.{afterwards}"
+        "{first} To go on with the newest data that Tenure finds, and accept that writes may be lost, \
+         first back up each instance's data, then {accept}.{afterwards}"
     )
 }
 

@@ -82,9 +82,9 @@ impl Display for Fact {
             }
             Self::InSync { nodes } => write!(
                 f,
-                "{} {} recorded as in sync",
+                "{} {} in sync when Tenure last recorded that",
                 listed(nodes),
-                agreeing(nodes.len(), "is", "are")
+                agreeing(nodes.len(), "was", "were")
             ),
             Self::Syncing { nodes } => write!(
                 f,

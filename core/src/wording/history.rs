@@ -1,6 +1,6 @@
 //! The line that an operator reads for each entry of the history.
 
-use crate::{HistoryEntry, HistoryEvent, Subject};
+use crate::{Epoch, HistoryEntry, HistoryEvent, Subject};
 use std::fmt;
 
 impl fmt::Display for HistoryEntry {
@@ -47,7 +47,10 @@ impl fmt::Display for HistoryEvent {
                 succeeds,
                 cause,
             } => {
-                write!(f, "{to} became primary of {service} after epoch {succeeds}")?;
+                write!(f, "{to} became primary of {service}")?;
+                if *succeeds > Epoch(0) {
+                    write!(f, " and ended epoch {succeeds}")?;
+                }
                 cause.map_or(Ok(()), |cause| write!(f, ", because {}", cause.clause()))
             }
             Self::Invited {

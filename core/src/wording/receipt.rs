@@ -101,7 +101,7 @@ impl Receipt {
         let lost = if account.completeness.is_lossless() {
             format!("{what} may be lost, but only")
         } else {
-            "All lost writes are".to_owned()
+            "If any writes were lost, they are".to_owned()
         };
         Some(match (&self.returned, within) {
             (Some(returned), _) if returned.has_extra_writes() => {
@@ -227,7 +227,8 @@ impl Display for Completeness {
             ),
             Self::Bounded { lacks } => write!(
                 f,
-                "Acknowledged writes may be lost, because the new primary is behind the old one's last reported position by {lacks} (bytes in Redis, transactions in MySQL)."
+                "Acknowledged writes may be lost, because the new primary is {lacks} bytes (Redis) or transactions (MySQL) \
+                 behind the old one's last reported position."
             ),
             Self::Unknown => write!(
                 f,

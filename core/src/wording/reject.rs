@@ -100,6 +100,11 @@ fn advice(reject: &Reject) -> &'static str {
         (RejectCode::AlreadyExists, Subject::Server(_)) => {
             "to replace it, run `tenure raft remove` first"
         }
+        (RejectCode::NotFound, Subject::Node(_)) => "`tenure node list` shows all nodes",
+        (RejectCode::NotFound, Subject::Service(_)) => "`tenure service list` shows all services",
+        (RejectCode::KeptByAgents, _) => "use `tenure switchover` or `tenure failover`",
+        (RejectCode::NodeIsHeard, _) => "stop that agent, or give this one another node name",
+        (RejectCode::EndpointInUse, _) => "give each instance its own address",
         (RejectCode::NotFenced, _) => {
             "a second primary would cause a split brain. Stop the old one, then run `tenure failover --fenced`"
         }

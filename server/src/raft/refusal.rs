@@ -44,7 +44,9 @@ pub(crate) enum PeerRefusal {
     )]
     TooOld { id: u64, theirs: u32, ours: u32 },
     /// This server runs on an old copy of its data directory.
-    #[error("this server runs on an old copy of its data directory ({0})")]
+    #[error(
+        "this server runs on an old copy of its data directory ({0}). Remove it with `tenure raft remove`, and add a new server"
+    )]
     Outdated(String),
     /// The server has restarted since it last identified itself.
     #[error("server {0} has restarted and must identify itself again")]

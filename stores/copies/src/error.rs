@@ -131,7 +131,7 @@ impl From<serde_json::Error> for Error {
     fn from(source: serde_json::Error) -> Self {
         ErrorKind::Invalid
             .caused_by(source)
-            .reword(|why| format!("a message to or from a storage node cannot be read: {why}"))
+            .reword(|why| format!("a message to or from a storage node cannot be read ({why}), so this request failed. Try again, and check with `tenure cluster versions` that all nodes run the same version"))
     }
 }
 

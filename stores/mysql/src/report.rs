@@ -564,7 +564,7 @@ fn attributes(facts: &Facts) -> Attributes {
 fn unlinked(replica: &Replica) -> Option<String> {
     if !replica.by_gtid {
         return Some(
-            "this replica replicates by binary log file and position, not by GTID".to_owned(),
+            "this replica replicates by binary log file and position, not by GTID, which Tenure needs in order to compare instances".to_owned(),
         );
     }
     let (host, port) = (&replica.host, replica.port);

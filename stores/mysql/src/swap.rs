@@ -82,7 +82,7 @@ pub(crate) fn remove_old(datadir: &Path) -> Result<(), DriverError> {
 /// Puts the old data back if an agent has ended between the two renames of [`replace`].
 pub(crate) fn undo_half_a_swap(datadir: &Path) {
     if !datadir.exists() && fs::rename(beside(datadir, OLD), datadir).is_ok() {
-        tracing::warn!(datadir = %datadir.display(), "a copy from the primary was interrupted, so the agent put the old data directory back");
+        tracing::warn!(datadir = %datadir.display(), "a copy from the primary was interrupted, so the agent put the old data directory back. No action is needed, because the agent copies again if the instance still needs it");
     }
 }
 
