@@ -192,7 +192,8 @@ impl Launch {
                 (EMBEDDED, Some(driver)) => driver,
                 (EMBEDDED, None) => {
                     let why = format!(
-                        "its driver is {EMBEDDED:?}, but the program provides no driver for it"
+                        "its driver is {EMBEDDED:?}, but the program provides no driver for it. Provide one in the \
+                         program, or change `driver` in the configuration"
                     );
                     return Err(Error::Driver {
                         service: name.clone(),
@@ -212,7 +213,8 @@ impl Launch {
         match self.drivers.pop_first() {
             Some((name, _)) => Err(Error::Driver {
                 service: name,
-                why: "the program provides a driver, but the configuration has no such service"
+                why: "the program provides a driver, but the configuration has no such service. Add the service to \
+                      the configuration, or remove the driver from the program"
                     .to_owned(),
             }),
             None => Ok(drivers),

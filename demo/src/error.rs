@@ -34,7 +34,7 @@ pub enum Error {
     /// The primary lacks a write that the writer was told is safe.
     #[error(
         "acknowledged writes were lost. The client had written up to {acknowledged}, but the primary's counter \
-         is {found}"
+         is {found}. Only the demo's own data is affected. Please report this as a bug"
     )]
     Lost {
         /// The number of the last acknowledged write.

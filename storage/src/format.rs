@@ -46,7 +46,7 @@ pub enum FormatError {
     )]
     UnknownKind(String),
     /// A record of a kind that this program does not know.
-    #[error("it is a record of kind {0}, which this program does not know")]
+    #[error("it is a record of kind {0}, which this version of Tenure does not know")]
     UnknownRecord(u8),
     /// The bytes have fields that this program does not know, or Tenure did not write them.
     #[error(

@@ -17,7 +17,8 @@ const REPORTED_FOR: u64 = 600_000;
 
 /// What operators read about a lost journal.
 pub(super) const LOST: &str = "the agent could not read its journal, so this instance may lack writes and does not count in a failover. Check \
-     or replace its data, then run `tenure node maintenance NODE` and `tenure node activate NODE`";
+     or replace its data, then run `tenure node maintenance NODE` and `tenure node activate NODE`. Those commands \
+     make Tenure trust that data again, so a failover to this instance would lose any writes that it still lacks";
 
 /// What a step is about to destroy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -155,7 +155,7 @@ async fn attempt(client: &Client, spec: &NodeSpec) -> Result<Joined, Failure> {
             .execute(Command::ReturnNode { member, name })
             .await?;
         return Err(Failure::Again(
-            "the cluster was restored from a backup that does not have this node".to_owned(),
+            "the cluster was restored from a backup that does not have this node, so Tenure adds it back".to_owned(),
         ));
     }
     let known = find(spec, nodes)?;

@@ -233,7 +233,7 @@ impl Instance {
             | (Goal::Replica { .. }, Mode::Replica { .. })
             | (Goal::Idle { .. }, Mode::Idle) => ran.map(|()| facts),
             (_, mode) => ran.and(Err(io::Error::other(format!(
-                "the store accepted its new role, but reports that it is {}",
+                "this instance's store accepted its new role, but reports that it is {}. Check the store's log",
                 name_of(mode)
             )))),
         }

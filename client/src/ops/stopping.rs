@@ -198,7 +198,7 @@ fn service_obstacle(
         Policy::Peers(policy) => policy.healthy_min,
         Policy::Copies(policy) if policy.copies < 2 => {
             return Some(format!(
-                "{name} keeps only one copy of each item, so the items on {} would be unreadable.",
+                "{name} keeps only one copy of each item, so the items on {} would be unreadable until it is back.",
                 state.named(node)
             ));
         }

@@ -80,7 +80,8 @@ pub enum StorageNodeError {
     },
     /// The node was removed from the cluster. To join again, start the process with an empty directory.
     #[error(
-        "node {node} was removed from the cluster ({reason}). To join again, start the storage node with an empty data directory"
+        "node {node} was removed from the cluster ({reason}). To join again, start the storage node with an empty \
+         data directory. Keep the old directory, because it may hold the only copy of an item"
     )]
     Removed {
         /// The name of the removed node.
@@ -100,7 +101,9 @@ pub enum StorageNodeError {
     #[error("the cluster refused to let this storage node join; {0}")]
     Refused(Error),
     /// The runtime is shutting down.
-    #[error("the sessions with the servers ended, because the runtime is shutting down")]
+    #[error(
+        "the storage node's sessions with the servers ended, because its process's runtime is shutting down"
+    )]
     Ended,
 }
 

@@ -290,14 +290,14 @@ fn advice(blocker: &Blocker) -> Option<String> {
         Blocker::LessMemory { .. } => "Give both the same maxmemory.".to_owned(),
         Blocker::TooFewLeft { .. } => "Bring a replica back, or add one.".to_owned(),
         Blocker::LaterEpoch { .. } => {
-            "Stop all of Tenure's servers, and run `tenure restore` on one of them.".to_owned()
+            "Stop all of Tenure's servers, and run `tenure restore` on the one with the latest state. It touches no database.".to_owned()
         }
         Blocker::SetBack { .. } => {
             "The leader recovers by itself once a second agent says the same. If none does, \
              stop all of Tenure's servers, and run `tenure restore` on one of them."
                 .to_owned()
         }
-        Blocker::Superseded { .. } => "Stop these old servers.".to_owned(),
+        Blocker::Superseded { .. } => "Stop the old servers that gave this answer, and use the restored ones.".to_owned(),
         Blocker::RollCall { service, missing } if missing.is_empty() => format!(
             "Start the last primary's agent. Only if that machine is off for good, run `tenure failover {service} \
              --fenced`."
@@ -363,7 +363,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
             format!("Start on {other} instead, or add --accept-loss to discard its data.")
         }
         Blocker::FirstFollows { .. } => {
-            "Start on that instance instead, or add --accept-loss.".to_owned()
+            "Start on its primary instead, or add --accept-loss to give those writes up.".to_owned()
         }
         Blocker::FirstHasNonMembers { heard, .. } => format!(
             "Start an agent for each replica, or set replicas={heard} for the service to let the rest go."

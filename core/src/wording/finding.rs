@@ -79,7 +79,7 @@ impl Display for Finding {
             Problem::InstanceWarns { node, warning } => {
                 write!(
                     f,
-                    "The agent on {node} warns about {name}: {}.",
+                    "The agent on {node} warns about {name}: {}. Fix that on {node} before it affects a failover.",
                     warning.trim_end_matches('.')
                 )
             }
@@ -177,7 +177,7 @@ impl Display for Finding {
             Problem::Ineligible(node) => write!(
                 f,
                 "{node} gets no roles, because it was away for longer than away_max and may have missed changes of \
-                 configuration. Check it, then run `tenure node unpin {node}`."
+                 configuration. Bring its configuration and versions up to date, then run `tenure node unpin {node}`."
             ),
             Problem::NotActive { lifecycle, reason } => write!(
                 f,
@@ -255,7 +255,7 @@ impl Display for Finding {
                 f,
                 "Tenure's {subject} is running, but its data directory is gone ({why}), so it would not survive a \
                  restart. \
-                 Replace this server before you stop any other."
+                 The other servers still have the state. Replace this one as the runbook says, before you stop any other."
             ),
             Problem::DiskLow { free, total } => write!(
                 f,
@@ -327,7 +327,7 @@ fn of_node(f: &mut Formatter<'_>, node: &str, problem: &NodeProblem) -> fmt::Res
         NodeProblem::SecondAgent { ago } => write!(
             f,
             "Two agents claim to be {node}, and Tenure refused the second one {ago} ago. They have the same node name, \
-             or one has a copy of the other's state directory. Stop the wrong one, and give it its own."
+             or one has a copy of the other's state directory. The refused agent says so in its log. Give that one its own name and state directory."
         ),
     }
 }

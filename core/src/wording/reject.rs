@@ -79,6 +79,7 @@ fn predicate(code: RejectCode) -> &'static str {
 }
 
 /// What to do about a reject that has no detail. May be empty.
+#[allow(clippy::too_many_lines, reason = "a table with one row for each code")]
 fn advice(reject: &Reject) -> &'static str {
     match (reject.code, &reject.values.subject) {
         (RejectCode::NotFound, Subject::Rebalance(_)) => "start one first",
@@ -93,7 +94,9 @@ fn advice(reject: &Reject) -> &'static str {
         (RejectCode::StorageNodeHasCopies, _) => {
             "run `tenure node drain`, and wait until its copies have moved"
         }
-        (RejectCode::ServiceHasItems, _) => "remove its items first",
+        (RejectCode::ServiceHasItems, _) => {
+            "remove its items first, with `tenure copies remove`, which deletes their data"
+        }
         (RejectCode::Invalid, Subject::Invite) => {
             "a user needs a name, a join token with a name has one use, and only users can expire"
         }
@@ -105,6 +108,19 @@ fn advice(reject: &Reject) -> &'static str {
         (RejectCode::KeptByAgents, _) => "use `tenure switchover` or `tenure failover`",
         (RejectCode::NodeIsHeard, _) => "stop that agent, or give this one another node name",
         (RejectCode::EndpointInUse, _) => "give each instance its own address",
+        (RejectCode::LimitReached, _) => {
+            "nothing was changed. docs/reference/limits.md lists the limits"
+        }
+        (RejectCode::TransitionNotAllowed, _) => {
+            "nothing was changed. `tenure status` shows its present state"
+        }
+        (RejectCode::NotAPrimaryService | RejectCode::NotACopiesService, _) => {
+            "`tenure service list` shows the kind of each service"
+        }
+        (RejectCode::KindIsFixed, _) => "remove the service, and add it again",
+        (RejectCode::AlreadyPrimary, _) => "nothing needs to be done",
+        (RejectCode::RequestSettled, _) => "do not send it again",
+        (RejectCode::NotInBatch, _) => "send it by itself",
         (RejectCode::NotFenced, _) => {
             "a second primary would cause a split brain. Stop the old one, then run `tenure failover --fenced`"
         }
@@ -269,7 +285,7 @@ mod tests {
             ),
             (
                 reject(RejectCode::ServiceHasItems).step(2),
-                "service redis still has items (command 2 of the batch): remove its items first",
+                "service redis still has items (command 2 of the batch): remove its items first, with `tenure copies remove`, which deletes their data",
             ),
             (
                 reject(RejectCode::BadInSyncSet).detail(Detail::NoPrimary),

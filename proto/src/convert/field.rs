@@ -97,7 +97,7 @@ pub(super) fn named_before(place: &str, name: impl fmt::Display) -> ParseError {
 
 /// The error for an empty `oneof`.
 pub(super) fn no_choice(field: &str) -> ParseError {
-    let why = "is missing, or of a kind that this build does not know";
+    let why = "is missing, or of a kind that this build does not know. Check that client and server versions match";
     ParseError::new(field, why)
 }
 

@@ -77,7 +77,7 @@ impl CredentialsFile {
             .ok()
             .filter(|it| it.starts_with(FIRST_LINE));
         let text = text.ok_or_else(|| {
-            invalid("it is not a credentials file that this version of Tenure can read. `tenure join` creates one")
+            invalid("this is not a credentials file that this version of Tenure can read. `tenure join` creates one")
         })?;
         let after = |start: &'static str| text.lines().filter_map(move |it| it.strip_prefix(start));
         let chain = CertificateDer::pem_slice_iter(bytes).map(|der| der.map(|der| der.to_vec()));

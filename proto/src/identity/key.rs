@@ -43,7 +43,7 @@ impl PrivateKey {
             let der = der.map_err(|_| invalid("it is not valid PEM"))?;
             let pair = KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ECDSA_P256_SHA256);
             keys.push(Self(Arc::new(pair.map_err(|_| {
-                invalid("its private key is damaged, or is not an ECDSA P-256 key")
+                invalid("the private key is damaged, or is not an ECDSA P-256 key. Put back an intact copy of its file")
             })?)));
         }
         if keys.is_empty() {

@@ -48,7 +48,8 @@ pub(super) async fn write(consensus: &Consensus) -> Result<LogIndex, String> {
         .await
         .unwrap_or_else(|_| {
             Err(format!(
-                "the checkpoint has not finished within {}, and is still being written",
+                "the checkpoint has not finished within {}, and is still being written; \
+                 if this recurs, check the server's disk",
                 tenure_core::Millis::from(CHECKPOINT_TIMEOUT)
             ))
         })

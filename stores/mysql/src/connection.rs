@@ -405,7 +405,7 @@ async fn ask_on(conn: &mut Conn, text: &str, within: Duration) -> Result<Answers
             Ok(Err(error)) => {
                 return Err(StoreError::Unreachable(format!(
                     "{refused}. After that, the agent could not end the transaction or turn the binary log on again \
-                     ({error})"
+                     ({error}), so it drops that connection"
                 )));
             }
             Err(_) => return Err(StoreError::Timeout(within)),

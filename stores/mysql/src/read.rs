@@ -121,7 +121,8 @@ impl Mysql {
         let (done, has_shrunk) = (&own.replication.done, self.has_shrunk(own));
         self.earlier.done = Some(done.clone());
         if has_shrunk {
-            tracing::warn!(%done, "the instance's GTID set has shrunk, as after a reset or a restore");
+            tracing::warn!(%done, "the instance's GTID set has shrunk, as after a reset or a restore. Unless this was \
+             a restore in maintenance, the agent fences the instance. See docs/guides/mysql.md");
             // In maintenance an operator may restore a backup, together with its GTIDs.
             let is_restored = self.earlier.in_maintenance && own.read_only;
             self.supervisor.fence_due |= !is_restored;

@@ -405,7 +405,8 @@ impl Mysql {
         match &facts.notes.suspicion {
             Some(Suspicion::Shrunk) => {
                 return Some(
-                    "this instance's GTID set was reset, so it needs a copy of all data from the primary".to_owned(),
+                    "this instance's GTID set was reset, so it needs a copy of all data from the primary. On a \
+                     replica, the agent replaces the data by itself, or reports why it cannot".to_owned(),
                 );
             }
             Some(Suspicion::BadCopy(why)) => return Some(why.clone()),
@@ -564,7 +565,9 @@ fn attributes(facts: &Facts) -> Attributes {
 fn unlinked(replica: &Replica) -> Option<String> {
     if !replica.by_gtid {
         return Some(
-            "this replica replicates by binary log file and position, not by GTID, which Tenure needs in order to compare instances".to_owned(),
+            "this replica replicates by binary log file and position, not by GTID, which Tenure needs in order to \
+             compare instances. Once it has applied its relay log, set MASTER_USE_GTID = slave_pos (MariaDB) or \
+             SOURCE_AUTO_POSITION = 1 (MySQL)".to_owned(),
         );
     }
     let (host, port) = (&replica.host, replica.port);

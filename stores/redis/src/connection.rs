@@ -208,8 +208,8 @@ impl Connector {
             // Redis is gone.
             Ok(Ok(_) | Err(_)) if self.tls.is_none() => error,
             Ok(Ok(_) | Err(_)) => {
-                let why =
-                    "Redis closes new connections at once, as it does when maxclients is reached";
+                let why = "Redis closes new connections at once, as it does when maxclients is reached. Close unused \
+                     clients, or raise maxclients";
                 StoreError::Denied(Denial::Full(why.to_owned()))
             }
             Err(_) => error,

@@ -105,7 +105,8 @@ async fn of_replica(
     let refused = theirs.lacks.first().filter(|_| theirs.version.is_none());
     lacks.extend(refused.map(|it| {
         InspectionFinding::critical(format!(
-            "the agent needs the same login on the primary {primary}, but cannot inspect it ({})",
+            "the agent needs the same login on the primary {primary}, but cannot inspect it ({}). Check that the \
+             primary is reachable and accepts this login",
             it.what
         ))
     }));

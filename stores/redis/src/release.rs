@@ -124,7 +124,8 @@ impl Redis {
         let (former, mut said) = (&self.journal.notes().former.0, Vec::new());
         if former.is_empty() {
             said.push(
-                "the agent has no record of the former settings, so Redis gets its defaults"
+                "the agent has no record of the former settings, so Redis gets its defaults. If you had your own \
+                 values for settings such as min-replicas-to-write, set them again"
                     .to_owned(),
             );
         }

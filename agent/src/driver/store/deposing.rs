@@ -41,7 +41,8 @@ impl Deposing {
                         return tracing::warn!(%former, "fenced the former primary, because its own agent had not done so");
                     }
                     Err(why) => {
-                        tracing::warn!(%former, %why, "cannot check that the former primary is fenced; the agent keeps trying");
+                        tracing::warn!(%former, %why, "cannot check that the former primary is fenced; the agent keeps \
+                            trying. If this lasts, check that the database there is down or takes no writes");
                     }
                 }
                 sleep(pause).await;

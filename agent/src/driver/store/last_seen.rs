@@ -151,7 +151,7 @@ impl LastSeen {
         (busy < self.time_limit).then(|| {
             format!(
                 "the store has not responded for {}, but its process is busy, probably with a long command that blocks \
-                 all others. The agent waits a limited time for it to finish",
+                 all others. The agent waits a limited time for it to finish. If this recurs, check the slow log",
                 tenure_core::Millis(busy.as_secs() * 1_000)
             )
         })

@@ -117,7 +117,8 @@ impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> State
             // gets a warning.
             if let Some(Err(error)) = memory.map(|memory| write(&memory, &path)) {
                 let path = path.display();
-                tracing::warn!(%path, %error, "cannot save the instance's role. Check that the disk has free space");
+                tracing::warn!(%path, %error, "cannot save the instance's role. Check that the disk has free space. \
+                    Until a save succeeds, a restarted agent would remember an older role");
             }
         });
     }

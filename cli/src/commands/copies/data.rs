@@ -309,7 +309,8 @@ async fn get(
     };
     if !is_confirmed {
         remark(
-            "this version may be out of date, because no quorum of Tenure's servers is reachable. It is the latest one on the storage nodes that answered",
+            "this version may be out of date, because no quorum of Tenure's servers is reachable. It is the latest \
+             one on the storage nodes that answered. To be sure, repeat the command when the servers are back",
         );
     }
     let text = || {

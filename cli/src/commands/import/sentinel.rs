@@ -41,7 +41,8 @@ pub(super) enum ParseError {
         why: LineError,
     },
     #[error(
-        "No line begins with `sentinel monitor`, so this is not the configuration of a Sentinel"
+        "No line begins with `sentinel monitor`, so this is not the configuration of a Sentinel. Import a \
+         Sentinel's sentinel.conf instead"
     )]
     NothingMonitored,
     #[error("The Sentinel's own address is invalid: {0}")]
@@ -57,7 +58,10 @@ pub(super) enum LineError {
     Name(String),
     #[error("`sentinel {0}` has the wrong number of arguments")]
     Arguments(String),
-    #[error("a setting refers to a primary that has no `sentinel monitor` line")]
+    #[error(
+        "a setting refers to a primary that has no `sentinel monitor` line. Correct the name, or put that line \
+         before the setting"
+    )]
     NotMonitored,
     #[error("the address is invalid: {0}")]
     Address(#[from] TextError),

@@ -204,7 +204,8 @@ impl Gateway {
     ) -> Result<Option<Written>, Error> {
         if source.is_symlink() || !source.is_file() {
             return Err(ErrorKind::Invalid.error(
-                "only regular files can be stored, and this is a symbolic link or a special file",
+                "only regular files can be stored, and this is a symbolic link or a special file. \
+                 It was skipped; to store its content, put a regular file in its place",
             ));
         }
         let file = File::open(source).map_err(at(source))?;
@@ -268,7 +269,8 @@ fn ensure_same_content(
         return Ok(());
     }
     Err(ErrorKind::Unexpected.error(format!(
-        "{name} already exists with different content (version {}), and was not replaced",
+        "{name} already exists with different content (version {}), and was not replaced. \
+         Compare the two, and use another name to keep both",
         existing.version
     )))
 }

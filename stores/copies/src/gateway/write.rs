@@ -307,8 +307,14 @@ impl Condition {
         match (self, current) {
             (Self::Any, _) | (Self::Absent, None) => Ok(()),
             (Self::Version(wanted), Some(current)) if wanted == current => Ok(()),
-            (Self::Absent, Some(current)) => Err(ErrorKind::Unexpected.error(format!("{name} already exists, at version {current}, so nothing was changed"))),
-            (Self::Version(wanted), Some(current)) => Err(ErrorKind::Unexpected.error(format!("{name} exists, at version {current} instead of the expected version {wanted}, so nothing was changed"))),
+            (Self::Absent, Some(current)) => Err(ErrorKind::Unexpected.error(format!(
+                "{name} already exists, at version {current}, so nothing was changed"
+            ))),
+            (Self::Version(wanted), Some(current)) => Err(ErrorKind::Unexpected.error(format!(
+                "{name} \
+             exists, at version {current} instead of the expected version {wanted}, \
+             so nothing was changed. Read the item again before you retry"
+            ))),
             (Self::Version(_), None) => Err(no_such_item(ErrorKind::Unexpected, name)),
         }
     }

@@ -267,7 +267,8 @@ pub(crate) fn check(work: &Path, before: Option<&Refs>, after: &Refs) -> Result<
     for ((name, id), kind) in new.iter().zip(String::from_utf8_lossy(&kinds).lines()) {
         if name.starts_with(BRANCHES) && kind != "commit" {
             return Err(ErrorKind::Invalid.error(format!(
-                "the branch {name} cannot point to {id}, which is not a commit in the push or in the repository"
+                "the branch {name} cannot point to {id}, which is not a commit in the push or in the repository. \
+                 Push a commit instead"
             )));
         }
     }
@@ -279,7 +280,7 @@ pub(crate) fn check(work: &Path, before: Option<&Refs>, after: &Refs) -> Result<
     let rev_list = git(work, &["rev-list", "--objects", "--stdin", "--quiet"]);
     run(rev_list, revisions, ErrorKind::Invalid).map_err(|error| {
         error.reword(|why| {
-            format!("objects are missing, as when you push from a shallow clone; {why}")
+            format!("objects are missing, as when you push from a shallow clone; {why}. Push from a complete clone")
         })
     })?;
     Ok(())

@@ -55,7 +55,10 @@ impl Refs {
 
     pub(crate) fn parse(text: &[u8]) -> Result<Self, Error> {
         Self::try_parse(text).ok_or_else(|| {
-            ErrorKind::Invalid.error("the refs cannot be read. Tenure supports only valid ref names in UTF-8, and SHA-1 object ids")
+            ErrorKind::Invalid.error(
+                "the refs cannot be read. Tenure supports only valid ref names in UTF-8, and \
+             SHA-1 object ids. Check the repository for other names or ids",
+            )
         })
     }
 

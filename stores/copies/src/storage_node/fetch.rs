@@ -123,7 +123,8 @@ impl StorageServer {
             let _work = work;
             if local_store.receive(write_id, &mut download.data)? != id.sum {
                 return Err(ErrorKind::Damaged
-                    .error("the data from the other storage node do not match their checksum"));
+                    .error("the data from the other storage node do not match their checksum, so this node did not \
+                     store them. If this repeats, check the disk of the other node"));
             }
             if let Some(pack) = download.pack {
                 local_store.receive_pack(&name, write_id, download.base, pack)?;

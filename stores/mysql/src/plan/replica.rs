@@ -447,11 +447,12 @@ fn saved(tail: &Tail, errant: &str) -> String {
             path.display()
         ),
         None if tail.has_gap => format!(
-            "it lacked transactions of the primary, because it had logged errant transactions ({errant}), which \
-             changed no data"
+            "this instance lacked transactions of the primary, because it had logged errant transactions ({errant}), \
+             which changed no data"
         ),
         None => format!(
-            "nothing was saved, because its binary logs no longer have its errant transactions ({errant}){rest}"
+            "nothing was saved, because this instance's binary logs no longer have its errant transactions \
+             ({errant}){rest}"
         ),
     }
 }
