@@ -191,6 +191,22 @@ fn every_shown_output_is_marked_for_its_test() {
     }
 }
 
+/// Redis's rights have the form `+config|get`. Without quotes, a shell would cut the command there.
+#[test]
+fn a_bar_within_a_word_is_quoted_in_shell_commands() {
+    for (page, text) in documents(&root()) {
+        let blocks = text
+            .split("```sh\n")
+            .skip(1)
+            .filter_map(|it| it.split("```").next());
+        for line in blocks.flat_map(str::lines) {
+            let unquoted: String = line.split(['\'', '"']).step_by(2).collect();
+            let is_cut = |word: &str| word.starts_with('+') && word.contains('|');
+            assert!(!unquoted.split(' ').any(is_cut), "{page}: {line}");
+        }
+    }
+}
+
 #[test]
 fn readme_stays_short() {
     let text = std::fs::read_to_string(root().join("README.md")).expect("README");

@@ -11,7 +11,7 @@ const SETTINGS: [(&str, Treatment, &str); 17] = [
     ("replica-announce-ip", Repaired, "The primary's agent knows a replica by its endpoint."),
     ("replica-announce-port", Repaired, "The agent needs it for the same reason as `replica-announce-ip`."),
     ("masteruser", Repaired, "A replica's login at its primary works only once, so that no replica copies a restarted primary by itself."),
-    ("replicaof", Repaired, "The agent sets it at run time, and also makes `redis.conf` name a primary, so that Redis always starts read-only."),
+    ("replicaof", Repaired, "The agent sets it at run time, and also writes a `replicaof` line into `redis.conf`, so that Redis always starts as a read-only replica."),
     ("replica-ignore-maxmemory", Repaired, "A replica must not evict what it has acknowledged."),
     ("maxclients", Repaired, "The agent raises it slightly when few connections are free, and warns about that."),
     ("replica-priority", Honoured, "With 0 the instance is never promoted. For other values, set its `preference` in Tenure."),
