@@ -57,7 +57,7 @@ async fn everyday_operator_commands_work() {
         "{done}"
     );
     let rejected = text(&dev, 1, &moved);
-    let why = "error: service mysql-server has changed its primary since it was read (expected 1, found 2)\n";
+    let why = "error: service mysql-server has changed its primary since it was read (expected 1, found 2): check `tenure status`, and try again\n";
     assert_eq!(rejected, why);
 
     day(

@@ -83,7 +83,7 @@ pub(super) async fn run(args: ServerArgs, json: bool) -> Result<Exit, CommandErr
         Ok(program) => config.with_probe(program),
         Err(why) => {
             tracing::warn!(%why, "cannot find the path of this program, so the state image will not be checked in a \
-                separate process. The server starts anyway");
+                separate process. The server starts anyway, and no action is needed unless it then crashes");
             config
         }
     };

@@ -326,9 +326,9 @@ async fn within<T>(bound: Duration, call: impl Future<Output = io::Result<T>>) -
 fn fate_of_tail(rejoin: Rejoin) -> Note {
     match rejoin {
         Rejoin::Identical | Rejoin::Behind => Note::default(),
-        Rejoin::Ahead | Rejoin::Diverged => {
-            Note::truncated("Tenure kept no copy of the writes that only this instance had")
-        }
+        Rejoin::Ahead | Rejoin::Diverged => Note::truncated(
+            "Tenure kept no copy of the writes that only this instance had, so they are lost unless your program saved them",
+        ),
     }
 }
 

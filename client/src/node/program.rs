@@ -201,7 +201,7 @@ impl Store for Program {
             }
             (Offer::Primary(_), _) => {
                 error = error.or((!slot.is_taken)
-                    .then_some("the program was made primary but does not ask for its lease. Call `Node::next_lease`"));
+                    .then_some("your program was made primary but does not ask for its lease, so it does no work. Its code must call `Node::next_lease`"));
                 Mode::Primary { confirms: true }
             }
             (Offer::Replica(_), _) => Mode::Replica { linked: true },

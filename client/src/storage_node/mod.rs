@@ -102,7 +102,7 @@ pub enum StorageNodeError {
     Refused(Error),
     /// The runtime is shutting down.
     #[error(
-        "the storage node's sessions with the servers ended, because its process's runtime is shutting down"
+        "the storage node's sessions with the servers ended, because its process's runtime is shutting down. This is normal when the process is stopped"
     )]
     Ended,
 }

@@ -281,7 +281,7 @@ mod tests {
         let table = [
             (
                 reject(RejectCode::WrongEpoch).values(3, 4),
-                "service redis has changed its primary since it was read (expected 3, found 4)",
+                "service redis has changed its primary since it was read (expected 3, found 4): check `tenure status`, and try again",
             ),
             (
                 reject(RejectCode::ServiceHasItems).step(2),

@@ -111,7 +111,8 @@ fn open(path: &Path) -> io::Result<BufReader<File>> {
     let mut magic = [0; MAGIC.len()];
     log.read_exact(&mut magic)?;
     if magic != MAGIC {
-        let why = "it does not begin like a binary log. If it is encrypted, save the errant transactions by hand";
+        let why = "it does not begin like a binary log, so it is encrypted or damaged, and the agent cannot save the \
+                 errant transactions from it. Save them by hand";
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     Ok(log)

@@ -41,7 +41,7 @@ pub use tls::{Pem, Tls, TlsCheck, TlsSettings, days_left};
 
 /// Why a primary without the replicas that its writes need is not released. It would take writes beside its successor.
 pub const DESERTED: &str = "this primary lacks the replicas that its writes need, so another instance may be primary by now. Run the agent \
-     until `tenure status` shows this instance's role, or lower write_acks";
+     until `tenure status` shows this instance's role, or lower write_acks if it is still the primary";
 
 /// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
 pub fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
