@@ -148,7 +148,7 @@ impl std::fmt::Debug for ServiceConfig {
 /// node = "db-1"
 /// state_dir = "/var/lib/tenure-agent"
 /// # "#;
-/// # tenure_agent::Config::parse(std::path::Path::new("agent.toml"), text).unwrap();
+/// # tenure_agent::AgentConfig::parse(std::path::Path::new("agent.toml"), text).unwrap();
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 pub struct AgentConfig {

@@ -184,7 +184,7 @@ impl PartialEq for DriverKind {
     }
 }
 
-/// The kinds that every agent has. A program adds those of stores with [`Config::with_stores`](crate::AgentConfig::with_stores).
+/// The kinds that every agent has. A program adds those of stores with [`AgentConfig::with_stores`](crate::AgentConfig::with_stores).
 pub const BUILT_IN: [DriverKind; 2] = [
     DriverKind {
         name: "command",

@@ -94,7 +94,7 @@ pub use manual::settings_table;
 use plan::Step;
 use settings::Settings;
 
-/// The driver `mysql`, for [`Config::with_stores`](tenure_agent::AgentConfig::with_stores).
+/// The driver `mysql`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
 pub const KIND: DriverKind = DriverKind {
     name: "mysql",
     barriers: None,

@@ -91,7 +91,7 @@ use plan::Step;
 pub use sentinels::{SentinelView, ask_sentinel};
 use settings::Settings;
 
-/// The driver `redis`, for [`Config::with_stores`](tenure_agent::AgentConfig::with_stores).
+/// The driver `redis`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
 pub const KIND: DriverKind = DriverKind {
     name: "redis",
     barriers: Some(barrier::barriers),
