@@ -90,6 +90,11 @@ pub fn copy_with(
         }
         write(&directory.join("core").join(&file.path), &text)?;
     }
+    // A test of the core reads the runbook, and without it would fail with no bug active.
+    let docs = root.join("docs");
+    for page in source::files(&docs).map_err(|error| format!("{}: {error}", docs.display()))? {
+        write(&directory.join("docs").join(&page.path), &page.text)?;
+    }
     let manifest = read(&root.join("Cargo.toml"))?;
     write(&directory.join("Cargo.toml"), &alone(&manifest))?;
     let lock = read(&root.join("Cargo.lock"))?;
