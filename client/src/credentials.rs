@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tenure_core::Endpoint;
 use tenure_core::access::Principal;
-use tenure_proto::identity::CredentialsFile;
+use tenure_identity::CredentialsFile;
 use tenure_proto::net::TlsIdentity;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -144,8 +144,8 @@ impl Credentials {
         let this = self.0.clone();
         on_disk(move || {
             let mut loaded = lock(&this.loaded);
-            let bytes = tenure_proto::secret::read(&this.path)?;
-            let now = Some(tenure_proto::identity::fingerprint(&bytes));
+            let bytes = tenure_host::secret::read(&this.path)?;
+            let now = Some(tenure_identity::fingerprint(&bytes));
             if *loaded != now {
                 this.tls_identity.replace(CredentialsFile::parse(&bytes)?)?;
                 *loaded = now;

@@ -23,7 +23,7 @@ use tonic::{
 use {
     crate::Credentials,
     tenure_core::access::Principal,
-    tenure_proto::identity::Presented,
+    tenure_identity::Presented,
     tenure_proto::net::{Acceptor, Admission, Connections, Remote},
 };
 

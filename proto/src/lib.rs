@@ -11,16 +11,10 @@ pub mod calls;
 mod codec;
 mod convert;
 pub mod copies;
-pub mod durable;
 mod error;
-pub mod file_lock;
 mod filter;
-#[cfg(feature = "tls")]
-pub mod identity;
 pub mod net;
-pub mod program;
 pub mod refusal;
-pub mod secret;
 
 pub use error::{NotOnWire, ParseError};
 pub use filter::{filter_to_wire, parse_filter};

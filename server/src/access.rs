@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 
 use tenure_core::access::{AccessProblem, Denied, Fingerprint, Principal};
 use tenure_core::{Finding, Millis, ServerId, State, Subject};
-use tenure_proto::identity::Presented;
+use tenure_identity::Presented;
 use tenure_proto::net::{Acceptor, Admission, Connections, Remote, Security};
 use tenure_storage::StateReader;
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use tenure_core::Note;
 use tenure_core::access::Principal;
-use tenure_proto::identity::Presented;
+use tenure_identity::Presented;
 use tenure_proto::net::Remote;
 use tonic::Request;
 

@@ -135,7 +135,7 @@ impl ServerConfig {
     pub fn parse(path: &Path, text: &str) -> Result<ServerConfig, ServerConfigError> {
         let file: file::File = toml::from_str(text).map_err(|error| ServerConfigError::Syntax {
             path: path.to_owned(),
-            why: tenure_proto::secret::mistake(
+            why: tenure_host::secret::mistake(
                 text,
                 error.span().map(|it| it.start),
                 error.message(),

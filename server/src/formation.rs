@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
-use tenure_proto::secret;
+use tenure_host::secret;
 use tenure_storage::{types::ServerAddr, work};
 use tokio::time::sleep;
 

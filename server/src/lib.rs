@@ -34,7 +34,8 @@ pub use consensus::{Consensus, GroupStatus, PeerStatus, ServerRole};
 pub use error::{MembershipError, Peer, ProposeError, ReadError};
 pub use process::{Running, Server, StartError};
 pub use recovery::{KeySource, RestorePlan};
-pub use tenure_proto::{identity::decrypt, secret::passphrase};
+pub use tenure_host::secret::passphrase;
+pub use tenure_identity::decrypt;
 pub use tenure_storage::{Backup, Label, NewBackup};
 
 /// Tries to open and read the state's image in `directory`. A damaged image may crash the process, so run this

@@ -10,8 +10,9 @@ use tenure_core::access::Fingerprint;
 use tenure_core::{
     Endpoint, Note, Restore, RestoredIdentities, ServerStatus, State, Timestamp, Topology,
 };
-use tenure_proto::identity::{PrivateKey, decrypt};
-use tenure_proto::{net::Security, secret};
+use tenure_host::secret;
+use tenure_identity::{PrivateKey, decrypt};
+use tenure_proto::net::Security;
 use tenure_storage::{Backup, DirectoryOwner, Label, types::ServerAddr};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;

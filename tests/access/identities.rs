@@ -7,7 +7,7 @@ use tenure_client::access::{Enrolled, Invitation, JoinDetails, TokenOptions};
 use tenure_client::{Client, Consistency, Credentials, Error};
 use tenure_core::access::{AccessRole, Principal};
 use tenure_core::{NodeId, Policy, Revision, ServiceKind, ServiceName};
-use tenure_proto::identity::{CredentialsFile, PrivateKey, Signer};
+use tenure_identity::{CredentialsFile, PrivateKey, Signer};
 use testkit::cluster::{Cluster, Options, Timing, binary};
 use testkit::deployment::{config::CLUSTER, operator};
 use testkit::wait::Wait;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tenure_client::access::{Invitation, JoinDetails, TokenOptions};
 use tenure_client::{Client, Consistency, Credentials, Target};
 use tenure_core::access::AccessRole;
-use tenure_proto::identity::{CredentialsFile, JoinToken};
-use tenure_proto::secret;
+use tenure_host::secret;
+use tenure_identity::{CredentialsFile, JoinToken};
 use testkit::cluster::Options;
 
 use super::identities::{

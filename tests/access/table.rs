@@ -12,7 +12,7 @@ use tenure_core::{
     Command, Epoch, Filter, Incarnation, Member, Millis, NodeId, Note, PledgeRequest, Record,
     ServerId,
 };
-use tenure_proto::identity::{CredentialsFile, JoinToken, Signer};
+use tenure_identity::{CredentialsFile, JoinToken, Signer};
 use tenure_proto::net::{Security, TlsIdentity};
 use tenure_proto::{raft, v1};
 use testkit::cluster::{Cluster, Options};

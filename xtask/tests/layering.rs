@@ -11,16 +11,26 @@ use xtask::{ci, source};
 /// more belongs in `tests`.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("core", &[]),
-    ("proto", &["core", GARBLE]),
+    ("host", &[]),
+    ("identity", &["core", "host", GARBLE]),
+    ("proto", &["core", "identity", GARBLE]),
     ("proto/generate", &[]),
     ("storage", &["core", GARBLE]),
-    ("server", &["core", "proto", "storage", GARBLE, PORTS]),
-    ("client", &["core", "proto", GARBLE]),
+    (
+        "server",
+        &[
+            "core", "host", "identity", "proto", "storage", GARBLE, PORTS,
+        ],
+    ),
+    ("client", &["core", "host", "identity", "proto", GARBLE]),
     ("web", &["core", "client", "server"]),
-    ("agent", &["core", "proto", "client", GARBLE, PORTS]),
-    ("stores/redis", &["core", "proto", "agent", GARBLE, PORTS]),
-    ("stores/mysql", &["core", "proto", "agent"]),
-    ("stores/copies", &["core", "proto", "client", "agent"]),
+    ("agent", &["core", "host", "proto", "client", GARBLE, PORTS]),
+    ("stores/redis", &["core", "host", "agent", GARBLE, PORTS]),
+    ("stores/mysql", &["core", "host", "agent"]),
+    (
+        "copies",
+        &["core", "host", "identity", "proto", "client", "agent"],
+    ),
     // The demo uses what users have. The client does not export the types of the core.
     ("demo", &["core", "client"]),
     (
@@ -31,7 +41,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "agent",
             "stores/redis",
             "stores/mysql",
-            "stores/copies",
+            "copies",
             "client",
             "web",
             "demo",
@@ -54,6 +64,8 @@ const PORTS: &str = "tests/free-ports";
 
 const EVERYTHING: &[&str] = &[
     "core",
+    "host",
+    "identity",
     "proto",
     "proto/generate",
     "storage",
@@ -62,7 +74,7 @@ const EVERYTHING: &[&str] = &[
     "agent",
     "stores/redis",
     "stores/mysql",
-    "stores/copies",
+    "copies",
     "web",
     "demo",
     "cli",
@@ -82,8 +94,8 @@ const OWNED: &[(&str, &[&str])] = &[
     ("clap", &["cli", "demo", "benches", "xtask", "tests/system"]),
     // The agent derives the passwords of stores, and reads the dates of their certificates.
     // The server hashes the passwords of its Sentinel port.
-    ("ring", &["proto", "agent", "stores/mysql", "server"]),
-    ("rustls-webpki", &["proto", "agent"]),
+    ("ring", &["identity", "agent", "stores/mysql", "server"]),
+    ("rustls-webpki", &["identity", "agent"]),
     ("mysql_async", &["stores/mysql", "tests", "benches"]),
     ("bincode", &["storage"]),
     ("tonic", &["proto", "server", "client", "tests", "benches"]),

@@ -192,7 +192,7 @@ impl AgentConfig {
         let tables = tables.chain(config.proxies.iter().map(|it| &it.settings));
         let mut keys = tables.flat_map(toml::Table::keys);
         if keys.any(|key| key.ends_with("password")) {
-            tenure_proto::secret::read(path)
+            tenure_host::secret::read(path)
                 .map_err(|why| AgentConfigError::Exposed(why.to_string()))?;
         }
         Ok(config)
@@ -205,7 +205,7 @@ impl AgentConfig {
     pub fn parse(path: &Path, text: &str) -> Result<AgentConfig, AgentConfigError> {
         let file: file::File = toml::from_str(text).map_err(|error| AgentConfigError::Syntax {
             path: path.to_owned(),
-            why: tenure_proto::secret::mistake(
+            why: tenure_host::secret::mistake(
                 text,
                 error.span().map(|it| it.start),
                 error.message(),

@@ -55,7 +55,7 @@ pub async fn run(errand: CommandSpec<'_>) -> Result<CommandOutput, DriverError> 
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     let bytes_max = errand.output_max.saturating_add(1).max(COMPLAINT_BYTES_MAX);
-    let running = tenure_proto::program::run(&mut command, &[], bytes_max);
+    let running = tenure_host::program::run(&mut command, &[], bytes_max);
     let ended = timeout(errand.within, running).await;
     let ended = ended.map_err(|_| DriverError::timed_out(name.clone(), errand.within))?;
     let mut ended = ended.map_err(|error| DriverError::Local {

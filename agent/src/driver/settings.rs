@@ -11,7 +11,7 @@ use super::SettingsError;
 /// Reads the settings from a table. The error names the key that is wrong. Its value may be a password.
 pub fn typed<T: DeserializeOwned>(settings: toml::Table) -> Result<T, SettingsError> {
     T::deserialize(settings)
-        .map_err(|error| SettingsError(tenure_proto::secret::without_values(&error.to_string())))
+        .map_err(|error| SettingsError(tenure_host::secret::without_values(&error.to_string())))
 }
 
 /// Checks that a time is from `least` to `most` milliseconds.
@@ -40,6 +40,6 @@ pub fn read(key: &str, path: &Path) -> Result<Vec<u8>, SettingsError> {
 
 /// Like [`read`], for a secret. Refuses a file to which other users have access.
 pub fn read_private(key: &str, path: &Path) -> Result<Vec<u8>, SettingsError> {
-    tenure_proto::secret::read(path)
+    tenure_host::secret::read(path)
         .map_err(|why| SettingsError(format!("{key} cannot be used: {why}")))
 }

@@ -191,7 +191,7 @@ impl Follower {
 fn save(file: &Path, routes: &Routes) -> std::io::Result<()> {
     crate::driver::store::create_private_directory(file.parent().unwrap_or(file))?;
     let bytes = serde_json::to_vec(&(VERSION, &routes.groups, &routes.durability))?;
-    tenure_proto::durable::write(file, &bytes)
+    tenure_host::durable::write(file, &bytes)
 }
 
 #[cfg(test)]

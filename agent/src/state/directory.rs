@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use tenure_proto::file_lock::FileLock;
+use tenure_host::file_lock::FileLock;
 
 use super::StateError;
 
@@ -63,7 +63,7 @@ impl Directory {
     /// durable when this returns.
     pub(super) fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), StateError> {
         let path = self.file(name);
-        tenure_proto::durable::write(&path, bytes)
+        tenure_host::durable::write(&path, bytes)
             .map_err(|why| StateError::disk("write", &path, why))
     }
 }

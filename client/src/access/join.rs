@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use tenure_core::access::AccessRole;
 use tenure_core::{Endpoint, NodeId, NodeName};
-use tenure_proto::identity::{CredentialsFile, JoinToken, PrivateKey};
+use tenure_host::secret;
+use tenure_identity::{JoinToken, PrivateKey};
 use tenure_proto::net::Security;
-use tenure_proto::{secret, v1};
+use tenure_proto::v1;
 
 use super::Access;
 use crate::call::Repeat;
@@ -115,7 +116,7 @@ impl Invitation {
         let issued = Access { shared }.ask(Repeat::Harmless, request).await?;
         let name = issued.name.clone();
         let path = on_disk(move || {
-            CredentialsFile::issued(key, issued).write(&path)?;
+            issued.into_file(key).write(&path)?;
             std::fs::remove_file(waiting).map(|()| path)
         });
         Ok(Enrolled {

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_core::access::Principal;
-use tenure_proto::file_lock::FileLock;
-use tenure_proto::identity::{CredentialsFile, PrivateKey};
+use tenure_host::file_lock::FileLock;
+use tenure_identity::{CredentialsFile, PrivateKey};
 use tenure_proto::v1;
 use tokio::time::sleep;
 
@@ -108,9 +108,7 @@ impl Access {
                 expected: standing.modified,
             };
             let issued = self.ask(Repeat::Harmless, request).await?;
-            credentials
-                .save(CredentialsFile::issued(key, issued))
-                .await?;
+            credentials.save(issued.into_file(key)).await?;
         }
         // Other processes with this file would be locked out. Give them time to read the new key.
         sleep(4 * RELOAD_EVERY).await;
@@ -141,7 +139,7 @@ fn with_new_trust(
     standing: &v1::StandingResponse,
 ) -> Option<CredentialsFile> {
     let old = credentials.tls_identity().file();
-    let new = old.clone().trusting(standing.trust.clone()?);
+    let new = standing.trust.clone()?.applied_to(old.clone());
     (new != old).then_some(new)
 }
 
@@ -156,7 +154,7 @@ fn lock_file(file: &Path) -> io::Result<FileLock> {
         ));
     }
     // The file is replaced during the renewal, so a lock on it would not last.
-    let lock = tenure_proto::secret::beside(file, "lock");
+    let lock = tenure_host::secret::beside(file, "lock");
     // If root creates the lock file, the credentials file's owner must still be able to open it.
     let create = |_| {
         File::create_new(&lock).and_then(|new| fchown(&new, Some(found.uid()), None).map(|()| new))

@@ -265,7 +265,7 @@ impl Copies {
     #[cfg(feature = "tls")]
     pub async fn refusal_of(
         &self,
-        caller: &tenure_proto::identity::Presented,
+        caller: &tenure_identity::Presented,
     ) -> Result<Option<String>, Error> {
         let request = v1::AdmitRequest {
             service: self.name(),

@@ -51,7 +51,7 @@ pub fn parse(file: &str, text: &str) -> Result<Topology, Error> {
     let TopologyFile { nodes, services } =
         toml::from_str(text).map_err(|why: toml::de::Error| {
             // The file may be another one that was named by mistake, with passwords in it.
-            wrong(tenure_proto::secret::mistake(
+            wrong(tenure_host::secret::mistake(
                 text,
                 why.span().map(|it| it.start),
                 why.message(),

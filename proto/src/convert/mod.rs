@@ -5,6 +5,8 @@ mod automation;
 mod cluster;
 mod command_from_wire;
 mod command_to_wire;
+#[cfg(feature = "tls")]
+mod credentials;
 mod field;
 mod grant;
 mod heartbeat;

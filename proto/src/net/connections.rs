@@ -10,7 +10,7 @@ use tenure_core::access::Fingerprint;
 use tokio::sync::oneshot;
 
 #[cfg(feature = "tls")]
-use crate::identity::Presented;
+use tenure_identity::Presented;
 
 /// The other end of one connection.
 #[derive(Debug)]

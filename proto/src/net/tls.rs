@@ -26,7 +26,7 @@ use tokio_rustls::rustls::{
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::Wire;
-use crate::identity::{CredentialsFile, Presented, key_of};
+use tenure_identity::{CredentialsFile, Presented, key_of};
 
 /// Decides whether the other end is the wanted one. The error is a sentence.
 pub type Expect = Arc<dyn Fn(&Presented) -> Result<(), String> + Send + Sync>;
@@ -231,10 +231,7 @@ fn chain_of(session: &CommonState) -> Vec<Vec<u8>> {
 
 fn parts(file: &CredentialsFile) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
     let chain = file.chain.iter().cloned().map(Into::into).collect();
-    (
-        chain,
-        PrivateKeyDer::Pkcs8(file.key.0.serialize_der().into()),
-    )
+    (chain, PrivateKeyDer::Pkcs8(file.key.pkcs8()))
 }
 
 fn client_config(file: Option<&CredentialsFile>) -> Result<Arc<ClientConfig>, Error> {

@@ -8,9 +8,10 @@ use std::sync::Mutex;
 
 use tenure_core::access::{Ca, Fingerprint, Principal};
 use tenure_core::{Endpoint, Revision, ServerId, ServerStatus, State};
-use tenure_proto::identity::{CredentialsFile, PrivateKey, Signer};
+use tenure_host::secret;
+use tenure_identity::{CredentialsFile, PrivateKey, Signer};
 use tenure_proto::net::TlsIdentity;
-use tenure_proto::{secret, v1};
+use tenure_proto::v1;
 
 use crate::config::ServerConfig;
 use crate::lock;
@@ -143,7 +144,7 @@ impl Keyring {
 
     /// Updates the server's credentials file for these CAs. New connections use the new certificate even if the disk fails.
     pub(crate) fn follow(&self, cas: &[Ca], trust: v1::Trust) -> io::Result<()> {
-        let mut file = self.tls_identity.file().trusting(trust);
+        let mut file = trust.applied_to(self.tls_identity.file());
         if let Some(signer) = self.signer(cas) {
             let own = Principal::Server(self.id);
             file.chain = vec![signer.issue(&own, &file.key.public(), Revision(0), &self.hosts)?];

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tenure_core::access::AccessCommand;
 use tenure_core::{Command, Revision};
-use tenure_proto::identity::Signer;
+use tenure_identity::Signer;
 use tenure_proto::v1;
 use tonic::{Request, Response, Status};
 

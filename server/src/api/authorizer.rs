@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tenure_core::access::{AccessCommand, Denied, KeyEntry, Principal};
 use tenure_core::{Ask, Command, Subject};
-use tenure_proto::identity::Presented;
+use tenure_identity::Presented;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::service::Routes;

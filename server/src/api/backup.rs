@@ -7,7 +7,7 @@ use std::{fs, io};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::OptionFuture, stream::BoxStream};
 use tenure_core::{Millis, Timestamp};
-use tenure_proto::{identity, secret};
+use tenure_host::secret;
 use tenure_storage::{Label, NewBackup, work};
 use tokio::{sync::watch, time::sleep};
 
@@ -33,7 +33,8 @@ pub(super) async fn file(
             .iter()
             .map(|it| it.key.pem())
             .collect();
-        keys = work::blocking(move || identity::encrypt(pem.as_bytes(), &passphrase)).await??;
+        keys =
+            work::blocking(move || tenure_identity::encrypt(pem.as_bytes(), &passphrase)).await??;
     }
     let age = u64::try_from(reads.age().as_millis()).ok();
     let label = Label {

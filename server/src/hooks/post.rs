@@ -74,7 +74,7 @@ fn request(target: &Post, body: String) -> Result<Request<String>, Failure> {
         let (name, value) = line.split_once(':')?;
         Some((name.trim().parse().ok()?, value.trim().parse().ok()?))
     };
-    let text = tenure_proto::secret::read(path).map_err(|why| unreadable(path, &why))?;
+    let text = tenure_host::secret::read(path).map_err(|why| unreadable(path, &why))?;
     for line in String::from_utf8_lossy(&text)
         .lines()
         .filter(|it| !it.trim().is_empty())

@@ -33,7 +33,7 @@ pub(super) async fn run(
     command.args(arguments).envs(variables);
     command.stdin(Stdio::piped()).stdout(Stdio::null());
     let input = format!("{message}\n");
-    let ended = tenure_proto::program::run(&mut command, input.as_bytes(), 0).await;
+    let ended = tenure_host::program::run(&mut command, input.as_bytes(), 0).await;
     let status = ended.map_err(failed)?.status;
     match status.success() {
         true => Ok(()),

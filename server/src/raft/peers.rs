@@ -12,7 +12,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use tenure_core::access::{Denied, Principal};
 use tenure_core::{ServerId, ServerRecord, ServerStatus, Settings};
-use tenure_proto::identity::Presented;
+use tenure_identity::Presented;
 use tenure_proto::raft as pb;
 use tenure_storage::StateReader;
 use tokio::sync::watch;

@@ -264,7 +264,7 @@ impl<'a> Sink<'a> {
             return Ok(self.tail);
         }
         let file = file.into_inner().map_err(io::IntoInnerError::into_error);
-        file.and_then(|file| tenure_proto::durable::rename(&file, &self.part, to))
+        file.and_then(|file| tenure_host::durable::rename(&file, &self.part, to))
             .map_err(|error| DriverError::file("cannot save", to, error))?;
         self.tail.path = Some(to.clone());
         Ok(self.tail)

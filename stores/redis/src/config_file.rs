@@ -306,7 +306,7 @@ fn replace(path: &Path, old: &[u8], content: &[u8]) -> io::Result<()> {
         if std::fs::read(path)? != old {
             return Err(io::Error::other("another program has just changed it"));
         }
-        tenure_proto::durable::rename(&file, &new, path)
+        tenure_host::durable::rename(&file, &new, path)
     };
     replace().inspect_err(|_| drop(std::fs::remove_file(&new)))
 }

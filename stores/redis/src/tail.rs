@@ -368,7 +368,7 @@ impl Sink {
         let durable = async {
             file.flush().await?;
             let (file, to) = (file.into_std().await, path.clone());
-            tokio::task::spawn_blocking(move || tenure_proto::durable::rename(&file, &part, &to))
+            tokio::task::spawn_blocking(move || tenure_host::durable::rename(&file, &part, &to))
                 .await?
         };
         durable

@@ -7,7 +7,7 @@ use tenure_client::access::{Invitation, JoinDetails, TokenOptions};
 use tenure_client::{Client, Consistency, Credentials};
 use tenure_core::access::AccessRole;
 use tenure_core::{Automation, ServiceName};
-use tenure_proto::identity::CredentialsFile;
+use tenure_identity::CredentialsFile;
 use tenure_proto::net::{Security, TlsIdentity};
 
 use super::{Access, Options, Timing};

@@ -10,7 +10,7 @@ use tenure_client::copies::CopiesStatus;
 use tenure_client::{Client, Consistency, Copies, Credentials};
 use tenure_core::access::{AccessRole, Principal};
 use tenure_core::{CopiesPolicy, Health, Millis, Policy, ServiceName};
-use tenure_proto::identity::Presented;
+use tenure_identity::Presented;
 use tenure_proto::net::{Security, Wire};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;

@@ -46,7 +46,7 @@ fn read<M: DeserializeOwned>(path: &Path) -> Result<Option<M>, Unreadable> {
 /// Replaces the file durably. Otherwise a crash of the machine could bring back an older role.
 fn write(state: &impl Serialize, path: &Path) -> std::io::Result<()> {
     let version = VERSION;
-    tenure_proto::durable::write(path, &serde_json::to_vec(&Versioned { version, state })?)
+    tenure_host::durable::write(path, &serde_json::to_vec(&Versioned { version, state })?)
 }
 
 /// Writes the state to its file in the background, so that a promotion never waits for the disk.

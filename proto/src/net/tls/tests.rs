@@ -8,8 +8,8 @@ use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::*;
-use crate::identity::{PrivateKey, Signer};
 use crate::net::{Connection, Connections};
+use tenure_identity::{PrivateKey, Signer};
 
 fn file() -> CredentialsFile {
     let [ca, key] = [(); 2].map(|()| PrivateKey::generate().unwrap());

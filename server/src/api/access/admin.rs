@@ -7,7 +7,7 @@ use tenure_core::access::{
     Principal, Rights,
 };
 use tenure_core::{Endpoint, Millis, NodeRef, ServiceName, State, Timestamp, UserName};
-use tenure_proto::identity::{JoinToken, PrivateKey, Signer, fingerprint};
+use tenure_identity::{JoinToken, PrivateKey, Signer, fingerprint};
 use tenure_proto::v1;
 use tenure_storage::work;
 use tonic::Status;

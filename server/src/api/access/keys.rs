@@ -2,7 +2,7 @@
 
 use tenure_core::access::{AccessCommand, AccessRole, Denied, Fingerprint, KeyEntry, Principal};
 use tenure_core::{Ask, Endpoint, NodeId, NodeName, Note, Revision, State, Subject};
-use tenure_proto::identity::{Presented, PublicKey, Signer, fingerprint};
+use tenure_identity::{Presented, PublicKey, Signer, fingerprint};
 use tenure_proto::v1;
 use tonic::Status;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tenure_core::access::{AccessCommand, Denied, Fingerprint, KeyEntry, Principal};
 use tenure_core::{Command, Millis, ServerStatus, State};
-use tenure_proto::identity::PrivateKey;
+use tenure_identity::PrivateKey;
 use tenure_storage::work;
 use tokio::time::{Instant, sleep};
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::http::{HeaderMap, header::USER_AGENT};
 use tenure_core::access::{Denied, Fingerprint, Principal};
 use tenure_core::{Revision, Subject};
-use tenure_proto::identity::Presented;
+use tenure_identity::Presented;
 use tonic::Status;
 
 use super::Authorizer;

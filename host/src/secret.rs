@@ -105,7 +105,9 @@ pub fn beside(path: &Path, extension: &str) -> PathBuf {
     path.with_added_extension(extension)
 }
 
-pub(crate) fn named(path: &Path, error: &io::Error) -> io::Error {
+/// The same error with the name of the file in front of its text.
+#[must_use]
+pub fn named(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 

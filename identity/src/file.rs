@@ -5,10 +5,10 @@ use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use tenure_core::Endpoint;
+use tenure_host::secret;
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
 
 use super::{Presented, PrivateKey, invalid};
-use crate::{secret, v1};
 
 const FIRST_LINE: &str = "# Tenure credentials file, version 2. Keep this file secret.\n";
 const SERVER: &str = "# server ";
@@ -28,30 +28,6 @@ pub struct CredentialsFile {
 }
 
 impl CredentialsFile {
-    /// Builds the file from a key and the certificate that a server has issued for it.
-    #[must_use]
-    pub fn issued(key: PrivateKey, issued: v1::Issued) -> Self {
-        let chain = issued.chain.into_iter().map(Into::into).collect();
-        let file = Self {
-            key,
-            chain,
-            cas: Vec::new(),
-            servers: Vec::new(),
-        };
-        file.trusting(issued.trust.unwrap_or_default())
-    }
-
-    /// The same identity with other CAs and servers.
-    #[must_use]
-    pub fn trusting(self, trust: v1::Trust) -> Self {
-        let servers = trust.servers.iter().filter_map(|it| Endpoint::new(it).ok());
-        Self {
-            servers: servers.collect(),
-            cas: trust.cas.into_iter().map(Into::into).collect(),
-            ..self
-        }
-    }
-
     /// The claims of this file's certificate.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Keys, certificates and join tokens. This module does the cryptography; the core decides who may do what.
+//! Keys, certificates and join tokens. This crate does the cryptography; the core decides who may do what.
 //!
 //! Nothing here reads a clock. Certificates are valid from 1970 to 9999, and are verified at a fixed date.
 
@@ -13,14 +13,12 @@ mod token;
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-pub use certificate::Presented;
+pub use certificate::{Presented, key_of};
 pub use encrypted::{decrypt, encrypt};
 pub use file::CredentialsFile;
 pub use key::{PrivateKey, PublicKey, fingerprint};
 pub use signer::Signer;
 pub use token::JoinToken;
-
-pub(crate) use certificate::key_of;
 
 fn fill_random(bytes: &mut [u8]) -> std::io::Result<()> {
     let filled = SystemRandom::new().fill(bytes);

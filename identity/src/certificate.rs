@@ -59,8 +59,9 @@ fn certificates(all: &[Vec<u8>]) -> Vec<CertificateDer<'_>> {
     first.map(|der| der.as_slice().into()).collect()
 }
 
-/// The hash of the key in a certificate.
-pub(crate) fn key_of(certificate: &[u8]) -> Option<Fingerprint> {
+/// The hash of the key in a certificate, which is DER. None if the certificate cannot be read.
+#[must_use]
+pub fn key_of(certificate: &[u8]) -> Option<Fingerprint> {
     let der = CertificateDer::from(certificate);
     let parsed = EndEntityCert::try_from(&der).ok()?;
     Some(fingerprint(&parsed.subject_public_key_info()))

@@ -3,7 +3,8 @@
 use crate::{Error, ErrorKind, Gateway, lock, storage_node::Access};
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 use tenure_core::access::{Fingerprint, Principal};
-use tenure_proto::{identity::Presented, net::Remote};
+use tenure_identity::Presented;
+use tenure_proto::net::Remote;
 use tokio::time::{Instant, timeout};
 
 /// How long the servers' decision on a caller is used. A revoked key works for this long.

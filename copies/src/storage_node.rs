@@ -24,7 +24,8 @@ use tenure_core::{
     copies::ItemName,
     wording::{agreeing, counted},
 };
-use tenure_proto::{file_lock::FileLock, net::Incoming};
+use tenure_host::file_lock::FileLock;
+use tenure_proto::net::Incoming;
 use tokio::time::{Instant, sleep, timeout};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -19,7 +19,8 @@ use std::{
 };
 use tenure_client::Credentials;
 use tenure_core::{Endpoint, Millis, NodeId, access::Principal, copies::ItemName};
-use tenure_proto::{identity::Presented, net::Security};
+use tenure_identity::Presented;
+use tenure_proto::net::Security;
 use tokio::time::{Instant, timeout};
 
 pub(crate) const REQUEST_HEADER: &str = "tenure-ask";

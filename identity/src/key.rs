@@ -23,6 +23,12 @@ pub fn fingerprint(bytes: &[u8]) -> Fingerprint {
 pub struct PrivateKey(pub(crate) Arc<KeyPair>);
 
 impl PrivateKey {
+    /// The key as PKCS #8 DER, for a TLS handshake. Keep the result secret.
+    #[must_use]
+    pub fn pkcs8(&self) -> PrivatePkcs8KeyDer<'static> {
+        self.0.serialize_der().into()
+    }
+
     /// Makes a new key.
     ///
     /// # Errors
