@@ -2,9 +2,10 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_core::Endpoint;
 use tenure_core::access::Principal;
 use tenure_identity::CredentialsFile;
@@ -12,7 +13,7 @@ use tenure_proto::net::TlsIdentity;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use crate::{Error, lock};
+use crate::Error;
 
 /// How often a client reads its file again. Another process may have replaced the key.
 pub(crate) const RELOAD_EVERY: Duration = Duration::from_millis(500);
@@ -121,7 +122,7 @@ impl Credentials {
 
     /// Starts a task that reloads the file regularly, unless one runs already. The task ends with the last clone.
     pub(crate) fn follow_file(&self) {
-        let mut reloader = lock(&self.0.reloader);
+        let mut reloader = self.0.reloader.lock();
         if reloader.as_ref().is_some_and(|it| !it.is_finished()) {
             return;
         }
@@ -143,7 +144,7 @@ impl Credentials {
     pub(crate) async fn reload(&self) -> Result<(), Error> {
         let this = self.0.clone();
         on_disk(move || {
-            let mut loaded = lock(&this.loaded);
+            let mut loaded = this.loaded.lock();
             let bytes = tenure_host::secret::read(&this.path)?;
             let now = Some(tenure_identity::fingerprint(&bytes));
             if *loaded != now {

@@ -89,10 +89,3 @@ pub mod records {
         Reject, RejectCode, Service, decision::Blocker,
     };
 }
-
-/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
-}

@@ -1,9 +1,10 @@
 //! Pledges between agents. A primary that hears no leader asks the other agents to refuse promotion for a
 //! while.
 
+use crate::Client;
 use crate::servers::connection;
-use crate::{Client, lock};
-use std::{collections::BTreeMap, io, net::SocketAddr, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, io, net::SocketAddr, time::Duration};
 use tenure_core::{Endpoint, NodeId, PledgeRequest};
 use tenure_proto::net::{Incoming, Listener, Security};
 use tenure_proto::v1::{
@@ -263,7 +264,7 @@ impl PledgeSender {
     }
 
     fn connection(&self, agent: &Endpoint, node: NodeId, within: Duration) -> Channel {
-        let mut connections = lock(&self.connections);
+        let mut connections = self.connections.lock();
         if let Some((_, channel)) = connections.get(agent).filter(|(of, _)| *of == node) {
             return channel.clone();
         }
@@ -302,7 +303,7 @@ impl PledgeSender {
     /// Drops the connection, so that the next question uses a new one. Data in a broken connection would
     /// arrive late.
     fn forget(&self, agent: &Endpoint) {
-        let mut connections = lock(&self.connections);
+        let mut connections = self.connections.lock();
         connections.remove(agent);
     }
 }

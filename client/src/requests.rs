@@ -4,11 +4,10 @@
 //! window of requests. A new request waits until it fits into the window. So the answer to a request is kept
 //! as long as the client may retry it.
 
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tenure_core::{ClientId, RequestId, limits::CLIENT_WINDOW_MAX};
 use tokio::sync::Semaphore;
-
-use crate::lock;
 
 const WORDS: usize = CLIENT_WINDOW_MAX.div_ceil(64);
 
@@ -44,7 +43,7 @@ pub(crate) struct Ticket {
 
 impl Requests {
     pub(crate) fn present(&self) -> Option<Arc<Registration>> {
-        lock(&self.present).clone()
+        self.present.lock().clone()
     }
 
     pub(crate) fn registered(&self, client: ClientId) -> Arc<Registration> {
@@ -57,13 +56,13 @@ impl Requests {
                 settled: [0; WORDS],
             }),
         });
-        *lock(&self.present) = Some(registration.clone());
+        *self.present.lock() = Some(registration.clone());
         registration
     }
 
     /// Forgets a registration that the cluster has dropped. The next request registers again.
     pub(crate) fn forget(&self, client: ClientId) {
-        let mut present = lock(&self.present);
+        let mut present = self.present.lock();
         if present.as_ref().is_some_and(|now| now.client == client) {
             *present = None;
         }
@@ -71,7 +70,7 @@ impl Requests {
 
     /// Removes and returns the registration. The next request registers again.
     pub(crate) fn take(&self) -> Option<ClientId> {
-        lock(&self.present).take().map(|now| now.client)
+        self.present.lock().take().map(|now| now.client)
     }
 }
 
@@ -80,7 +79,7 @@ impl Registration {
     pub(crate) async fn begin(self: Arc<Self>) -> Ticket {
         let place = self.places.acquire().await;
         place.expect("the semaphore is never closed").forget();
-        let mut window = lock(&self.window);
+        let mut window = self.window.lock();
         let sequence = window.next;
         window.next += 1;
         drop(window);
@@ -98,7 +97,7 @@ impl Ticket {
         RequestId {
             client: self.registration.client,
             sequence: self.sequence,
-            first_incomplete: lock(&self.registration.window).lowest,
+            first_incomplete: self.registration.window.lock().lowest,
         }
     }
 
@@ -134,7 +133,7 @@ impl Window {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let freed = lock(&self.registration.window).settle(self.sequence);
+        let freed = self.registration.window.lock().settle(self.sequence);
         self.registration.places.add_permits(freed);
     }
 }

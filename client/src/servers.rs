@@ -2,10 +2,11 @@
 //! recently did not answer.
 
 use crate::Options;
+use parking_lot::{Mutex, RwLock};
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, RwLock,
+        Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -196,15 +197,11 @@ impl Servers {
     }
 
     pub(crate) fn all(&self) -> Arc<[Arc<Server>]> {
-        let known = self.known.read();
-        known
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .clone()
+        self.known.read().clone()
     }
 
     fn set_all(&self, servers: Vec<Arc<Server>>) {
-        let known = self.known.write();
-        *known.unwrap_or_else(std::sync::PoisonError::into_inner) = servers.into();
+        *self.known.write() = servers.into();
     }
 
     /// The known server with this id.

@@ -5,7 +5,7 @@
 use crate::{
     Error, Gateway, ItemKind, blocking,
     local_store::LocalStore,
-    lock, random,
+    random,
     storage_node::{DirectoryState, HealthReport, StorageServer},
 };
 use serde::Deserialize;
@@ -247,7 +247,7 @@ impl CopyDriver for ServerHandle {
         let Some(Ok(started)) = self.started.get() else {
             return Vec::new();
         };
-        let suspects = std::mem::take(&mut *lock(&started.server.suspects));
+        let suspects = std::mem::take(&mut *started.server.suspects.lock());
         suspects.into_iter().collect()
     }
 }

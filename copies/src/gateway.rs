@@ -9,15 +9,15 @@ pub use local::{Adopted, Adoption, Fetched};
 use crate::{
     Error, ErrorKind, ItemKind,
     item::VersionId,
-    lock,
     peer::{Peer, PeerClient, PeerRequest},
 };
 use axum::body::Body;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     cmp::Ordering,
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 use tenure_client::{
@@ -206,7 +206,7 @@ impl Gateway {
                 .filter(|it| it.report.attributes.get(ItemKind::ATTRIBUTE) == Some(kind.word()))
                 .count()
         };
-        let mut node_list = lock(&self.node_list);
+        let mut node_list = self.node_list.lock();
         node_list.kind = match nodes_with(ItemKind::Files).cmp(&nodes_with(ItemKind::Git)) {
             Ordering::Greater => Some(ItemKind::Files),
             Ordering::Equal => None,
@@ -220,17 +220,17 @@ impl Gateway {
     /// What most of the service's storage nodes store. None if they have other drivers, or are evenly split.
     #[must_use]
     pub fn kind(&self) -> Option<ItemKind> {
-        lock(&self.node_list).kind
+        self.node_list.lock().kind
     }
 
     /// All storage nodes of the service.
     pub(crate) fn peers(&self) -> Vec<Peer> {
-        lock(&self.node_list).peers.clone()
+        self.node_list.lock().peers.clone()
     }
 
     /// The storage node in this process.
     pub(crate) fn own_node(&self) -> Option<NodeId> {
-        lock(&self.node_list).own
+        self.node_list.lock().own
     }
 
     fn ensure_kind(&self, kind: ItemKind) -> Result<(), Error> {

@@ -46,13 +46,6 @@ pub const GIT: DriverKind = DriverKind {
     make: |at, table| driver::make(ItemKind::Git, at, table),
 };
 
-/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
-}
-
 fn random() -> Result<u64, Error> {
     getrandom::u64().map_err(|source| {
         ErrorKind::Unavailable.error(format!(

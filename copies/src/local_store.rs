@@ -25,16 +25,15 @@ use crate::{
     error::at,
     git,
     item::{OWN_DIRECTORY, Sum, VersionId, escape, sum, unescape},
-    lock,
     peer::StoredVersion,
     random,
 };
+use parking_lot::{Condvar, Mutex};
 use std::{
     collections::BTreeSet,
     fs::{self, File},
     io::{BufRead, Write},
     path::{Path, PathBuf},
-    sync::{Condvar, Mutex, PoisonError},
     time::Duration,
 };
 use tenure_core::{Era, copies::ItemName};
@@ -172,10 +171,9 @@ impl LocalStore {
             ItemKind::Git => root.join("tenure"),
             ItemKind::Files => root.clone(),
         };
-        let mut locked = self
-            .unlocked
-            .wait_while(lock(&self.locked), |locked| locked.contains(name))
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut locked = self.locked.lock();
+        self.unlocked
+            .wait_while(&mut locked, |locked| locked.contains(name));
         locked.insert(name.clone());
         Ok(LockedItem {
             local_store: self,

@@ -6,17 +6,14 @@ use crate::{
     Error, ErrorKind,
     git::{ProtocolVersion, UploadPackMode},
     item::VersionId,
-    lock, stream,
+    stream,
 };
 use axum::body::Body;
 use hyper::{Request, Response, client::conn::http1, header::HeaderValue};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tenure_client::Credentials;
 use tenure_core::{Endpoint, Millis, NodeId, access::Principal, copies::ItemName};
 use tenure_identity::Presented;
@@ -230,7 +227,7 @@ impl PeerClient {
     }
 
     fn take_idle(&self, to: &Peer) -> Option<Sender> {
-        let mut pool = lock(&self.pool);
+        let mut pool = self.pool.lock();
         let connections = pool.get_mut(&(to.node, to.endpoint.clone()))?;
         connections.retain(|it| it.last_used.elapsed() < REUSE_WITHIN && !it.sender.is_closed());
         let ready = connections.iter().rposition(|it| it.sender.is_ready())?;
@@ -238,7 +235,7 @@ impl PeerClient {
     }
 
     fn keep(&self, to: &Peer, sender: Sender) {
-        let mut pool = lock(&self.pool);
+        let mut pool = self.pool.lock();
         let connections = pool.entry((to.node, to.endpoint.clone())).or_default();
         if connections.len() < KEPT_PER_STORAGE_NODE {
             connections.push(PooledConnection {

@@ -9,12 +9,13 @@ use crate::{
     disk::make_directory,
     git,
     local_store::{DirectoryMarker, LocalStore},
-    lock, port,
+    port,
 };
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::File,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use sweep::SweepOutcome;
@@ -112,11 +113,11 @@ impl StorageServer {
     }
 
     pub(crate) fn directory_state(&self) -> DirectoryState {
-        lock(&self.directory_state).clone()
+        self.directory_state.lock().clone()
     }
 
     fn set_directory_state(&self, state: DirectoryState) {
-        let before = std::mem::replace(&mut *lock(&self.directory_state), state.clone());
+        let before = std::mem::replace(&mut *self.directory_state.lock(), state.clone());
         if before == state {
             return;
         }
@@ -158,7 +159,7 @@ impl StorageServer {
 
     /// Empty if the catalog places all items of the disk here.
     fn unknown_items_note(&self) -> String {
-        let unknown = lock(&self.unknown_items);
+        let unknown = self.unknown_items.lock();
         let Some(first) = unknown.keys().next() else {
             return String::new();
         };
@@ -183,7 +184,7 @@ impl StorageServer {
 
     /// Asks the leader to have this node's copy verified.
     pub(crate) fn suspect(&self, name: ItemName) {
-        lock(&self.suspects).insert(name);
+        self.suspects.lock().insert(name);
     }
 
     /// Runs work on the local store, on a thread that may block.
@@ -274,7 +275,7 @@ impl StorageServer {
             .storage_nodes
             .iter()
             .find(|it| it.name == self.node.as_str());
-        lock(&self.gateway.node_list).own = own.map(|it| it.node);
+        self.gateway.node_list.lock().own = own.map(|it| it.node);
         Some(CatalogEntry {
             directory_id: own.map_or(0, |it| it.directory),
             era: status.header.revision.era(),
@@ -320,7 +321,7 @@ impl StorageServer {
         let server = self.clone();
         tokio::task::spawn_blocking(move || {
             let began = Instant::now();
-            let Ok(mut next_check) = server.next_spot_check.try_lock() else {
+            let Some(mut next_check) = server.next_spot_check.try_lock() else {
                 return;
             };
             if began < *next_check {

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -81,10 +82,6 @@ methods! {
     "/tenure.v1.Discovery/Resolve": DiscoveryClient.resolve(ResolveRequest) -> ResolveResponse;
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// A status without a refusal: the call may have taken effect.
 fn unknown(why: &str) -> Status {
     Status::unavailable(format!(
@@ -106,7 +103,7 @@ impl CallStream {
     /// Whether calls use the stream now.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        matches!(*lock(&self.state), State::Open(_))
+        matches!(*self.state.lock(), State::Open(_))
     }
 
     /// Sends a call on the stream. None if nothing was sent: the call must be a plain one.
@@ -119,7 +116,7 @@ impl CallStream {
         if request.encoded_len() > CALL_BYTES_MAX / 2 {
             return None;
         }
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let open = match &mut *state {
             State::Open(open) if open.waiting.len() < CALLS_MAX => open,
             State::Open(_) | State::Opening => return None,
@@ -164,7 +161,7 @@ async fn run(channel: Channel, state: Weak<Mutex<State>>) {
         Err(broken) => unknown(broken.message()),
     };
     let Some(state) = state.upgrade() else { return };
-    let before = std::mem::replace(&mut *lock(&state), State::Closed(0));
+    let before = std::mem::replace(&mut *state.lock(), State::Closed(0));
     if let State::Open(open) = before {
         for answer in open.waiting.into_values() {
             // The caller may have gone away.
@@ -186,7 +183,7 @@ async fn exchange(channel: Channel, state: &Weak<Mutex<State>>) -> Result<(), St
         .exchange(ReceiverStream::new(queued))
         .await?
         .into_inner();
-    *lock(&*used()?) = State::Open(Open {
+    **used()?.lock() = State::Open(Open {
         calls,
         next_id: 0,
         waiting: BTreeMap::new(),
@@ -195,7 +192,7 @@ async fn exchange(channel: Channel, state: &Weak<Mutex<State>>) -> Result<(), St
         if answer.last {
             return Ok(());
         }
-        if let State::Open(open) = &mut *lock(&*used()?)
+        if let State::Open(open) = &mut **used()?.lock()
             && let Some(caller) = open.waiting.remove(&answer.id)
         {
             let _gone = caller.send(match answer.code {

@@ -6,17 +6,18 @@ mod audit;
 mod keyring;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use tenure_core::access::{AccessProblem, Denied, Fingerprint, Principal};
 use tenure_core::{Finding, Millis, ServerId, State, Subject};
 use tenure_identity::Presented;
 use tenure_proto::net::{Acceptor, Admission, Connections, Remote, Security};
 use tenure_storage::StateReader;
 
+use crate::clock;
 use crate::config::Surface;
-use crate::{clock, lock};
 use audit::Audit;
 pub use keyring::new_ca;
 pub(crate) use keyring::{Keyring, trust};
@@ -162,7 +163,7 @@ impl Access {
                 )
             };
             access.is_server(id, who).map_err(refused)?;
-            lock(&access.seen).insert(id, who.key);
+            access.seen.lock().insert(id, who.key);
             Ok(())
         };
         Security::Mutual(self.keyring.tls_identity.clone(), Arc::new(expect))
@@ -194,7 +195,7 @@ impl Access {
                 );
             }
         }
-        let clocks = lock(&self.clocks);
+        let clocks = self.clocks.lock();
         let apart = clocks.iter().filter(|(_, by)| **by > CLOCKS_APART_MAX);
         found.extend(
             apart.map(|(id, by)| AccessProblem::ClockApart(*by).about(Subject::Server(*id))),

@@ -5,8 +5,9 @@
 //! other task, and memory stays bounded.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tenure_core::controller::ControllerInput;
 use tenure_core::{Heartbeat, Member, ServerId};
 use tenure_proto::v1;
@@ -19,8 +20,6 @@ pub(crate) use disks::{DiskReport, DiskReports};
 pub(crate) use queue::CoalescingQueue;
 use sessions::Sessions;
 pub(crate) use sessions::{Next, NotOpened, SessionHandle};
-
-use crate::lock;
 
 /// From this many sessions on, heartbeats of peers wait for the next tick of the controller or the relay.
 /// Otherwise each of them would wake two threads and cost a message between servers.
@@ -122,7 +121,7 @@ impl HeartbeatHub {
     pub(crate) fn grant(&self, via: ServerId, member: Member, grant: v1::Grant) {
         if via == self.own {
             self.sessions.grant(member, grant);
-        } else if let Some(queue) = lock(&self.grants).get(&via) {
+        } else if let Some(queue) = self.grants.lock().get(&via) {
             queue.insert(member, grant);
         }
     }
@@ -131,7 +130,7 @@ impl HeartbeatHub {
     /// relay.
     pub(crate) fn open_grants(&self, of: ServerId) -> Arc<GrantQueue> {
         let queue = Arc::new(GrantQueue::opened());
-        if let Some(earlier) = lock(&self.grants).insert(of, queue.clone()) {
+        if let Some(earlier) = self.grants.lock().insert(of, queue.clone()) {
             earlier.close();
         }
         queue
@@ -140,7 +139,7 @@ impl HeartbeatHub {
     /// Closes the queue of a relay that has ended.
     pub(crate) fn close_grants(&self, of: ServerId, queue: &Arc<GrantQueue>) {
         queue.close();
-        let mut grants = lock(&self.grants);
+        let mut grants = self.grants.lock();
         if grants
             .get(&of)
             .is_some_and(|known| Arc::ptr_eq(known, queue))

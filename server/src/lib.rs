@@ -25,8 +25,6 @@ mod recovery;
 mod session;
 mod spans;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use access::new_ca;
 pub use api::http::{HttpCaller, Web};
 pub use config::{ServerConfig, ServerConfigError};
@@ -49,8 +47,3 @@ pub fn probe_image(directory: &std::path::Path) -> Result<(), String> {
 
 /// The result of a gRPC call.
 type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
-
-/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

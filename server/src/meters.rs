@@ -3,17 +3,17 @@
 //! A scrape copies the counts and formats them afterwards. Otherwise requests would wait for it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use tenure_core::{Cause, Epoch, HookName, Millis, Phase, Receipt, ServiceName, Timeline, buckets};
 use tenure_storage::LogReader;
 
 use crate::api::backup;
 use crate::config::hooks::Hook;
-use crate::lock;
 
 #[rustfmt::skip]
 pub(crate) mod names;
@@ -85,7 +85,7 @@ impl Meters {
 
     /// Counts the attempts of these hooks from now on, and forgets all others.
     pub(crate) fn set_hooks(&self, hooks: &[Hook]) {
-        let mut rare = lock(&self.rare);
+        let mut rare = self.rare.lock();
         let counted = |it: &Hook| {
             (
                 it.name.clone(),
@@ -98,17 +98,17 @@ impl Meters {
     }
 
     pub(crate) fn set_backups(&self, standing: Option<backup::Standing>) {
-        lock(&self.rare).backups = standing;
+        self.rare.lock().backups = standing;
     }
 
     /// The age of the latest scheduled backup, and why the next one is missing. None while all is well.
     pub(crate) fn late_backup(&self) -> Option<(tenure_core::Millis, String)> {
-        lock(&self.rare).backups.as_ref()?.late()
+        self.rare.lock().backups.as_ref()?.late()
     }
 
     /// Counts an answered request. Allocates only for a new method or code.
     pub(crate) fn request(&self, surface: &'static str, method: &str, code: &str, took: Duration) {
-        let mut all = lock(&self.requests);
+        let mut all = self.requests.lock();
         let methods = all.entry(surface).or_default();
         let is_full = methods.len() >= METHODS_MAX;
         let counts = match methods.get_mut(method) {
@@ -128,19 +128,19 @@ impl Meters {
 
     /// Whether a request for this method was counted before.
     pub(crate) fn knows(&self, surface: &str, method: &str) -> bool {
-        let all = lock(&self.requests);
+        let all = self.requests.lock();
         all.get(surface).is_some_and(|it| it.contains_key(method))
     }
 
     pub(crate) fn watcher(&self, surface: &'static str) -> Watching {
-        let mut rare = lock(&self.rare);
+        let mut rare = self.rare.lock();
         let count = rare.watchers.entry(surface).or_default();
         count.fetch_add(1, Relaxed);
         Watching(count.clone())
     }
 
     pub(crate) fn proposal(&self, outcome: &'static str, took: Duration) {
-        let mut all = lock(&self.proposals);
+        let mut all = self.proposals.lock();
         all.entry(outcome)
             .or_insert_with(fast)
             .observe(took.as_secs_f64());
@@ -154,7 +154,7 @@ impl Meters {
     pub(crate) fn change(&self, receipt: &Receipt, timeline: &Timeline) {
         let (service, cause) = (&receipt.service, receipt.account.cause);
         let seconds = |millis: Millis| millis.0 as f64 / 1_000.0;
-        let mut rare = lock(&self.rare);
+        let mut rare = self.rare.lock();
         if rare.counted.insert(service.clone(), receipt.epoch) == Some(receipt.epoch) {
             return;
         }
@@ -169,7 +169,7 @@ impl Meters {
     }
 
     pub(crate) fn hook_attempt(&self, hook: &HookName, sent: &Result<(), String>) {
-        let mut rare = lock(&self.rare);
+        let mut rare = self.rare.lock();
         rare.hooks.entry(hook.clone()).or_default()[usize::from(sent.is_ok())] += 1;
         match sent {
             Ok(()) => rare.hook_errors.remove(hook),
@@ -179,7 +179,7 @@ impl Meters {
 
     /// The hooks in this server's configuration.
     pub(crate) fn hooks(&self) -> Vec<HookName> {
-        lock(&self.rare).hooks.keys().cloned().collect()
+        self.rare.lock().hooks.keys().cloned().collect()
     }
 
     pub(crate) fn log(&self) -> &LogReader {
@@ -188,7 +188,7 @@ impl Meters {
 
     /// The hooks whose latest attempt failed, each with the error.
     pub(crate) fn failing_hooks(&self) -> BTreeMap<HookName, String> {
-        lock(&self.rare).hook_errors.clone()
+        self.rare.lock().hook_errors.clone()
     }
 
     /// See [`LogReader::sync_p99`].
@@ -206,11 +206,11 @@ impl Meters {
         );
         page.put(names::COMPACTIONS, &[], self.compactions.load(Relaxed));
         page.histogram(names::HEARTBEAT_GAP, &[], &self.heartbeats);
-        let proposals = lock(&self.proposals).clone();
+        let proposals = self.proposals.lock().clone();
         for (outcome, took) in &proposals {
             page.histogram(names::PROPOSALS, &[outcome], took);
         }
-        let requests = lock(&self.requests).clone();
+        let requests = self.requests.lock().clone();
         for (surface, methods) in &requests {
             for (method, counts) in methods {
                 page.histogram(names::REQUEST_DURATION, &[surface, method], &counts.took);
@@ -219,7 +219,7 @@ impl Meters {
                 }
             }
         }
-        let rare = lock(&self.rare).clone();
+        let rare = self.rare.lock().clone();
         for (surface, count) in &rare.watchers {
             page.put(names::WATCHERS, &[surface], count.load(Relaxed));
         }

@@ -17,8 +17,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard};
 
+use parking_lot::{Mutex, MutexGuard};
 use tenure_core::State;
 
 mod checkpoint;
@@ -44,7 +44,6 @@ pub use probe::{ImageProbe, probe_image};
 pub(crate) use stage::Stage;
 
 use crate::format::Meta;
-use crate::lock;
 use checkpoint::CheckpointStep;
 use db::Db;
 use lock::ImageLock;
@@ -138,7 +137,7 @@ impl Image {
 
     /// The meta of the last checkpoint. `None` before the first one.
     pub fn meta(&self) -> Option<Meta> {
-        lock(&self.meta).clone()
+        self.meta.lock().clone()
     }
 
     /// Reads the whole state, and checks that no part of it is missing or wrong.
@@ -216,12 +215,12 @@ impl Image {
     /// loss is noticed.
     fn set_meta(&self, meta: &Meta) -> Result<(), ImageError> {
         mark::remember(self.db.path(), meta.checkpoint)?;
-        *lock(&self.meta) = Some(meta.clone());
+        *self.meta.lock() = Some(meta.clone());
         Ok(())
     }
 
     fn writer(&self) -> MutexGuard<'_, Writer> {
-        lock(&self.writer)
+        self.writer.lock()
     }
 
     /// Runs a write, and closes the image when it fails.

@@ -45,8 +45,6 @@ pub mod types;
 mod wal;
 pub mod work;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use backup::{Backup, Label, NewBackup};
 pub use directory::{
     DataDirectory, DirectoryHistory, DirectoryOwner, Reached, Seen, accept_directory,
@@ -66,9 +64,4 @@ pub use wal::{LogError, WalOptions as LogOptions};
 #[doc(hidden)]
 pub mod internals {
     pub use crate::wal::{disk, frame, record, segment};
-}
-
-/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use tenure_core::{Applied, Done, Envelope, Key, LogIndex, Outcome, Record, Revision, Ring, State};
 use tokio::sync::watch;
 
@@ -90,7 +91,7 @@ impl Shared {
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Live) -> T) -> T {
         // A panic while applying ends the server. A reader may see the half-changed state for a moment, but
         // no client gets its answer.
-        read(&self.live.read().unwrap_or_else(PoisonError::into_inner))
+        read(&self.live.read())
     }
 
     /// Like `read`, but the thread's other tasks go on while it waits for the lock.
@@ -108,7 +109,7 @@ impl Shared {
             }
             std::hint::spin_loop();
         }
-        work::aside(|| change(&mut self.live.write().unwrap_or_else(PoisonError::into_inner)))
+        work::aside(|| change(&mut self.live.write()))
     }
 
     /// Applies entries in order and notifies the readers. Returns an outcome for each entry.

@@ -2,17 +2,17 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::directory::DataDirectory;
 use crate::error::{DiskError, OpenError};
-use crate::lock;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 use crate::wal::disk::{Disk, RealDisk};
 use crate::wal::record::{MAX_RECORD, encode_entry};
@@ -151,7 +151,7 @@ impl LogStore {
             .send(op)
             .map_err(|_| self.shared.check().err().unwrap_or(LogError::Closed))?;
         if let Some(WrittenBy::Caller(writer)) = &self.writer {
-            lock(writer).write_now();
+            writer.lock().write_now();
         }
         Ok(())
     }
@@ -241,10 +241,7 @@ impl Drop for LogStore {
                     tracing::error!("the thread that writes the Raft log crashed");
                 }
             }
-            Some(WrittenBy::Caller(mut writer)) => writer
-                .get_mut()
-                .unwrap_or_else(PoisonError::into_inner)
-                .close(),
+            Some(WrittenBy::Caller(mut writer)) => writer.get_mut().close(),
             None => {}
         }
     }

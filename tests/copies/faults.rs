@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use testkit::cluster::Options;
 use testkit::deployment::storage_nodes::{Application, Deployment, FILES, GIT, Wanted};
 use testkit::failover::network::{Network, enter_new};
@@ -80,7 +81,7 @@ impl Writer {
             )
             .await;
             let ended = matches!(put, Ok(Ok((200, _)))).then(Instant::now);
-            self.journal.lock().expect("no writer dies").puts.push(Put {
+            self.journal.lock().puts.push(Put {
                 item: item.clone(),
                 data,
                 began,
@@ -93,7 +94,6 @@ impl Writer {
             if let Some(commit) = self.shell(&script).await {
                 self.journal
                     .lock()
-                    .expect("no writer dies")
                     .pushes
                     .entry(item)
                     .or_default()
@@ -154,7 +154,7 @@ async fn judge(
             ));
         }
         for (at, data) in files.into_iter().filter(|it| Some(it.0) != spared) {
-            let journal = journal.lock().expect("no writer dies");
+            let journal = journal.lock();
             let puts = || journal.puts.iter().filter(|it| it.item == item);
             let found = puts()
                 .find(|it| Some(&it.data) == data.as_ref())
@@ -180,10 +180,7 @@ async fn judge(
                 .output()
                 .await
                 .expect("git runs");
-            let (has, journal) = (
-                String::from_utf8_lossy(&output.stdout),
-                journal.lock().expect("no writer dies"),
-            );
+            let (has, journal) = (String::from_utf8_lossy(&output.stdout), journal.lock());
             let has = std::collections::BTreeSet::from_iter(has.lines());
             if !output.status.success()
                 || journal.pushes[&item]
@@ -202,15 +199,7 @@ async fn judge(
 
 /// Waits until the writers have had this many more pushes acknowledged.
 async fn goes_on(deployment: &Deployment, journal: &Mutex<Journal>, more: usize) {
-    let count = || {
-        journal
-            .lock()
-            .expect("no writer dies")
-            .pushes
-            .values()
-            .map(Vec::len)
-            .sum::<usize>()
-    };
+    let count = || journal.lock().pushes.values().map(Vec::len).sum::<usize>();
     let goal = count() + more;
     deployment
         .wait("pushes succeed", async || {
@@ -373,7 +362,7 @@ async fn trial(run: &Seeded) {
         settle(&deployment, &journal, (step, fault, at)).await;
     }
     writers.shutdown().await;
-    let journal = journal.lock().expect("no writer dies");
+    let journal = journal.lock();
     let (files, pushes) = (
         journal.puts.iter().filter(|it| it.ended.is_some()).count(),
         journal.pushes.values().map(Vec::len).sum::<usize>(),

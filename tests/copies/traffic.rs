@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use testkit::deployment::storage_nodes::{Application, Deployment, FILES};
 use tokio::task::JoinSet;
 
@@ -67,22 +68,18 @@ fn number(item: &str, found: &[u8]) -> Option<u64> {
     (data(item, number) == found).then_some(number)
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no user dies with it")
-}
-
 impl Ground {
     fn has_ended(&self) -> bool {
         self.ended.load(Ordering::Relaxed)
     }
 
     fn complain(&self, what: String) {
-        lock(&self.wrong).push(what);
+        self.wrong.lock().push(what);
     }
 
     /// Picks a different node each time.
     fn node(&self) -> SocketAddr {
-        let nodes = lock(&self.nodes);
+        let nodes = self.nodes.lock();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let at = usize::try_from(turn).unwrap_or(0) % nodes.len();
         nodes[at]
@@ -90,7 +87,7 @@ impl Ground {
 
     async fn write(&self, item: &str) {
         let number = {
-            let mut items = lock(&self.items);
+            let mut items = self.items.lock();
             let written = items.entry(item.to_owned()).or_default();
             written.begun += 1;
             written.begun
@@ -110,13 +107,13 @@ impl Ground {
             }
         }
         self.writes.fetch_add(1, Ordering::Relaxed);
-        if let Some(written) = lock(&self.items).get_mut(item) {
+        if let Some(written) = self.items.lock().get_mut(item) {
             written.acknowledged = number;
         }
     }
 
     async fn read(&self, item: &str) {
-        let least = lock(&self.items).get(item).copied().unwrap_or_default();
+        let least = self.items.lock().get(item).copied().unwrap_or_default();
         let began = Instant::now();
         let found = loop {
             match self.application.http(self.node(), "GET", item, b"").await {
@@ -131,7 +128,7 @@ impl Ground {
             }
         };
         self.reads.fetch_add(1, Ordering::Relaxed);
-        let most = lock(&self.items).get(item).copied().unwrap_or_default();
+        let most = self.items.lock().get(item).copied().unwrap_or_default();
         match found.map(|found| number(item, &found)) {
             Ok(Some(number)) if (least.acknowledged..=most.begun).contains(&number) => {}
             Ok(Some(number)) => self.complain(format!(
@@ -197,7 +194,7 @@ impl Traffic {
 
     /// Sends the users to these running nodes from now on.
     pub fn speak_with(&self, nodes: Vec<SocketAddr>) {
-        *lock(&self.ground.nodes) = nodes;
+        *self.ground.nodes.lock() = nodes;
     }
 
     /// How many reads and writes there were so far.
@@ -208,7 +205,7 @@ impl Traffic {
 
     /// Checks that no user has seen an error so far.
     pub fn check(&self) {
-        let wrong = lock(&self.ground.wrong);
+        let wrong = self.ground.wrong.lock();
         assert!(wrong.is_empty(), "\n  {}\n", wrong.join("\n  "));
     }
 
@@ -237,7 +234,7 @@ impl Traffic {
             done.expect("no user dies");
         }
         self.check();
-        let items = lock(&self.ground.items);
+        let items = self.ground.items.lock();
         let acknowledged = items
             .iter()
             .map(|(item, it)| (item.clone(), it.acknowledged));

@@ -1,8 +1,9 @@
 //! The oracle of promise 10 for real stores. Writers are the prober: they share no code with the health.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tenure_client::Client;
 use tenure_core::{ServiceName, Severity};
 use tokio::sync::watch;
@@ -33,7 +34,7 @@ impl Oracle {
         let (client, service, found) = (client.clone(), service.clone(), wrong.clone());
         task.spawn(async move {
             let what = first_disagreement(&client, &service, acknowledged).await;
-            *found.lock().expect("not poisoned") = Some(what);
+            *found.lock() = Some(what);
         });
         Self { wrong, _task: task }
     }
@@ -41,7 +42,7 @@ impl Oracle {
 
 impl Drop for Oracle {
     fn drop(&mut self) {
-        if let Some(what) = self.wrong.lock().expect("not poisoned").take()
+        if let Some(what) = self.wrong.lock().take()
             && !std::thread::panicking()
         {
             panic!("for more than {SETTLES_WITHIN:?}, {what}");

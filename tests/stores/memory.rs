@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use parking_lot::{Mutex, MutexGuard};
 use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
 use tenure_agent::{AgentConfig, Launch};
 use tenure_core::agent::{Action, ActionResult, Observation, Observed};
@@ -36,7 +36,7 @@ type Stores = BTreeMap<SocketAddr, Running>;
 /// The running stores of all tests. A writer knows only an address, and each store has reserved its own.
 fn stores() -> MutexGuard<'static, Stores> {
     static STORES: Mutex<Stores> = Mutex::new(BTreeMap::new());
-    STORES.lock().unwrap_or_else(PoisonError::into_inner)
+    STORES.lock()
 }
 
 fn address(endpoint: &Endpoint) -> SocketAddr {

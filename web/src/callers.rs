@@ -3,15 +3,10 @@
 use crate::{
     busy,
     feed::{Content, Feed},
-    lock,
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tenure_client::{
     Client, Credentials, Error, Options,
     ops::{Ops, OpsError},
@@ -82,7 +77,7 @@ impl Callers {
     /// `sender` is None for the person who runs `tenure ui`.
     pub(crate) fn of(self: &Arc<Self>, sender: Option<HttpCaller>) -> Caller {
         let name = sender.as_ref().and_then(|it| it.user_agent.clone());
-        let mut clients = lock(&self.clients);
+        let mut clients = self.clients.lock();
         if clients.len() >= CALLERS_KEPT && !clients.contains_key(&name) {
             clients.retain(|_, it| Arc::strong_count(it) > 1);
         }
@@ -146,7 +141,7 @@ impl Caller {
         let client = self.connect(self.all.options.deadline).await?;
         let done = operation(client.ops()).await;
         tokio::spawn(client.close());
-        lock(&self.all.feeds).values().for_each(Feed::refresh);
+        self.all.feeds.lock().values().for_each(Feed::refresh);
         Ok(done?)
     }
 
@@ -154,7 +149,7 @@ impl Caller {
     pub(crate) async fn feed(&self, content: Content) -> Result<Feed, OpsError> {
         let client = self.client().await?;
         let key = (self.sender.as_ref().and_then(|it| it.key.clone()), content);
-        let mut feeds = lock(&self.all.feeds);
+        let mut feeds = self.all.feeds.lock();
         feeds.retain(|_, feed| feed.runs());
         if feeds.len() >= FEEDS_MAX && !feeds.contains_key(&key) {
             return Err(busy());

@@ -24,12 +24,8 @@ use axum::{
 use callers::Callers;
 use futures::future::BoxFuture;
 use guard::Guard;
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 use tenure_client::{
     Options,
     ops::{OpsError, OpsErrorKind},
@@ -125,7 +121,7 @@ impl HttpHandler {
     /// Takes a slot for one request. Without a limit per identity, one caller could take all slots and lock operators
     /// out.
     fn place(&self, sender: Option<&HttpCaller>) -> Option<[OwnedSemaphorePermit; 2]> {
-        let mut shares = lock(&self.0.shares);
+        let mut shares = self.0.shares.lock();
         shares.retain(|_, share| Arc::strong_count(share) > 1);
         let share = shares.entry(sender.and_then(|it| it.name.clone()));
         let share = share.or_insert_with(|| Arc::new(Semaphore::new(WAITING_MAX / 2)));
@@ -224,11 +220,6 @@ fn busy() -> OpsError {
         OpsErrorKind::Deadline,
         "too many HTTP requests are waiting. Try again in a moment",
     )
-}
-
-/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -2,10 +2,10 @@
 //! for all open pages of a caller.
 
 use crate::rows::{Audience, Row, Rows};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Mutex,
     time::Duration,
 };
 use tenure_client::{
@@ -75,7 +75,7 @@ struct Overview<'a> {
 impl Overview<'_> {
     /// Waits for the next round. Returns false when the feed has ended.
     async fn rested(&self, news: &mut watch::Receiver<()>) -> bool {
-        let rest = *crate::lock(&self.rest);
+        let rest = *self.rest.lock();
         let woken = timeout(rest, news.changed()).await;
         // The change may be a failover, and requests would slow the leader down now. So wait a moment.
         sleep(rest / 8).await;
@@ -98,7 +98,7 @@ impl Overview<'_> {
     async fn services(&self, began: &mut Began) -> Result<(), Error> {
         let (admin, mut state) = (self.ops.client().admin(), self.ops.state(&[], &[]).await?);
         let records = u32::try_from(state.nodes().len() + state.instance_count());
-        *crate::lock(&self.rest) = REST + REST_PER_RECORD * records.unwrap_or(u32::MAX);
+        *self.rest.lock() = REST + REST_PER_RECORD * records.unwrap_or(u32::MAX);
         let (_, recent) = admin.receipts(None, RECENT).await?;
         let recent: Vec<_> = recent
             .into_iter()

@@ -6,9 +6,10 @@
 //!
 //! The filter's lock is never held during a write, so the filter never makes a thread wait for stderr.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tenure_core::{Millis, wording::counted};
 use tracing::{Level, Metadata, callsite::Identifier};
@@ -163,7 +164,7 @@ impl RepeatFilter {
     }
 
     fn report(&self, now: Instant, age: Duration) {
-        let due = self.recent().end_windows(now, age);
+        let due = self.recent.lock().end_windows(now, age);
         for repeated in due {
             let mut timestamp = String::new();
             let _cannot_fail = SystemTime.format_time(&mut Writer::new(&mut timestamp));
@@ -178,12 +179,9 @@ impl RepeatFilter {
             return false;
         };
         let text = text.to_owned();
-        self.recent()
+        self.recent
+            .lock()
             .is_repeat(Key { callsite, text }, Instant::now())
-    }
-
-    fn recent(&self) -> MutexGuard<'_, Recent> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -247,7 +245,7 @@ mod tests {
             let written = Arc::new(Mutex::new(String::new()));
             let sink = Arc::clone(&written);
             let filter = RepeatFilter::new(format, move |line| {
-                sink.lock().unwrap().push_str(str::from_utf8(line).unwrap());
+                sink.lock().push_str(str::from_utf8(line).unwrap());
                 Ok(())
             });
             let layer = crate::daemon::formatter(format, filter.clone());
@@ -261,7 +259,7 @@ mod tests {
 
         /// The lines since the last call.
         fn take(&self) -> Vec<String> {
-            let written = std::mem::take(&mut *self.written.lock().unwrap());
+            let written = std::mem::take(&mut *self.written.lock());
             written.lines().map(str::to_owned).collect()
         }
 
@@ -365,9 +363,9 @@ mod tests {
             fail("redis-server", &number.to_string());
         }
         assert_eq!(log.take().len(), LINES_MAX * 2);
-        assert_eq!(log.filter.recent().0.len(), LINES_MAX);
+        assert_eq!(log.filter.recent.lock().0.len(), LINES_MAX);
         assert!(log.reports_after(WINDOW).is_empty());
-        assert!(log.filter.recent().0.is_empty());
+        assert!(log.filter.recent.lock().0.is_empty());
     }
 
     #[test]
@@ -375,7 +373,7 @@ mod tests {
         let recent = Arc::<Mutex<Recent>>::default();
         let watched = Arc::clone(&recent);
         let mut filter = RepeatFilter::new(Format::Text, move |_| {
-            assert!(watched.try_lock().is_ok());
+            assert!(watched.try_lock().is_some());
             Ok(())
         });
         filter.recent = recent;

@@ -5,13 +5,14 @@ mod peer_stats;
 mod usable;
 
 use crate::{
-    Error, lock,
+    Error,
     shared::Shared,
     watch::{Pair, Records},
 };
+use parking_lot::Mutex;
 use peer_stats::{Ejection, PeerStats};
 use std::{
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tenure_core::{Endpoint, Filter, NodeId, RecordKind, ServiceName, Zone};
@@ -182,14 +183,14 @@ impl Balance {
     }
 
     fn present(&self) -> Peers {
-        lock(&self.peers).clone()
+        self.peers.lock().clone()
     }
 }
 
 /// Replaces the list of peers. A peer keeps its record of requests and failures as long as its address stays
 /// the same.
 fn show(shown: &Mutex<Peers>, records: &Records) {
-    let mut shown = lock(shown);
+    let mut shown = shown.lock();
     let stats = |peer: &Peer| {
         let is_it = |(old, _): &&(Peer, Arc<PeerStats>)| {
             old.node == peer.node && old.endpoint == peer.endpoint

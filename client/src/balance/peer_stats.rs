@@ -1,14 +1,10 @@
 //! The caller's record of one peer: its open requests and its failures.
 
+use parking_lot::Mutex;
 use std::{
-    sync::{
-        Mutex,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::atomic::{AtomicU32, Ordering},
     time::{Duration, Instant},
 };
-
-use crate::lock;
 
 /// When a failing peer is ejected, and for how long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,18 +48,18 @@ impl PeerStats {
 
     /// The end of the ejection; None when the peer is not ejected.
     pub(super) fn ejected_until(&self, now: Instant) -> Option<Instant> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.until.filter(|until| now < *until)
     }
 
     pub(super) fn succeeded(&self) {
-        *lock(&self.state) = FailureState::default();
+        *self.state.lock() = FailureState::default();
     }
 
     /// Records a failure. A peer that has just returned is ejected again after a single failure. Failures
     /// during an ejection do not count, because those requests were sent before it.
     pub(super) fn failed(&self, now: Instant, ejection: &Ejection) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.until.is_some_and(|until| now < until) {
             return;
         }

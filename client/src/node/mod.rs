@@ -15,8 +15,9 @@ pub use lease::Validity;
 pub use program::{Lease, Role};
 pub use store::{Facts, Goal, Mode, Store};
 
+use parking_lot::Mutex;
 use program::RoleSlot;
-use std::sync::{Mutex, mpsc};
+use std::sync::mpsc;
 use std::{collections::BTreeMap, time::Duration};
 use tenure_core::ServiceName;
 use tokio::sync::{oneshot, watch};
@@ -116,7 +117,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.begin_to_leave();
-        let _still_leaves = crate::lock(&self.gone).recv_timeout(DROPPED_WITHIN);
+        let _still_leaves = self.gone.lock().recv_timeout(DROPPED_WITHIN);
     }
 }
 

@@ -3,13 +3,13 @@
 use super::{route::Route, states::SessionStates};
 use crate::{
     classify::sentence,
-    lock,
     servers::{ANSWER_BYTES_MAX, Connections, Server},
     shared::Shared,
 };
 use futures::{Stream, StreamExt, stream};
+use parking_lot::Mutex;
 use std::{
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tenure_core::{Endpoint, Grant, Heartbeat, Member, ServerId};
@@ -74,7 +74,7 @@ impl SessionTask {
         let mut attended = self.session_states.lock();
         if let Some(now) = attended.get_mut(api) {
             if let Some(before) = std::mem::replace(&mut now.server, server) {
-                lock(&self.route).lost(before);
+                self.route.lock().lost(before);
             }
             now.error = error;
         }
@@ -88,7 +88,7 @@ impl SessionTask {
         loop {
             let began = Instant::now();
             let why = self.stay_connected(&server, &api).await.to_string();
-            lock(&self.connections).remove(&api);
+            self.connections.lock().remove(&api);
             if began.elapsed() >= LASTED {
                 pause = PAUSE_FIRST;
             }
@@ -124,7 +124,7 @@ impl SessionTask {
                 Err(source) => return SessionEnd::UnreadableGrant { server: id, source },
             };
             self.session_states.granted();
-            lock(&self.route).granted(id, &grant);
+            self.route.lock().granted(id, &grant);
             // Waiting here only holds back the stream of this server.
             if self.grants.send(grant).await.is_err() {
                 std::future::pending::<()>().await;
@@ -150,7 +150,9 @@ impl SessionTask {
             Ok(channel) => channel,
             Err(why) => return Err(Status::from_error(why.into()).into()),
         };
-        lock(&self.connections).insert(server.endpoint().clone(), channel.clone());
+        self.connections
+            .lock()
+            .insert(server.endpoint().clone(), channel.clone());
         let mut client = SessionClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let id = Arc::new(OnceLock::new());
         let messages = self.messages(id.clone(), ended);

@@ -5,10 +5,11 @@ use super::{
     route::Route,
     states::{SessionState, SessionStates},
 };
-use crate::{Client, Options, Watch, WatchEvent, lock, servers::Server, shared::Shared};
+use crate::{Client, Options, Watch, WatchEvent, servers::Server, shared::Shared};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tenure_core::{
@@ -80,7 +81,7 @@ impl Sessions {
     ///
     /// A peer with an interval above 1 s sends most heartbeats to the leader alone, while the leader answers each one.
     pub fn heartbeat(&self, beat: Heartbeat) {
-        let only = lock(&self.route).only(&beat, tokio::time::Instant::now());
+        let only = self.route.lock().only(&beat, tokio::time::Instant::now());
         self.beats.send_replace(Some((Arc::new(beat), only)));
     }
 
@@ -200,7 +201,10 @@ impl Group {
         let mut attended = session_states.lock();
         let is_wanted = |api: &Endpoint| servers.iter().any(|server| server.endpoint() == api);
         attended.retain(|api, _| is_wanted(api));
-        lock(&self.attending.connections).retain(|api, _| is_wanted(api));
+        self.attending
+            .connections
+            .lock()
+            .retain(|api, _| is_wanted(api));
         self.held.retain(|api, session| {
             let wanted = is_wanted(api);
             if !wanted {

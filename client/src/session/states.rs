@@ -1,11 +1,7 @@
 //! The state of a member's sessions, for other tasks to read.
 
-use crate::lock;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tenure_core::{Endpoint, ServerId};
 use tokio::{sync::watch, time::Instant};
 
@@ -27,7 +23,7 @@ impl SessionStates {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Endpoint, SessionState>> {
-        lock(&self.servers)
+        self.servers.lock()
     }
 
     pub(super) fn granted(&self) {

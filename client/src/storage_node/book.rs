@@ -1,10 +1,7 @@
 //! A storage node's open orders, and what it must still report to the leader.
 
-use crate::lock;
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::{Mutex, MutexGuard},
-};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
 use tenure_core::{
     CopyOrder, Health, Note, OrderKind, OrderProgress, OrderReport, StorageNodeStatus,
     copies::ItemName,
@@ -119,10 +116,6 @@ impl OrderBook {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BookState> {
-        lock(&self.state)
-    }
-
     /// Waits until an order is waiting, and marks it as taken.
     pub(super) async fn take_next(&self) -> Taken {
         loop {
@@ -135,7 +128,7 @@ impl OrderBook {
     }
 
     fn take_waiting(&self) -> Option<Taken> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         while let Some((name, serial)) = state.waiting.pop_front() {
             let Some(entry) = state.orders.get_mut(&name) else {
                 continue;
@@ -158,7 +151,7 @@ impl OrderBook {
 
     /// Replaces all orders by those of a grant. A grant always contains the complete list.
     pub fn take(&self, orders: Vec<CopyOrder>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state
             .suspects
             .retain(|item| orders.iter().all(|it| it.item != *item));
@@ -203,7 +196,7 @@ impl OrderBook {
 
     /// Records the progress of an attempt. Ignores it if the order was withdrawn or replaced.
     pub(super) fn tell(&self, name: &OrderName, serial: u64, progress: OrderProgress) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Some(entry) = state.orders.get_mut(name) else {
             return;
         };
@@ -221,7 +214,7 @@ impl OrderBook {
 
     /// Asks the leader to order a verification of this node's copy.
     pub fn suspect(&self, item: &ItemName) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.suspects.retain(|it| it != item);
         state.suspects.push_back(item.clone());
         if state.suspects.len() > SUSPECTS_MAX {
@@ -234,14 +227,14 @@ impl OrderBook {
 
     /// Sets the number that identifies the data: see [`OrderBook::new`].
     pub fn set_directory(&self, directory: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.status.directory = directory;
         state.news = true;
     }
 
     /// Reports the free and the total space for copies, in bytes.
     pub fn set_space(&self, free: u64, total: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.status.free = Some(free);
         state.status.total = Some(total);
         state.news = true;
@@ -249,18 +242,18 @@ impl OrderBook {
 
     /// Reports the load of the storage node, in thousandths of its capacity.
     pub fn set_load(&self, permille: u32) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.status.load = permille;
         state.news = true;
     }
 
     pub(super) fn health(&self) -> (Health, Note) {
-        let state = self.lock();
+        let state = self.state.lock();
         (state.health, state.note.clone())
     }
 
     pub(super) fn set_health(&self, health: Health, note: Note) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.health = health;
         state.note = note;
         state.news = true;
@@ -275,7 +268,7 @@ impl OrderBook {
 
     /// The report about the storage node and its orders. None if nothing has changed since the last call.
     pub fn news(&self) -> Option<StorageNodeStatus> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !std::mem::take(&mut state.news) {
             return None;
         }

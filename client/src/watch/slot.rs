@@ -1,11 +1,11 @@
 //! Keeps the two watches of a pair at different servers.
 
 use crate::{
-    lock,
     servers::{Server, is_same},
     shared::Shared,
 };
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// The place of a watch in a pair. The two watches use different servers if possible.
 #[derive(Clone)]
@@ -26,7 +26,7 @@ impl PairSlot {
 
     /// Chooses the next server for this watch.
     pub(super) fn choose(&self, shared: &Shared, last: Option<&Arc<Server>>) -> Arc<Server> {
-        let mut servers = lock(&self.servers);
+        let mut servers = self.servers.lock();
         let other = servers[1 - self.own].clone();
         let server = shared.servers.next_beside(last, other.as_ref());
         servers[self.own] = Some(server.clone());
@@ -35,7 +35,7 @@ impl PairSlot {
 
     /// Whether both watches use the same server.
     pub(super) fn is_crowded(&self) -> bool {
-        let servers = lock(&self.servers);
+        let servers = self.servers.lock();
         match &servers[self.own] {
             Some(own) => is_same(servers[1 - self.own].as_ref(), own),
             None => false,

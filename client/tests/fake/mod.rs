@@ -10,9 +10,10 @@ mod discovery;
 pub mod script;
 pub mod session;
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 use tenure_core::{
     Command, Endpoint, Envelope, LogIndex, Note, Outcome, RequestId, ServerId, State, Timestamp,
@@ -116,7 +117,7 @@ pub struct Cluster {
 
 impl Shared {
     pub fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// The refusal of a server that does not lead.

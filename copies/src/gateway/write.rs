@@ -8,7 +8,6 @@ use crate::{
     Error, ErrorKind,
     git::Push,
     item::VersionId,
-    lock,
     peer::{ItemRequest, Peer, PeerRequest, StoredVersion, WriteAttempt},
     random,
     stream::{self, IDLE_MAX, Pipe},
@@ -87,7 +86,7 @@ impl Gateway {
         available: usize,
         error: Option<Error>,
     ) -> Result<usize, Error> {
-        let needed = lock(&self.node_list).write_min.max(1);
+        let needed = self.node_list.lock().write_min.max(1);
         if available >= needed {
             return Ok(needed);
         }

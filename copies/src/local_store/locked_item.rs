@@ -7,7 +7,6 @@ use crate::{
     error::at,
     git::{self, Push, Refs},
     item::{Sum, VersionId, escape},
-    lock,
     peer::{StoredVersion, WriteAttempt},
     random,
     stream::CHUNK,
@@ -31,7 +30,7 @@ pub(crate) struct LockedItem<'a> {
 
 impl Drop for LockedItem<'_> {
     fn drop(&mut self) {
-        lock(&self.local_store.locked).remove(self.name);
+        self.local_store.locked.lock().remove(self.name);
         self.local_store.unlocked.notify_all();
     }
 }

@@ -1,7 +1,8 @@
 //! Asks the servers whether a caller may use the items, and remembers their decisions.
 
-use crate::{Error, ErrorKind, Gateway, lock, storage_node::Access};
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use crate::{Error, ErrorKind, Gateway, storage_node::Access};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, time::Duration};
 use tenure_core::access::{Fingerprint, Principal};
 use tenure_identity::Presented;
 use tenure_proto::net::Remote;
@@ -63,7 +64,7 @@ impl Authorizer {
         access: Access,
     ) -> Result<Decision, Error> {
         let key = (caller.principal.clone(), caller.key);
-        let cached = lock(&self.cache).get(&key).cloned();
+        let cached = self.cache.lock().get(&key).cloned();
         if let Some(cached) = &cached
             && cached.decision == Decision::Allowed
             && cached.made_at.elapsed() < DECISION_FOR
@@ -77,7 +78,7 @@ impl Authorizer {
         let decision = refusal.map_or(Decision::Allowed, Decision::Denied);
         // A caller that was never allowed takes no room in the cache.
         if decision == Decision::Allowed || cached.is_some() {
-            let mut cache = lock(&self.cache);
+            let mut cache = self.cache.lock();
             cache.insert(
                 key,
                 CachedDecision {

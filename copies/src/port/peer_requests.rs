@@ -312,7 +312,7 @@ impl QuarantiningReader {
 /// Does nothing while another repack runs.
 fn repack_in_background(server: Arc<StorageServer>, repository: PathBuf) {
     tokio::task::spawn_blocking(move || {
-        let Ok(_alone) = server.repacking.try_lock() else {
+        let Some(_alone) = server.repacking.try_lock() else {
             return;
         };
         if let Err(why) = git::repack(&repository) {

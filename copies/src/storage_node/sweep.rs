@@ -5,7 +5,6 @@ use crate::{
     Error,
     item::VersionId,
     local_store::{LocalStore, UPLOADS_KEPT, WEEK},
-    lock,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -63,7 +62,7 @@ impl StorageServer {
             if !missing.is_empty() {
                 outcome = SweepOutcome::CopiesMissing;
             }
-            lock(&self.suspects).extend(missing);
+            self.suspects.lock().extend(missing);
             if !page.more {
                 break;
             }
@@ -77,7 +76,7 @@ impl StorageServer {
         self: &Arc<Self>,
         unplaced: BTreeSet<ItemName>,
     ) -> Result<(), Error> {
-        let before = lock(&self.unknown_items).clone();
+        let before = self.unknown_items.lock().clone();
         let mut unknown = BTreeMap::new();
         for name in unplaced {
             let since = before.get(&name).copied().unwrap_or_else(Instant::now);
@@ -96,7 +95,7 @@ impl StorageServer {
                 unknown.insert(name, since);
             }
         }
-        *lock(&self.unknown_items) = unknown;
+        *self.unknown_items.lock() = unknown;
         Ok(())
     }
 }

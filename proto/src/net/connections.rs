@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::Mutex;
 use tenure_core::access::Fingerprint;
 use tokio::sync::oneshot;
 
@@ -45,13 +46,13 @@ impl Remote {
 
     /// Closes the connection.
     pub fn cut(&self) {
-        lock(&self.open).take();
+        self.open.lock().take();
     }
 
     /// Lets an anonymous client's connection stay, until newer anonymous clients need its place.
     pub fn let_stay(&self) {
         self.stays.store(true, Ordering::Relaxed);
-        if let Some(reader) = lock(&self.paused).take() {
+        if let Some(reader) = self.paused.lock().take() {
             reader.wake();
         }
     }
@@ -59,7 +60,7 @@ impl Remote {
     /// Waits until the connection may stay.
     pub(super) fn poll_stays(&self, cx: &Context<'_>) -> Poll<()> {
         if !self.stays() {
-            *lock(&self.paused) = Some(cx.waker().clone());
+            *self.paused.lock() = Some(cx.waker().clone());
         }
         if self.stays() {
             Poll::Ready(())
@@ -88,7 +89,7 @@ impl Remote {
         else {
             return;
         };
-        let mut lists = lock(&connections.lists);
+        let mut lists = connections.lists.lock();
         let Some(this) = lists
             .anonymous_clients
             .remove(network(self.address), self.number)
@@ -145,7 +146,7 @@ impl Connections {
     /// The connections whose key was valid at the last check.
     #[must_use]
     pub fn known(&self) -> Vec<Arc<Remote>> {
-        let lists = lock(&self.lists);
+        let lists = self.lists.lock();
         lists
             .known
             .groups
@@ -158,7 +159,7 @@ impl Connections {
     /// Adds a connection as an anonymous client's. A flood from a few addresses could keep all others out. So on a full port,
     /// the address with the most anonymous clients loses its oldest connection.
     pub(super) fn arrive(self: &Arc<Self>, address: IpAddr) -> Entry {
-        let mut lists = lock(&self.lists);
+        let mut lists = self.lists.lock();
         if lists.anonymous_clients.count >= self.anonymous_clients_max {
             let groups = lists.anonymous_clients.groups.iter();
             let largest = groups
@@ -198,7 +199,7 @@ impl Drop for Entry {
     fn drop(&mut self) {
         let remote = &self.remote;
         if let Some(connections) = remote.connections.upgrade() {
-            let mut lists = lock(&connections.lists);
+            let mut lists = connections.lists.lock();
             lists
                 .anonymous_clients
                 .remove(network(remote.address), remote.number);
@@ -252,8 +253,4 @@ impl<K: Ord + Copy> Groups<K> {
             remote.cut();
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tenure_core::access::Principal;
 use tokio::time::Instant;
 use tokio_rustls::rustls::client::Resumption;
@@ -60,7 +61,7 @@ impl Ready {
     }
 
     fn foreign(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, String)>> {
-        let mut all = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.foreign.lock();
         all.retain(|_, (at, _)| at.elapsed() < FOREIGN_FOR);
         all
     }
@@ -88,15 +89,12 @@ impl TlsIdentity {
     /// As for [`TlsIdentity::new`]. Nothing changes then.
     pub fn replace(&self, file: CredentialsFile) -> io::Result<()> {
         let ready = Ready::new(file)?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = ready;
+        *self.0.write() = ready;
         Ok(())
     }
 
     fn ready(&self) -> Arc<Ready> {
-        self.0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.read().clone()
     }
 
     /// The current key, certificates and server addresses.

@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::net::IpAddr;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_core::access::{AccessProblem, Denied};
 use tenure_core::{Finding, ServerId, Subject};
 use tokio::time::Instant;
-
-use crate::lock;
 
 /// A caller's refusals are counted for this long.
 const COUNTED_FOR: Duration = Duration::from_secs(600);
@@ -41,7 +39,7 @@ impl Audit {
     pub(crate) fn refused(&self, from: IpAddr, who: &Subject, what: &str, why: &Denied) {
         self.count(why);
         let now = Instant::now();
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         recent.retain(|_, it| now < it.since + COUNTED_FOR);
         let room = if *who == Subject::Caller {
             CALLERS_MAX
@@ -69,7 +67,7 @@ impl Audit {
     }
 
     fn count(&self, why: &Denied) {
-        let mut totals = lock(&self.totals);
+        let mut totals = self.totals.lock();
         match totals
             .iter_mut()
             .find(|it| discriminant(&it.0) == discriminant(why))
@@ -80,11 +78,11 @@ impl Audit {
     }
 
     pub(crate) fn totals(&self) -> Vec<(Denied, u64)> {
-        lock(&self.totals).clone()
+        self.totals.lock().clone()
     }
 
     pub(super) fn findings(&self, own: ServerId) -> Vec<Finding> {
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         recent.retain(|_, it| it.since.elapsed() < COUNTED_FOR);
         let mut found = Vec::new();
         for ((from, who), _) in recent.iter().filter(|(_, it)| it.used_replaced_key) {

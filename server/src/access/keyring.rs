@@ -4,8 +4,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use tenure_core::access::{Ca, Fingerprint, Principal};
 use tenure_core::{Endpoint, Revision, ServerId, ServerStatus, State};
 use tenure_host::secret;
@@ -14,7 +14,6 @@ use tenure_proto::net::TlsIdentity;
 use tenure_proto::v1;
 
 use crate::config::ServerConfig;
-use crate::lock;
 
 /// Writes the key of a new CA to a file that does not exist yet.
 ///
@@ -118,7 +117,7 @@ impl Keyring {
             cluster: self.cluster.clone(),
             key: key.clone(),
         };
-        lock(&self.keys).iter().map(signer).collect()
+        self.keys.lock().iter().map(signer).collect()
     }
 
     pub(crate) fn holds(&self, ca: Fingerprint) -> Option<Signer> {
@@ -133,12 +132,12 @@ impl Keyring {
 
     /// Adds the key of a CA. It is on disk when this returns.
     pub(crate) fn add(&self, key: PrivateKey) -> io::Result<()> {
-        let _writing = lock(&self.writing);
-        let mut keys = lock(&self.keys).clone();
+        let _writing = self.writing.lock();
+        let mut keys = self.keys.lock().clone();
         keys.push(key);
         let text: String = keys.iter().map(PrivateKey::pem).collect();
         secret::write(&self.keys_file, text.as_bytes())?;
-        *lock(&self.keys) = keys;
+        *self.keys.lock() = keys;
         Ok(())
     }
 

@@ -2,13 +2,11 @@
 //! servers busy with checkpoints. Each identity has a token bucket.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_core::access::Principal;
 use tokio::time::Instant;
-
-use crate::lock;
 
 /// The bytes that an identity may write each second. That is some 20,000 usual commands.
 pub(crate) const BYTES_PER_S: u64 = 4 << 20;
@@ -22,7 +20,7 @@ pub(crate) struct Budgets(Mutex<BTreeMap<Principal, Instant>>);
 impl Budgets {
     /// Takes bytes from an identity's budget. Returns false, and takes nothing, if too few are left.
     pub(crate) fn take(&self, who: &Principal, bytes: usize) -> bool {
-        let (now, mut all) = (Instant::now(), lock(&self.0));
+        let (now, mut all) = (Instant::now(), self.0.lock());
         let cost = Duration::from_nanos((bytes as u64).saturating_mul(1_000_000_000) / BYTES_PER_S);
         let full_at = all.entry(who.clone()).or_insert(now);
         let next = now.max(*full_at) + cost;

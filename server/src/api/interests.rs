@@ -5,13 +5,12 @@
 //! behind the ring.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tenure_core::{Compacted, EventBatch, Filter, Key, RecordKind, Revision, ServiceName};
 use tenure_storage::StateReader;
 use tokio::sync::Notify;
-
-use crate::lock;
 
 /// Revisions that are read under one lock.
 const BATCHES_MAX: usize = 1_024;
@@ -138,7 +137,7 @@ impl Interests {
 
     /// Reads a part of the ring. Returns whether more may be left, or None if there is no watcher.
     fn read(&self, reader: &StateReader) -> Option<bool> {
-        let mut index = lock(&self.index);
+        let mut index = self.index.lock();
         if index.entries.is_empty() {
             return None;
         }
@@ -150,7 +149,7 @@ impl Interests {
 
     /// Adds a watcher, which must read the ring once before it waits. The state has reached `revision`.
     pub(super) fn add(self: &Arc<Self>, filter: Arc<Filter>, revision: Revision) -> Interest {
-        let mut index = lock(&self.index);
+        let mut index = self.index.lock();
         if index.entries.is_empty() {
             index.read = revision;
             self.first_added.notify_one();
@@ -182,7 +181,7 @@ pub(super) struct Interest {
 impl Interest {
     /// Moves a cursor over the revisions that have nothing for the watcher. Read the ring after this call.
     pub(super) fn skip(&self, cursor: Revision) -> Revision {
-        let mut index = lock(&self.all.index);
+        let mut index = self.all.index.lock();
         let read = index.read;
         let Some(entry) = index.entries.get_mut(&self.id) else {
             return cursor;
@@ -205,7 +204,7 @@ impl Interest {
 
 impl Drop for Interest {
     fn drop(&mut self) {
-        let mut index = lock(&self.all.index);
+        let mut index = self.all.index.lock();
         if let Some(entry) = index.entries.remove(&self.id) {
             for topic in topics(&entry.filter) {
                 index.listed.remove(&(topic, self.id));
@@ -234,7 +233,9 @@ mod tests {
 
     fn change(all: &Interests, revision: u64, key: Key) {
         let (revision, events) = (Revision(revision), [Event { key, after: None }].into());
-        lock(&all.index).take_in(Ok(vec![EventBatch { revision, events }]));
+        all.index
+            .lock()
+            .take_in(Ok(vec![EventBatch { revision, events }]));
     }
 
     fn is_woken(interest: &Interest) -> bool {
@@ -257,7 +258,7 @@ mod tests {
             ];
             change(&all, 11, key);
             assert_eq!(watchers.map(|it| is_woken(&it)), woken);
-            assert!(lock(&all.index).listed.is_empty());
+            assert!(all.index.lock().listed.is_empty());
         }
     }
 
@@ -280,7 +281,7 @@ mod tests {
         let all = Arc::default();
         let watcher = add(&all, &[], &["a"]);
         let oldest = Revision(50);
-        lock(&all.index).take_in(Err(Compacted { oldest }));
+        all.index.lock().take_in(Err(Compacted { oldest }));
         assert!(is_woken(&watcher));
         assert_eq!(watcher.skip(Revision(10)), Revision(10));
     }

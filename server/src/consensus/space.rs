@@ -3,15 +3,14 @@
 //! The Raft core counts only entries, and one entry may have 1 MiB. So by itself it would let the log fill any disk.
 
 use std::io;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_core::{DiskUsage, Millis};
 use tenure_storage::{LogReader, work};
 use tokio::time::{sleep, timeout};
 
 use super::{Consensus, checkpoint};
-use crate::lock;
 
 /// How often the server measures its log and its disk.
 const EVERY: Duration = Duration::from_millis(250);
@@ -34,7 +33,7 @@ impl Space {
 
     /// The latest measurement. The error says why the data directory cannot be found.
     pub(crate) fn disk(&self) -> Result<DiskUsage, String> {
-        let (free, total) = lock(&self.measured).clone()?;
+        let (free, total) = self.measured.lock().clone()?;
         let sync = Millis(
             self.log
                 .sync_least()
@@ -70,7 +69,7 @@ pub(crate) async fn keep(consensus: Consensus) {
             return;
         };
         let total = measured.as_ref().map_or(u64::MAX, |(_, total)| *total);
-        *lock(&space.measured) = measured;
+        *space.measured.lock() = measured;
         if consensus.leads() && space.disk().is_ok_and(|it| it.is_full()) {
             make_way(&consensus).await;
         }

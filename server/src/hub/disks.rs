@@ -2,12 +2,10 @@
 //! The log does not contain them: every server hears every member.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tenure_core::{Heartbeat, NodeId, ServiceName};
-
-use crate::lock;
 
 /// Reports older than this are dropped.
 const REPORTED_WITHIN: Duration = Duration::from_secs(60);
@@ -49,7 +47,7 @@ impl DiskReports {
             return;
         }
         let at = Instant::now();
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         for status in &beat.statuses {
             if let Some(storage_node) = &status.storage_node {
                 let (free, total, load) =
@@ -68,7 +66,7 @@ impl DiskReports {
 
     /// The recent reports of one service's storage nodes. Drops old ones.
     pub(crate) fn of(&self, service: &ServiceName) -> BTreeMap<NodeId, DiskReport> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let Some(of) = all.get_mut(service) else {
             return BTreeMap::new();
         };

@@ -1,11 +1,9 @@
 //! A queue for one reader that keeps the latest value under each key.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::lock;
 
 /// Values that wait for one reader, the latest for each key. A closed queue drops new values.
 pub(crate) struct CoalescingQueue<K, V> {
@@ -43,12 +41,12 @@ impl<K: Ord, V> CoalescingQueue<K, V> {
 
     /// Accepts values from now on.
     pub(crate) fn open(&self) {
-        lock(&self.waiting).open = true;
+        self.waiting.lock().open = true;
     }
 
     /// Drops all waiting values, and every new one from now on.
     pub(crate) fn close(&self) {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         waiting.open = false;
         waiting.urgent = false;
         waiting.values.clear();
@@ -63,7 +61,7 @@ impl<K: Ord, V> CoalescingQueue<K, V> {
     /// Like `insert`, but makes the value only if the queue is open, and returns whether it is. A value that is
     /// not urgent does not wake the reader.
     pub(crate) fn insert_with(&self, key: K, urgent: bool, value: impl FnOnce() -> V) -> bool {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         if waiting.open {
             waiting.values.insert(key, value());
             if urgent {
@@ -76,7 +74,7 @@ impl<K: Ord, V> CoalescingQueue<K, V> {
 
     /// Takes all waiting values, in the order of their keys.
     pub(crate) fn take(&self) -> BTreeMap<K, V> {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         waiting.urgent = false;
         std::mem::take(&mut waiting.values)
     }
@@ -85,7 +83,7 @@ impl<K: Ord, V> CoalescingQueue<K, V> {
     pub(crate) async fn ready(&self) -> bool {
         loop {
             {
-                let waiting = lock(&self.waiting);
+                let waiting = self.waiting.lock();
                 if !waiting.open {
                     return false;
                 }

@@ -2,18 +2,17 @@
 //! a slow session.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_core::{Member, limits::NODES_MAX};
 use tenure_proto::refusal::{because, status};
 use tenure_proto::v1::{self, refusal::Reason};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Status};
-
-use crate::lock;
 
 /// After this long without a heartbeat another process may speak for a member: three heartbeats at the usual
 /// slow interval. A process that exits closes its connection, so its successor need not wait.
@@ -61,14 +60,14 @@ impl SessionHandle {
     /// Returns the time since the member was heard before.
     pub(crate) fn hear(&self) -> Duration {
         let now = Instant::now();
-        let mut heard = lock(&self.heard);
+        let mut heard = self.heard.lock();
         *heard = (now, now - heard.0);
         heard.1
     }
 
     /// How long ago the member was heard. None when another process may take its place.
     fn is_heard(&self) -> Option<Duration> {
-        let (at, gap) = *lock(&self.heard);
+        let (at, gap) = *self.heard.lock();
         let ago = at.elapsed();
         let ended = self.waiting.borrow().ended.is_some();
         // Peers of a large deployment send heartbeats less often. So the limit grows with the member's last gap.
@@ -128,7 +127,7 @@ impl Sessions {
         member: Member,
         session: u64,
     ) -> Result<Arc<SessionHandle>, NotOpened> {
-        let mut handles = lock(&self.0);
+        let mut handles = self.0.lock();
         let known = handles.get(&member);
         if let Some(other) = known.filter(|known| known.session != session)
             && let Some(ago) = other.is_heard()
@@ -153,7 +152,7 @@ impl Sessions {
 
     /// Forgets a session. Returns false when another connection has replaced it.
     pub(crate) fn close(&self, handle: &Arc<SessionHandle>) -> bool {
-        let mut handles = lock(&self.0);
+        let mut handles = self.0.lock();
         let known = handles.get(&handle.member);
         let is_latest = known.is_some_and(|known| Arc::ptr_eq(known, handle));
         if is_latest {
@@ -164,12 +163,14 @@ impl Sessions {
 
     /// The number of sessions.
     pub(crate) fn count(&self) -> usize {
-        lock(&self.0).len()
+        self.0.lock().len()
     }
 
     /// Notes that a heartbeat of a session went to this server's controller.
     pub(super) fn passed_on(&self, member: Member, session: u64, sequence: u64) {
-        if let Some(handle) = lock(&self.0)
+        if let Some(handle) = self
+            .0
+            .lock()
             .get(&member)
             .filter(|it| it.session == session)
         {
@@ -179,14 +180,14 @@ impl Sessions {
 
     /// Whether this heartbeat, or a later one of its session, went to this server's controller.
     pub(crate) fn has_passed_on(&self, member: Member, session: u64, sequence: u64) -> bool {
-        lock(&self.0).get(&member).is_some_and(|it| {
+        self.0.lock().get(&member).is_some_and(|it| {
             it.session == session && (1..=it.passed_on.load(Ordering::Acquire)).contains(&sequence)
         })
     }
 
     /// Sends a grant to the member's session. Replaces a grant that still waits.
     pub(crate) fn grant(&self, member: Member, grant: v1::Grant) {
-        let handle = lock(&self.0).get(&member).cloned();
+        let handle = self.0.lock().get(&member).cloned();
         if let Some(handle) = handle {
             handle
                 .waiting

@@ -3,13 +3,11 @@
 //! Candidate and voters sync their votes, and the winner syncs its first entry. On slow disks that outlasts the
 //! election timeout. Without this pause, each election would be cut short by the next one.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_storage::LogReader;
 use tokio::time::Instant;
-
-use crate::lock;
 
 /// An election needs about this many syncs in a row.
 const SYNCS: u32 = 5;
@@ -44,7 +42,7 @@ impl Backoff {
 
     /// Notes that this server has voted in a term, for itself or for another. It last heard a leader at `led_at`.
     pub(super) fn voted(&self, term: u64, led_at: Instant) {
-        let (voted_at, mut latest) = (Instant::now(), lock(&self.latest));
+        let (voted_at, mut latest) = (Instant::now(), self.latest.lock());
         let failed = match *latest {
             Some(before) if before.term == term => before.failed,
             Some(before)
@@ -62,7 +60,9 @@ impl Backoff {
     }
 
     pub(super) fn has_voted_since(&self, then: Instant) -> bool {
-        lock(&self.latest).is_some_and(|latest| then < latest.voted_at)
+        self.latest
+            .lock()
+            .is_some_and(|latest| then < latest.voted_at)
     }
 
     /// Whether the latest election may still succeed. This server then takes part in no pre-vote.
@@ -71,7 +71,7 @@ impl Backoff {
     /// but the first. One failure is usual: it is a split vote. The doubling ends at eight timeouts, because elections
     /// also fail on a busy machine, where waiting does not help.
     pub(super) fn is_waiting(&self, led_at: Instant) -> bool {
-        lock(&self.latest).is_some_and(|latest| {
+        self.latest.lock().is_some_and(|latest| {
             let doubled = match latest.failed {
                 failed @ 2.. if led_at < latest.voted_at => self.timeout * (1 << failed.min(4)) / 2,
                 _ => Duration::ZERO,

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tenure_proto::raft as pb;
 use tenure_proto::raft::link_request::Body as Ask;
 use tenure_proto::raft::link_response::Body as Answer;
@@ -13,7 +14,6 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 use super::error::LinkError;
-use crate::lock;
 
 /// Where the answers to a call go.
 enum Waiting {
@@ -62,12 +62,12 @@ impl Connection {
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        lock(&self.calls).is_none()
+        self.calls.lock().is_none()
     }
 
     fn register(self: &Arc<Self>, waiting: Waiting) -> Result<Call, LinkError> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        match lock(&self.calls).as_mut() {
+        match self.calls.lock().as_mut() {
             Some(calls) => calls.insert(number, waiting),
             None => return Err(LinkError::broken()),
         };
@@ -96,7 +96,7 @@ impl Connection {
         let Some(body) = response.body else {
             return;
         };
-        let mut calls = lock(&self.calls);
+        let mut calls = self.calls.lock();
         let Some(calls) = calls.as_mut() else {
             return;
         };
@@ -127,7 +127,7 @@ async fn receive(connection: Weak<Connection>, mut stream: Streaming<pb::LinkRes
         }
     }
     if let Some(connection) = connection.upgrade() {
-        lock(&connection.calls).take();
+        connection.calls.lock().take();
     }
 }
 
@@ -154,7 +154,7 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        if let Some(calls) = lock(&self.connection.calls).as_mut() {
+        if let Some(calls) = self.connection.calls.lock().as_mut() {
             calls.remove(&self.number);
         }
     }

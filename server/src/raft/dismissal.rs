@@ -3,17 +3,17 @@
 //! Agents ignore such servers. But two of them are a quorum, and would give old answers to clients for ever. So a restored
 //! server keeps telling each removed server of the restore.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tenure_core::{ServerStatus, State, Timestamp};
 use tenure_storage::StateReader;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::Links;
-use crate::lock;
 
 const TELL_EVERY: Duration = Duration::from_secs(1);
 /// How long a heartbeat shows that its agent still follows this server.
@@ -52,7 +52,7 @@ pub(crate) struct Dismissal {
 impl Dismissal {
     /// Notes the latest restore that an agent has heard of.
     pub(crate) fn hear(&self, restored: Timestamp) {
-        let mut followed = lock(&self.followed);
+        let mut followed = self.followed.lock();
         if followed.is_none_or(|(known, at)| restored <= known || at.elapsed() > LOYAL_FOR) {
             *followed = Some((restored, Instant::now()));
         }
@@ -60,7 +60,9 @@ impl Dismissal {
 
     /// Takes the word of server `by`, unless an agent contradicts it. So a stolen key cannot stop a cluster that is in use.
     pub(crate) fn record(&self, by: u64, restored: Timestamp) {
-        if !lock(&self.followed)
+        if !self
+            .followed
+            .lock()
             .is_some_and(|(known, at)| known < restored && at.elapsed() <= LOYAL_FOR)
         {
             self.by.send_replace(Some((by, restored)));

@@ -1,9 +1,10 @@
 //! This server's links to the other servers of the group.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_core::Settings;
 use tenure_core::access::Fingerprint;
 use tenure_proto::raft::link_request::Body as Ask;
@@ -15,7 +16,6 @@ use super::error::LinkError;
 use super::link::Link;
 use super::peers::{Hello, Peers};
 use crate::error::Peer;
-use crate::lock;
 
 /// Time limit for asking the leader for a read index.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ impl Links {
 
     /// The link to a server. Creates a new link when the address has changed.
     pub(super) fn link(&self, target: u64, address: &str) -> Arc<Link> {
-        let mut links = lock(&self.links);
+        let mut links = self.links.lock();
         match links.get(&target) {
             Some(link) if link.address() == address => link.clone(),
             Some(_) | None => {
@@ -97,7 +97,7 @@ impl Links {
 
     /// Whether the stream to a server is open.
     pub(crate) fn is_up(&self, target: u64) -> bool {
-        let links = lock(&self.links);
+        let links = self.links.lock();
         links.get(&target).is_some_and(|link| link.is_up())
     }
 
@@ -118,6 +118,6 @@ impl Links {
         if id == self.peers.id() {
             return Some(Settings::FEATURE_LEVEL_SUPPORTED);
         }
-        lock(&self.links).get(&id)?.level()
+        self.links.lock().get(&id)?.level()
     }
 }

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use tenure_core::access::{Denied, Principal};
 use tenure_core::{ServerId, ServerRecord, ServerStatus, Settings};
 use tenure_identity::Presented;
@@ -25,7 +26,6 @@ use super::refusal::PeerRefusal;
 use super::rollback::RollbackGuard;
 use super::wire::{directory_id_to_wire, parse_directory_id};
 use crate::access::Access;
-use crate::lock;
 
 /// A server's answer to a hello.
 #[derive(Debug, Clone)]
@@ -143,17 +143,17 @@ impl Peers {
 
     /// Notes that this server has voted in a term, for itself or for another.
     pub(super) fn voted(&self, term: u64) {
-        self.backoff.voted(term, *lock(&self.led_at));
+        self.backoff.voted(term, *self.led_at.lock());
     }
 
     /// Whether this server has voted since it last heard a leader.
     pub(super) fn has_failed_election(&self) -> bool {
-        self.backoff.has_voted_since(*lock(&self.led_at))
+        self.backoff.has_voted_since(*self.led_at.lock())
     }
 
     /// Refuses a pre-vote while the latest election may still succeed.
     pub(super) fn check_backoff(&self) -> Result<(), String> {
-        match self.backoff.is_waiting(*lock(&self.led_at)) {
+        match self.backoff.is_waiting(*self.led_at.lock()) {
             true => Err("it is waiting for the current election to finish".to_owned()),
             false => Ok(()),
         }
@@ -261,7 +261,7 @@ impl Peers {
         self.rollback.admits(from, directory_id, reached, vouched)?;
         // Without this, an old server would get votes after a finalize, and lead.
         self.check_level(from, identity.feature_level)?;
-        lock(&self.seen).insert(from, directory_id);
+        self.seen.lock().insert(from, directory_id);
         Ok(from)
     }
 
@@ -327,7 +327,7 @@ impl Peers {
         self.rollback.is_seen(target, answer.seen.as_ref(), true)?;
         self.rollback
             .sees(target, directory_id, answer.reached.as_ref());
-        lock(&self.seen).insert(target, directory_id);
+        self.seen.lock().insert(target, directory_id);
         Ok(Hello {
             formed: answer.formed,
             known_directory_id: parse_directory_id(&answer.known_directory_id),
@@ -379,12 +379,12 @@ impl Peers {
         if id == self.id {
             return Some(self.directory_id);
         }
-        lock(&self.seen).get(&id).copied()
+        self.seen.lock().get(&id).copied()
     }
 
     /// Logs a problem with a server, once for each cause.
     pub(crate) fn log_error(&self, peer: u64, why: &str) {
-        let mut logged = lock(&self.logged);
+        let mut logged = self.logged.lock();
         if logged.get(&peer).is_none_or(|last| last != why) {
             tracing::warn!(server = self.id, peer, "{why}");
             logged.insert(peer, why.to_owned());
@@ -393,7 +393,7 @@ impl Peers {
 
     /// Logs that a problem with a server is over.
     pub(crate) fn log_recovery(&self, peer: u64) {
-        if lock(&self.logged).remove(&peer).is_some() {
+        if self.logged.lock().remove(&peer).is_some() {
             tracing::info!(
                 server = self.id,
                 peer,

@@ -175,7 +175,7 @@ pub(crate) async fn run(
             Ended::Broken(error) => {
                 tracing::debug!(server = links.peers.id(), ?leader, %error, "no relay to the leader");
                 if let Some(lost) = leader.filter(|_| pause == BACKOFF_MIN) {
-                    let led_at = *crate::lock(&links.peers.led_at);
+                    let led_at = *links.peers.led_at.lock();
                     tokio::spawn(succession::stand(
                         raft.clone(),
                         leadership.clone(),

@@ -6,15 +6,15 @@
 //! position that another has seen. See `tenure_storage::DirectoryHistory` for how a directory records its history.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tenure_proto::raft as pb;
 use tenure_storage::{DirectoryHistory, LogReader, Reached, Seen, work};
 use tokio::sync::watch;
 
 use super::refusal::PeerRefusal;
 use super::wire::{directory_id_to_wire, parse_directory_id};
-use crate::lock;
 
 /// This server's own history, and the positions of the others.
 pub(crate) struct RollbackGuard {
@@ -55,7 +55,7 @@ impl RollbackGuard {
 
     /// The last position seen of another server.
     pub(super) fn seen(&self, id: u64) -> Option<pb::Seen> {
-        let seen = *lock(&self.others).get(&id)?;
+        let seen = *self.others.lock().get(&id)?;
         Some(pb::Seen {
             directory_id: directory_id_to_wire(seen.directory_id),
             reached: Some(reached_to_wire(seen.reached)),
@@ -64,7 +64,7 @@ impl RollbackGuard {
 
     /// The position of this server that `to` has seen and that this directory contains.
     pub(super) fn vouched(&self, to: u64) -> Option<pb::Reached> {
-        lock(&self.vouched).get(&to).copied().map(reached_to_wire)
+        self.vouched.lock().get(&to).copied().map(reached_to_wire)
     }
 
     /// Checks the position that another server has seen of this one. `asked` says that this server called the
@@ -86,12 +86,12 @@ impl RollbackGuard {
         let seen =
             seen.filter(|seen| parse_directory_id(&seen.directory_id) == Some(self.directory_id));
         let Some(seen) = seen.and_then(|seen| seen.reached.as_ref()) else {
-            lock(&self.vouched).remove(&by);
+            self.vouched.lock().remove(&by);
             return Ok(());
         };
         let seen = reached(seen);
         if self.past.contains(seen, self.log.durable_batch()) {
-            lock(&self.vouched).insert(by, seen);
+            self.vouched.lock().insert(by, seen);
             return Ok(());
         }
         let why = format!(
@@ -124,7 +124,7 @@ impl RollbackGuard {
         vouched: Option<&pb::Reached>,
     ) -> Result<(), PeerRefusal> {
         let now = reached(now.ok_or(PeerRefusal::Nameless)?);
-        let others = lock(&self.others);
+        let others = self.others.lock();
         match others
             .get(&id)
             .filter(|seen| seen.directory_id == directory_id)
@@ -141,7 +141,7 @@ impl RollbackGuard {
     /// Notes the position of a server that this one has asked.
     pub(super) fn sees(&self, id: u64, directory_id: u128, now: Option<&pb::Reached>) {
         let Some(now) = now.map(reached) else { return };
-        let mut others = lock(&self.others);
+        let mut others = self.others.lock();
         let seen = others.entry(id).or_insert(Seen {
             directory_id,
             reached: now,
@@ -168,11 +168,11 @@ impl RollbackGuard {
 
     /// Writes the positions of the others to disk.
     pub(crate) async fn keep(self: &Arc<Self>) {
-        let (this, others) = (self.clone(), lock(&self.others).clone());
+        let (this, others) = (self.clone(), self.others.lock().clone());
         let known = starts(&others);
         let kept = work::blocking(move || this.past.keep_others(others)).await;
         match kept {
-            Ok(Ok(())) => *lock(&self.kept) = known,
+            Ok(Ok(())) => *self.kept.lock() = known,
             Ok(Err(error)) => {
                 tracing::warn!(%error, "cannot save the other servers' log positions, which Tenure uses to detect an \
                     outdated data directory. Check this server's disk");
@@ -184,7 +184,7 @@ impl RollbackGuard {
 
     /// Whether a restart of another server is not on disk yet.
     pub(super) fn lacks_a_start(&self) -> bool {
-        starts(&lock(&self.others)) != *lock(&self.kept)
+        starts(&self.others.lock()) != *self.kept.lock()
     }
 }
 

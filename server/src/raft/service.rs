@@ -215,7 +215,7 @@ impl Session {
 
     fn take(&mut self, call: u64, body: Ask) -> Result<(), String> {
         if matches!(body, Ask::Append(_) | Ask::Heartbeat(_)) {
-            *crate::lock(&self.service.peers.led_at) = tokio::time::Instant::now();
+            *self.service.peers.led_at.lock() = tokio::time::Instant::now();
         }
         match body {
             Ask::Append(append) => self.append(call, append),

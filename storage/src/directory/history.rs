@@ -14,14 +14,13 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::UNIX_EPOCH;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{DataDirectory, file::FileKind, random_id};
 use crate::error::{DiskError, OpenError};
-use crate::lock;
 
 pub(super) const FILE: FileKind = FileKind {
     name: "past",
@@ -187,7 +186,7 @@ impl DirectoryHistory {
 
     /// The log positions of other servers, as last written. May wait for the disk.
     pub fn others(&self) -> BTreeMap<u64, Seen> {
-        lock(&self.file).others.clone()
+        self.file.lock().others.clone()
     }
 
     /// Writes the log positions of other servers. Durable when this returns.
@@ -195,14 +194,14 @@ impl DirectoryHistory {
     /// # Errors
     /// An error of the disk; a retry is safe.
     pub fn keep_others(&self, others: BTreeMap<u64, Seen>) -> Result<(), OpenError> {
-        if lock(&self.file).others == others {
+        if self.file.lock().others == others {
             return Ok(());
         }
         self.change(|stored| stored.others = others)
     }
 
     fn change(&self, change: impl FnOnce(&mut Stored)) -> Result<(), OpenError> {
-        let mut stored = lock(&self.file);
+        let mut stored = self.file.lock();
         let mut next = stored.clone();
         change(&mut next);
         save(&self.directory, &mut next)?;

@@ -4,11 +4,10 @@
 //! A new pin is refused only while a writer writes, not while it waits. So one slow transfer does not delay
 //! the snapshot of a second follower.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
-
-use crate::lock;
 
 #[derive(Debug, Default)]
 struct Inside {
@@ -34,13 +33,9 @@ struct Shared {
 pub struct ImageLock(Arc<Shared>);
 
 impl ImageLock {
-    fn lock(&self) -> MutexGuard<'_, Inside> {
-        lock(&self.0.inside)
-    }
-
     /// Pins the rows. Returns `None` while a writer writes.
     pub fn try_pin(&self) -> Option<ReadGuard> {
-        let mut inside = self.lock();
+        let mut inside = self.0.inside.lock();
         if inside.writing {
             return None;
         }
@@ -51,11 +46,8 @@ impl ImageLock {
     /// Pins the rows. Blocks the thread while a writer writes.
     pub fn pin(&self) -> ReadGuard {
         let writing = |inside: &mut Inside| inside.writing;
-        let mut inside = self
-            .0
-            .changed
-            .wait_while(self.lock(), writing)
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut inside = self.0.inside.lock();
+        self.0.changed.wait_while(&mut inside, writing);
         inside.pins += 1;
         ReadGuard(self.clone())
     }
@@ -65,7 +57,7 @@ impl ImageLock {
         loop {
             let mut freed = std::pin::pin!(self.0.freed.notified());
             freed.as_mut().enable();
-            if !self.lock().is_busy() {
+            if !self.0.inside.lock().is_busy() {
                 return;
             }
             freed.await;
@@ -74,11 +66,10 @@ impl ImageLock {
 
     /// The right to change rows, as soon as there is no pin and no other writer. Blocks the thread.
     pub fn write(&self) -> Writing {
-        let mut inside = self
-            .0
+        let mut inside = self.0.inside.lock();
+        self.0
             .changed
-            .wait_while(self.lock(), |inside| inside.is_busy())
-            .unwrap_or_else(PoisonError::into_inner);
+            .wait_while(&mut inside, |inside| inside.is_busy());
         inside.writing = true;
         Writing(self.clone())
     }
@@ -90,7 +81,7 @@ pub struct ReadGuard(ImageLock);
 
 impl Drop for ReadGuard {
     fn drop(&mut self) {
-        self.0.lock().pins -= 1;
+        self.0.0.inside.lock().pins -= 1;
         self.0.0.changed.notify_all();
         self.0.0.freed.notify_waiters();
     }
@@ -102,7 +93,7 @@ pub struct Writing(ImageLock);
 
 impl Drop for Writing {
     fn drop(&mut self) {
-        self.0.lock().writing = false;
+        self.0.0.inside.lock().writing = false;
         self.0.0.changed.notify_all();
         self.0.0.freed.notify_waiters();
     }

@@ -3,8 +3,9 @@
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tenure_core::{
     Attributes, Incarnation, Key, Lifecycle, NodeId, NodeName, NodeRecord, Note, Record, Revision,
 };
@@ -23,13 +24,13 @@ pub(crate) struct Steps(Mutex<Option<Observer>>);
 
 impl Steps {
     pub(super) fn reached(&self, step: CheckpointStep) {
-        if let Some(observer) = self.0.lock().expect("observer").as_mut() {
+        if let Some(observer) = self.0.lock().as_mut() {
             observer(step);
         }
     }
 
     pub(super) fn observe(&self, observer: impl FnMut(CheckpointStep) + Send + 'static) {
-        *self.0.lock().expect("observer") = Some(Box::new(observer));
+        *self.0.lock() = Some(Box::new(observer));
     }
 }
 

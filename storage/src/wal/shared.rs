@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::histogram::Histogram;
 use tenure_core::buckets;
 
@@ -14,7 +15,6 @@ use super::disk::DiskFile;
 use super::error::LogError;
 use super::index::Index;
 use super::read::{Run, runs};
-use crate::lock;
 use crate::types::{Entry, LogId, Vote};
 
 /// The log in memory.
@@ -92,7 +92,7 @@ impl Shared {
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        lock(&self.memory)
+        self.memory.lock()
     }
 
     /// Runs `f` on the index.

@@ -1,9 +1,10 @@
 //! The writers' shared state, and the code that runs them.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tenure_client::{Client, Error, Options};
 use tenure_core::ServiceName;
 use tokio::task::JoinSet;
@@ -51,19 +52,13 @@ impl Shared {
 
     /// Records a broken promise.
     pub fn violated(&self, what: String) {
-        self.violations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(what);
+        self.violations.lock().push(what);
     }
 
     /// The promises that were broken so far.
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
-        self.violations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.violations.lock().clone()
     }
 
     /// Counts the outcome of a write. Returns true if the outcome is unknown.

@@ -1,9 +1,10 @@
 //! Background load: as many writes as the cluster takes, each safe to repeat.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use tokio::task::JoinSet;
 
 use super::registers::Register;
@@ -48,11 +49,7 @@ impl Pump {
 
     /// Tells the writers about servers that were added since.
     pub fn learn(&self, cluster: &Cluster) {
-        let mut servers = self
-            .shared
-            .servers
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut servers = self.shared.servers.write();
         *servers = cluster.all_calls();
     }
 
@@ -104,10 +101,7 @@ impl Pump {
 
 impl Shared {
     fn servers(&self) -> Vec<Calls> {
-        self.servers
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.servers.read().clone()
     }
 }
 

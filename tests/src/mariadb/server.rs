@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use mysql_async::Row;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::config::{AGENT, Files, OPERATOR, SERVICE, mariadbd, mysqld};
 use super::dialect::Dialect;
@@ -237,7 +238,7 @@ impl Drop for Mariadb {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Process> {
-        self.process.lock().unwrap_or_else(PoisonError::into_inner)
+        self.process.lock()
     }
 
     /// Starts the server. If the previous process exited by itself, prints the end of its log first.

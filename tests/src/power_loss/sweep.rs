@@ -5,9 +5,11 @@ use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
-    sync::{Mutex, PoisonError, mpsc},
+    sync::mpsc,
     thread,
 };
+
+use parking_lot::Mutex;
 
 use super::{
     Treatment, disk::Disk, image::Image, marks::Progress, report::Report, run, trace::Record,
@@ -145,7 +147,7 @@ pub fn sweep<S: Subject>(
         }
         cuts
     })?;
-    let seen = seen.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let seen = seen.into_inner();
     Ok(judge_all(subject, &cuts, &seen, trace))
 }
 
@@ -189,12 +191,12 @@ fn open_all<S: Subject>(
     seen: &Mutex<BTreeMap<u64, Seen<S::State>>>,
 ) -> io::Result<()> {
     loop {
-        let next = images.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let next = images.lock().recv();
         let Ok((number, image)) = next else {
             return Ok(());
         };
         let outcome = look_at(subject, &image)?;
-        let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = seen.lock();
         seen.insert(number, outcome);
     }
 }

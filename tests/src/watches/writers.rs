@@ -1,9 +1,10 @@
 //! Writers that record their acknowledged writes, for comparison with watchers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tenure_client::Client;
 use tenure_core::{Key, Record, Revision};
 use tokio::task::JoinSet;
@@ -30,7 +31,7 @@ impl Acknowledged {
     /// The revision of the latest one.
     #[must_use]
     pub fn latest(&self) -> Revision {
-        let writes = self.writes.lock().unwrap_or_else(PoisonError::into_inner);
+        let writes = self.writes.lock();
         let last = writes.values().filter_map(|writes| writes.last());
         last.map(|(revision, _)| *revision)
             .max()
@@ -38,7 +39,7 @@ impl Acknowledged {
     }
 
     fn note(&self, key: &Key, revision: Revision, value: u64) {
-        let mut writes = self.writes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writes = self.writes.lock();
         writes
             .entry(key.clone())
             .or_default()
@@ -52,7 +53,7 @@ impl Acknowledged {
     /// # Errors
     /// Which write is missing.
     pub fn check(&self, picture: &Picture) -> Result<(), String> {
-        let writes = self.writes.lock().unwrap_or_else(PoisonError::into_inner);
+        let writes = self.writes.lock();
         for (key, writes) in writes.iter() {
             let known = writes.partition_point(|(revision, _)| *revision <= picture.revision);
             let Some((revision, value)) = known.checked_sub(1).and_then(|at| writes.get(at)) else {

@@ -2,10 +2,11 @@
 //! have no gap.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tenure_client::{Client, Consistency, Error, FailoverOptions, Options};
 use tenure_core::{Filter, NodeName, NodeRef, Record, RecordKind, RejectCode, Revision};
 use testkit::watches::picture::{Picture, Records, by_key, difference};
@@ -57,7 +58,7 @@ impl Default for Message {
 
 impl Message {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     fn stopped(&self) -> bool {

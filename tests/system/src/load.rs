@@ -1,9 +1,10 @@
 //! Clients that use registers all the time, and their histories.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_core::{Command, Endpoint, NodeId, NodeRef, PeersPolicy, Policy, ServerId, ServiceName};
 use tenure_proto::net::Security;
 use tenure_proto::v1::{ExecuteResponse, execute_response::Created};
@@ -46,10 +47,7 @@ impl Shared {
 
     /// The registers, once they are there.
     pub fn registers(&self) -> Option<Vec<Register>> {
-        self.registers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.registers.lock().clone()
     }
 
     fn record(&self, register: usize, invoked: u64, op: Op) {
@@ -60,9 +58,7 @@ impl Shared {
             op,
         };
         let history = self.history.lock();
-        history
-            .unwrap_or_else(PoisonError::into_inner)
-            .push((register, operation));
+        history.push((register, operation));
     }
 
     /// Checks that the histories are linearizable. Returns the numbers of reads, writes, refusals
@@ -71,7 +67,7 @@ impl Shared {
     /// # Errors
     /// The register whose history no order explains.
     pub fn judge(&self) -> Result<[u64; 4], String> {
-        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let history = self.history.lock();
         let registers = self.registers().unwrap_or_default();
         let mut counts = [0; 4];
         for (_, operation) in history.iter() {
@@ -131,7 +127,7 @@ pub async fn set_up(shared: Arc<Shared>, count: usize) -> turmoil::Result {
         made.extend(register(&servers, &service, attempt).await);
     }
     let registers = shared.registers.lock();
-    *registers.unwrap_or_else(PoisonError::into_inner) = Some(made);
+    *registers = Some(made);
     Ok(())
 }
 

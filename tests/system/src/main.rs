@@ -25,10 +25,10 @@ mod servers;
 mod tally;
 
 use std::process::ExitCode;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Parser;
+use parking_lot::Mutex;
 
 use run::Plan;
 
@@ -65,7 +65,7 @@ static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 /// The panic message, if any thread has panicked.
 pub fn panicked() -> Option<String> {
-    PANIC.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    PANIC.lock().clone()
 }
 
 fn main() -> ExitCode {
@@ -80,7 +80,7 @@ fn main() -> ExitCode {
 /// Runs one seed.
 fn one(arguments: &Arguments) -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
-        let mut first = PANIC.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut first = PANIC.lock();
         first.get_or_insert(format!("a panic: {panic}"));
     }));
     if arguments.log {

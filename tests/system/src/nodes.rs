@@ -1,9 +1,10 @@
 //! Nodes: each runs the real agent, with a driver for a model store.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
 use tenure_agent::{AgentConfig, Launch};
 use tenure_core::agent::{Action, ActionResult, Observation};
@@ -36,11 +37,6 @@ pub fn policy() -> Policy {
 
 /// The stores of all nodes.
 pub type Stores = Arc<Mutex<Deployment>>;
-
-/// Locks the stores.
-pub fn lock(stores: &Stores) -> MutexGuard<'_, Deployment> {
-    stores.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The configuration of a node's agent.
 pub fn config(node: usize, directory: &Path) -> AgentConfig {
@@ -75,7 +71,7 @@ impl Model {
     fn new(stores: Stores, node: usize) -> Self {
         let teller = PresenceSender::new();
         teller.say(Presence::Running);
-        lock(&stores).tell_by(node, teller.clone());
+        stores.lock().tell_by(node, teller.clone());
         Self {
             stores,
             node,
@@ -87,7 +83,7 @@ impl Model {
 impl Driver for Model {
     fn observe(&mut self) -> DriverFuture<'_, Observation> {
         Box::pin(async {
-            let mut stores = lock(&self.stores);
+            let mut stores = self.stores.lock();
             stores.catch_up(self.node);
             stores.observe(self.node)
         })
@@ -96,7 +92,7 @@ impl Driver for Model {
     fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
         Box::pin(async move {
             tokio::time::sleep(ACTS_WITHIN).await;
-            let done = lock(&self.stores).send(self.node, &action);
+            let done = self.stores.lock().send(self.node, &action);
             done.map_err(|why| DriverError::Unreachable {
                 endpoint: host(self.node),
                 why,

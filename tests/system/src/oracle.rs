@@ -22,9 +22,9 @@ pub async fn compare(stores: Stores, message: Arc<Message>) -> turmoil::Result {
     let (admin, subject) = (client()?.admin(), Subject::Service(nodes::service()));
     let mut agreed = Instant::now();
     while !message.stop.load(Ordering::Relaxed) {
-        let before = nodes::lock(&stores).acked;
+        let before = stores.lock().acked;
         sleep(EVERY).await;
-        let works = nodes::lock(&stores).acked > before;
+        let works = stores.lock().acked > before;
         let status = timeout(ANSWER_WITHIN, admin.status(Consistency::Linearizable)).await;
         let status = status
             .ok()

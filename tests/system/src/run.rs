@@ -202,7 +202,7 @@ impl<'a> Run<'a> {
             return Err(why);
         }
         self.elections.look(&self.probes)?;
-        let mut stores = nodes::lock(&self.stores);
+        let mut stores = self.stores.lock();
         if self.sim.elapsed().as_millis().is_multiple_of(DATA) {
             stores.data();
         }
@@ -241,7 +241,7 @@ impl<'a> Run<'a> {
         self.until("formed", FORM_WITHIN, |run| {
             let registers = run.shared.registers();
             registers.ok_or_else(|| "no registers".to_owned())?;
-            nodes::lock(&run.stores).is_whole()
+            run.stores.lock().is_whole()
         })?;
         self.say(&format!("formed, term {}", self.elections.count()));
         Ok(())
@@ -285,12 +285,10 @@ impl<'a> Run<'a> {
                 .map(drop)
                 .ok_or_else(|| "nobody leads".to_owned())
         })?;
-        self.until("recovered", HEAL_WITHIN, |run| {
-            nodes::lock(&run.stores).is_whole()
-        })?;
-        let acked = nodes::lock(&self.stores).acked;
+        self.until("recovered", HEAL_WITHIN, |run| run.stores.lock().is_whole())?;
+        let acked = self.stores.lock().acked;
         self.until("taking writes of the service", HEAL_WITHIN, |run| {
-            let now = nodes::lock(&run.stores).acked;
+            let now = run.stores.lock().acked;
             if now > acked {
                 Ok(())
             } else {
@@ -347,7 +345,7 @@ impl<'a> Run<'a> {
         self.tally.refused = refused;
         self.tally.unknown = unknown;
         let [made, unsure, _] = self.message.counts();
-        let stores = nodes::lock(&self.stores);
+        let stores = self.stores.lock();
         (self.tally.promotions, self.tally.acked) = (stores.promotions(), stores.acked);
         drop(stores);
         self.tally.made = made;

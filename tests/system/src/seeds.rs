@@ -2,10 +2,10 @@
 
 use std::io;
 use std::process::{Child, ExitCode, Stdio};
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::Arguments;
 use crate::place;
@@ -41,7 +41,7 @@ pub fn all(arguments: &Arguments) -> ExitCode {
                     match checked(arguments, seed) {
                         Ok(tally) => {
                             println!("seed {seed}: {tally}");
-                            let mut sum = sum.lock().unwrap_or_else(PoisonError::into_inner);
+                            let mut sum = sum.lock();
                             sum.0.add(&tally);
                             sum.1 += 1;
                         }
@@ -55,7 +55,7 @@ pub fn all(arguments: &Arguments) -> ExitCode {
         }
     });
     let real = began.elapsed().as_secs_f64();
-    let (sum, seeds) = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let (sum, seeds) = sum.into_inner();
     println!("{seeds} seeds in {real:.1} s: {sum}");
     let never = sum.never();
     if seeds >= MANY && !never.is_empty() {

@@ -102,7 +102,7 @@ fn an_order_withdrawn_early_is_never_handed_out() {
     for version in 1..1_000 {
         book.take(vec![order("a", version)]);
     }
-    assert_eq!(book.lock().waiting.len(), 1);
+    assert_eq!(book.state.lock().waiting.len(), 1);
     assert_eq!(next(&book).unwrap().what().version, 999);
     assert!(next(&book).is_none());
 }

@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::access::{Access, trust};
 use crate::api::read::Reads;
+use crate::clock;
 use crate::consensus::{Consensus, Peer};
-use crate::{clock, lock};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The pause between two rounds of a task.
@@ -190,7 +190,7 @@ impl Upkeep {
 
     fn unrecorded(&self) -> Option<AccessCommand> {
         let (keyring, group) = (&self.access.keyring, self.consensus.group().servers);
-        let mut seen = lock(&self.access.seen).clone();
+        let mut seen = self.access.seen.lock().clone();
         seen.insert(keyring.id, keyring.tls_identity.own().key);
         self.read(|state| {
             let Some(newest) = state.access().cas.last() else {
@@ -267,7 +267,7 @@ impl Upkeep {
             } else {
                 CLOCKS_EVERY
             };
-            *lock(&self.access.clocks) = apart;
+            *self.access.clocks.lock() = apart;
             sleep(pause).await;
         }
     }

@@ -95,14 +95,14 @@ impl Run<'_> {
     }
 
     fn primary(&self) -> Option<usize> {
-        nodes::lock(&self.stores).primary()
+        self.stores.lock().primary()
     }
 
     fn kill_store(&mut self, node: Option<usize>, until: Duration) -> Result<(), Failure> {
         let Some(node) = node else {
             return Ok(());
         };
-        let mut stores = nodes::lock(&self.stores);
+        let mut stores = self.stores.lock();
         // Kill a store only while all are healthy. Losing every copy of a write would need an
         // operator's decision.
         if stores.is_whole().is_err() {
@@ -253,7 +253,7 @@ impl Run<'_> {
         let cut = all.iter().filter(|(_, _, state)| *state >= State::Held);
         let apart = cut.filter_map(|(one, other, _)| Some((node(*one)?, node(*other)?)));
         let apart = apart.map(|(one, other)| (one.min(other), one.max(other)));
-        nodes::lock(&self.stores).set_apart(apart.collect());
+        self.stores.lock().set_apart(apart.collect());
     }
 
     /// Ends the faults whose time is over, or all.
@@ -282,7 +282,7 @@ impl Run<'_> {
                 } else {
                     0
                 };
-                nodes::lock(&self.stores).restart(node, lost);
+                self.stores.lock().restart(node, lost);
             }
         }
         Ok(())
