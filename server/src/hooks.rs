@@ -11,6 +11,7 @@ mod trace;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use tenure_core::{Command, HistoryEntry, Millis, Revision, State, Timestamp};
 use tokio::time::{sleep, timeout};
 
@@ -22,6 +23,10 @@ use event::Event;
 /// The pause after a failed attempt. Each further failure doubles it.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(PAUSE_FIRST)
+    .with_max_delay(PAUSE_MAX)
+    .without_max_times();
 /// How long a change of primary waits for its confirmation before it is sent without one.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 /// The same limit for a trace. It is longer, because a trace is not urgent and should show a slow promotion.
@@ -57,16 +62,16 @@ struct Sender {
 
 impl Sender {
     async fn lead(&self) {
-        let mut pause = PAUSE_FIRST;
+        let mut pauses = PAUSES.build();
         loop {
             self.until(|state| self.queue(state).is_none_or(|mut it| it.next().is_some()))
                 .await;
             if let Err(why) = self.advance().await {
+                let pause = pauses.next().unwrap_or(PAUSE_MAX);
                 tracing::warn!(hook = %self.hook.name, why, again_in = %Millis::from(pause), "could not deliver an event to a hook; retrying");
                 sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
             } else {
-                pause = PAUSE_FIRST;
+                pauses = PAUSES.build();
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Joins a node to the cluster. Each join begins a new incarnation of the node.
 
 use crate::{Client, Consistency, Error, Refusal};
+use backon::{BackoffBuilder, ExponentialBuilder};
 use std::{sync::Arc, time::Duration};
 use tenure_core::{
     Attributes, Automation, Command, Created, Detail, Era, Filter, Incarnation, Member, Millis,
@@ -10,6 +11,10 @@ use tenure_core::{
 /// The pauses between attempts. They double each time.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_LONGEST: Duration = Duration::from_secs(1);
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(PAUSE_FIRST)
+    .with_max_delay(PAUSE_LONGEST)
+    .without_max_times();
 
 /// A process of the same node may take this long to end after its successor has started.
 const OUTLIVES: Duration = Duration::from_secs(2);
@@ -119,7 +124,7 @@ async fn join_unless(
     spec: &NodeSpec,
     is_final: impl Fn(&Error) -> bool,
 ) -> Result<Joined, JoinError> {
-    let mut pause = PAUSE_FIRST;
+    let mut pauses = PAUSES.build();
     let mut logged = String::new();
     loop {
         let why = match attempt(client, spec).await {
@@ -135,8 +140,7 @@ async fn join_unless(
             tracing::warn!(%why, "cannot join the cluster yet; retrying");
             logged = why;
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_LONGEST);
+        tokio::time::sleep(pauses.next().unwrap_or(PAUSE_LONGEST)).await;
     }
 }
 

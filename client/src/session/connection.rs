@@ -6,6 +6,7 @@ use crate::{
     servers::{ANSWER_BYTES_MAX, Connections, Server},
     shared::Shared,
 };
+use backon::{BackoffBuilder, ExponentialBuilder};
 use futures::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use std::{
@@ -25,6 +26,10 @@ use tonic::{Status, Streaming, transport::Channel};
 /// The pauses before a reconnect. They double each time, until a session has lasted for `LASTED`.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_LONGEST: Duration = Duration::from_millis(500);
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(PAUSE_FIRST)
+    .with_max_delay(PAUSE_LONGEST)
+    .without_max_times();
 
 /// After a session that lasted this long, the next pause is the shortest again.
 const LASTED: Duration = Duration::from_secs(1);
@@ -83,22 +88,22 @@ impl SessionTask {
     /// Keeps a session with one server open, until the future is dropped.
     pub(super) async fn attend(self, server: Arc<Server>) {
         let api = server.endpoint().clone();
-        let mut pause = PAUSE_FIRST;
+        let mut pauses = PAUSES.build();
         let mut logged = String::new();
         loop {
             let began = Instant::now();
             let why = self.stay_connected(&server, &api).await.to_string();
             self.connections.lock().remove(&api);
             if began.elapsed() >= LASTED {
-                pause = PAUSE_FIRST;
+                pauses = PAUSES.build();
             }
             if why != logged {
                 tracing::info!(%api, %why, "not connected to this server; retrying");
                 logged.clone_from(&why);
             }
             self.note(&api, None, Some(why));
+            let pause = pauses.next().unwrap_or(PAUSE_LONGEST);
             tokio::time::sleep(self.shared.backoff.jittered(pause)).await;
-            pause = (pause * 2).min(PAUSE_LONGEST);
         }
     }
 

@@ -13,6 +13,7 @@ use crate::{
     stream::{self, IDLE_MAX, Pipe},
 };
 use axum::body::BodyDataStream;
+use backon::{BackoffBuilder, ExponentialBuilder};
 use bytes::Bytes;
 use std::{collections::BTreeMap, time::Duration};
 use tenure_client::copies::{ItemRefusal, Reported};
@@ -23,6 +24,10 @@ use tokio::time::{Instant, sleep};
 const RACE_FOR: Duration = Duration::from_secs(60);
 const FIRST_BACKOFF: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(640);
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(FIRST_BACKOFF)
+    .with_max_delay(BACKOFF_MAX)
+    .without_max_times();
 
 /// Data that enough storage nodes have received.
 struct Upload {
@@ -154,7 +159,7 @@ impl Gateway {
     ) -> Result<AcceptedWrite, Error> {
         let push = Bytes::from(serde_json::to_vec(&push)?);
         let began = Instant::now();
-        let mut backoff = FIRST_BACKOFF;
+        let mut pauses = PAUSES.build();
         loop {
             let placement = self.place(name).await?;
             condition.check(name, Some(&placement))?;
@@ -177,8 +182,8 @@ impl Gateway {
                 outcome => return outcome,
             }
             let percent = (random()? % 100) as u32;
-            sleep(backoff * percent / 100).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            let pause = pauses.next().unwrap_or(BACKOFF_MAX);
+            sleep(pause * percent / 100).await;
         }
     }
 

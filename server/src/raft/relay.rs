@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use prost::Message;
 use tenure_core::{Heartbeat, Incarnation, Member, NodeId, ServerId};
 use tenure_proto::{raft as pb, v1};
@@ -36,6 +37,10 @@ const WRITTEN_MAX: usize = 2;
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// The longest pause.
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(BACKOFF_MIN)
+    .with_max_delay(BACKOFF_MAX)
+    .without_max_times();
 
 /// The leader's messages to one follower.
 pub(super) type Answers = ReceiverStream<Result<pb::RelayDown, Status>>;
@@ -156,12 +161,12 @@ pub(crate) async fn run(
     hub: Arc<HeartbeatHub>,
     mut leadership: watch::Receiver<Leadership>,
 ) {
-    let mut pause = BACKOFF_MIN;
+    let mut pauses = PAUSES.build();
     loop {
         let leader = leadership.borrow_and_update().leader;
         let ended = match leader.filter(|leader| leader.0 != links.peers.id()) {
             Some(leader) => tokio::select! {
-                error = relay(&links, &hub, leader.0, &mut pause) => Ended::Broken(error),
+                error = relay(&links, &hub, leader.0, &mut pauses) => Ended::Broken(error),
                 ended = change(&links.peers, &mut leadership, leader) => ended,
             },
             None => tokio::select! {
@@ -171,10 +176,12 @@ pub(crate) async fn run(
         };
         hub.outbox.close();
         match ended {
-            Ended::LeaderChanged => pause = BACKOFF_MIN,
+            Ended::LeaderChanged => pauses = PAUSES.build(),
             Ended::Broken(error) => {
                 tracing::debug!(server = links.peers.id(), ?leader, %error, "no relay to the leader");
-                if let Some(lost) = leader.filter(|_| pause == BACKOFF_MIN) {
+                let pause = pauses.next().unwrap_or(BACKOFF_MAX);
+                let is_first_failure = pause == BACKOFF_MIN;
+                if let Some(lost) = leader.filter(|_| is_first_failure) {
                     let led_at = *links.peers.led_at.lock();
                     tokio::spawn(succession::stand(
                         raft.clone(),
@@ -184,8 +191,8 @@ pub(crate) async fn run(
                     ));
                 }
                 tokio::select! {
-                    () = sleep(pause) => pause = pause.saturating_mul(2).min(BACKOFF_MAX),
-                    _changed = leadership.changed() => pause = BACKOFF_MIN,
+                    () = sleep(pause) => {}
+                    _changed = leadership.changed() => pauses = PAUSES.build(),
                     () = links.peers.closing.cancelled() => return,
                 }
             }
@@ -209,7 +216,12 @@ async fn change(
 }
 
 /// Relays to one leader until the connection breaks.
-async fn relay(links: &Links, hub: &HeartbeatHub, leader: u64, pause: &mut Duration) -> LinkError {
+async fn relay(
+    links: &Links,
+    hub: &HeartbeatHub,
+    leader: u64,
+    pauses: &mut ExponentialBackoff,
+) -> LinkError {
     let (ups, queued) = mpsc::channel(WRITTEN_MAX);
     let opened = timeout(OPEN_WITHIN, open(links, leader, &ups, queued));
     let mut downs = match opened.await {
@@ -217,7 +229,7 @@ async fn relay(links: &Links, hub: &HeartbeatHub, leader: u64, pause: &mut Durat
         Ok(Err(error)) => return error,
         Err(_) => return LinkError::TimedOut(OPEN_WITHIN),
     };
-    *pause = BACKOFF_MIN;
+    *pauses = PAUSES.build();
     hub.outbox.open();
     let mut keepalive = every(KEEPALIVE);
     loop {
