@@ -183,7 +183,7 @@ async fn exchange(channel: Channel, state: &Weak<Mutex<State>>) -> Result<(), St
         .exchange(ReceiverStream::new(queued))
         .await?
         .into_inner();
-    **used()?.lock() = State::Open(Open {
+    *used()?.lock() = State::Open(Open {
         calls,
         next_id: 0,
         waiting: BTreeMap::new(),
@@ -192,7 +192,7 @@ async fn exchange(channel: Channel, state: &Weak<Mutex<State>>) -> Result<(), St
         if answer.last {
             return Ok(());
         }
-        if let State::Open(open) = &mut **used()?.lock()
+        if let State::Open(open) = &mut *used()?.lock()
             && let Some(caller) = open.waiting.remove(&answer.id)
         {
             let _gone = caller.send(match answer.code {

@@ -97,14 +97,14 @@ impl Shared {
     /// Like `read`, but the thread's other tasks go on while it waits for the lock.
     pub(crate) fn read_aside<T>(&self, read: impl FnOnce(&Live) -> T) -> T {
         match self.live.try_read() {
-            Ok(live) => read(&live),
-            Err(_) => work::aside(|| self.read(read)),
+            Some(live) => read(&live),
+            None => work::aside(|| self.read(read)),
         }
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Live) -> T) -> T {
         for _ in 0..SPINS {
-            if let Ok(mut live) = self.live.try_write() {
+            if let Some(mut live) = self.live.try_write() {
                 return change(&mut live);
             }
             std::hint::spin_loop();
