@@ -9,16 +9,28 @@ use crate::{
     stream,
 };
 use axum::body::Body;
-use hyper::{Request, Response, client::conn::http1, header::HeaderValue};
-use hyper_util::rt::TokioIo;
+use futures::future::BoxFuture;
+use hyper::{Request, Response, Uri, header::HeaderValue};
+use hyper_util::{
+    client::legacy,
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    error::Error as _,
+    io,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 use tenure_client::Credentials;
 use tenure_core::{Endpoint, Millis, NodeId, access::Principal, copies::ItemName};
 use tenure_identity::Presented;
-use tenure_proto::net::Security;
-use tokio::time::{Instant, timeout};
+use tenure_proto::net::{Security, Wire};
+use tokio::time::timeout;
+use tower_service::Service;
 
 pub(crate) const REQUEST_HEADER: &str = "tenure-ask";
 /// The header with the [`VersionId`] of the data in an answer.
@@ -151,44 +163,100 @@ impl Peer {
         error.reword(|why| format!("on storage node {}, {why}", self.name))
     }
 
-    fn unreachable(&self, error: Error) -> Error {
-        error.reword(|why| {
+    fn connection_failed(&self, source: legacy::Error) -> Error {
+        // The client's own text names only the stage that has failed.
+        let why = match source.source() {
+            Some(cause) => cause.to_string(),
+            None => source.to_string(),
+        };
+        let message = if source.is_connect() {
             format!(
                 "storage node {} cannot be reached at {}: {why}",
                 self.name, self.endpoint
             )
+        } else {
+            format!("the request to storage node {} failed: {why}", self.name)
+        };
+        ErrorKind::Unavailable.error(message).with_source(source)
+    }
+}
+
+/// Opens connections to one storage node.
+#[derive(Clone)]
+struct Connector {
+    endpoint: Endpoint,
+    security: Security,
+}
+
+impl Connector {
+    /// With credentials, the process at the endpoint must prove that it is this node.
+    fn new(to: &Peer, credentials: Option<&Credentials>) -> Self {
+        let expected = Principal::Node(to.node);
+        let check_identity = move |presented: &Presented| {
+            if presented.vouched && presented.principal == expected {
+                Ok(())
+            } else {
+                Err(format!(
+                    "the process there identifies as {}, but a valid certificate of {expected} is required",
+                    presented.principal
+                ))
+            }
+        };
+        let security = match credentials {
+            Some(credentials) => {
+                Security::Mutual(credentials.tls_identity().clone(), Arc::new(check_identity))
+            }
+            None => Security::Plain,
+        };
+        Self {
+            endpoint: to.endpoint.clone(),
+            security,
+        }
+    }
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Box<dyn Wire>>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let opening = self.security.open(self.endpoint.as_str());
+        Box::pin(async move {
+            let Ok(opened) = timeout(CONNECT_WITHIN, opening).await else {
+                let why = format!("no answer within {}", Millis::from(CONNECT_WITHIN));
+                return Err(io::Error::new(io::ErrorKind::TimedOut, why));
+            };
+            opened.map(TokioIo::new)
         })
     }
-
-    fn connection_failed(&self, source: hyper::Error) -> Error {
-        ErrorKind::Unavailable
-            .caused_by(source)
-            .reword(|why| format!("the request to storage node {} failed: {why}", self.name))
-    }
 }
 
-type Sender = http1::SendRequest<Body>;
-
-struct PooledConnection {
-    last_used: Instant,
-    sender: Sender,
-}
+type HttpClient = legacy::Client<Connector, Body>;
 
 /// Sends requests to storage nodes, and keeps the connections for later ones.
 pub(crate) struct PeerClient {
     credentials: Option<Credentials>,
-    pool: Mutex<BTreeMap<(NodeId, Endpoint), Vec<PooledConnection>>>,
+    /// A client pools its connections by address alone. With one client for all, a node that has taken over an address
+    /// could get the requests for the earlier node, whose identity is then never checked.
+    clients: Mutex<BTreeMap<(NodeId, Endpoint), HttpClient>>,
 }
 
 impl PeerClient {
     pub(crate) fn new(credentials: Option<Credentials>) -> Self {
         Self {
             credentials,
-            pool: Mutex::default(),
+            clients: Mutex::default(),
         }
     }
 
     /// Sends a request, and waits for the head of the answer. Only the connect has a time limit.
+    ///
+    /// A request is sent at most once. It moves to another connection only if none of it has been written.
     pub(crate) async fn send(
         &self,
         to: &Peer,
@@ -196,21 +264,14 @@ impl PeerClient {
         body: Body,
     ) -> Result<Response<Body>, Error> {
         let request = http_request(to, request, body).map_err(|error| to.failed(error))?;
-        let mut sender = match self.take_idle(to) {
-            Some(sender) => sender,
-            None => self
-                .connect(to)
-                .await
-                .map_err(|error| to.unreachable(error))?,
-        };
-        let answer = sender.send_request(request).await;
+        let answer = self.client_for(to).request(request).await;
         let answer = answer
             .map_err(|source| to.connection_failed(source))?
             .map(Body::new);
         if !answer.status().is_success() {
             return Err(to.failed(read_error(answer).await));
         }
-        self.keep(to, sender);
+
         Ok(answer)
     }
 
@@ -226,53 +287,18 @@ impl PeerClient {
         Ok(serde_json::from_slice(&json)?)
     }
 
-    fn take_idle(&self, to: &Peer) -> Option<Sender> {
-        let mut pool = self.pool.lock();
-        let connections = pool.get_mut(&(to.node, to.endpoint.clone()))?;
-        connections.retain(|it| it.last_used.elapsed() < REUSE_WITHIN && !it.sender.is_closed());
-        let ready = connections.iter().rposition(|it| it.sender.is_ready())?;
-        Some(connections.swap_remove(ready).sender)
-    }
-
-    fn keep(&self, to: &Peer, sender: Sender) {
-        let mut pool = self.pool.lock();
-        let connections = pool.entry((to.node, to.endpoint.clone())).or_default();
-        if connections.len() < KEPT_PER_STORAGE_NODE {
-            connections.push(PooledConnection {
-                last_used: Instant::now(),
-                sender,
+    fn client_for(&self, to: &Peer) -> HttpClient {
+        let mut clients = self.clients.lock();
+        let client = clients
+            .entry((to.node, to.endpoint.clone()))
+            .or_insert_with(|| {
+                legacy::Client::builder(TokioExecutor::new())
+                    .pool_timer(TokioTimer::new())
+                    .pool_idle_timeout(REUSE_WITHIN)
+                    .pool_max_idle_per_host(KEPT_PER_STORAGE_NODE)
+                    .build(Connector::new(to, self.credentials.as_ref()))
             });
-        }
-    }
-
-    async fn connect(&self, to: &Peer) -> Result<Sender, Error> {
-        let expected = Principal::Node(to.node);
-        let check_identity = move |presented: &Presented| {
-            if presented.vouched && presented.principal == expected {
-                Ok(())
-            } else {
-                Err(format!(
-                    "the process there identifies as {}, but a valid certificate of {expected} is required",
-                    presented.principal
-                ))
-            }
-        };
-        let security = match &self.credentials {
-            Some(credentials) => {
-                Security::Mutual(credentials.tls_identity().clone(), Arc::new(check_identity))
-            }
-            None => Security::Plain,
-        };
-        let Ok(opened) = timeout(CONNECT_WITHIN, security.open(to.endpoint.as_str())).await else {
-            return Err(ErrorKind::Unavailable
-                .error(format!("no answer within {}", Millis::from(CONNECT_WITHIN))));
-        };
-        let socket = opened.map_err(|source| ErrorKind::Unavailable.caused_by(source))?;
-        let handshake = http1::handshake(TokioIo::new(socket)).await;
-        let (sender, connection) =
-            handshake.map_err(|source| ErrorKind::Unavailable.caused_by(source))?;
-        tokio::spawn(connection);
-        Ok(sender)
+        client.clone()
     }
 }
 
@@ -280,7 +306,8 @@ fn http_request(to: &Peer, request: &PeerRequest, body: Body) -> Result<Request<
     let json = serde_json::to_vec(request)?;
     let header =
         HeaderValue::from_bytes(&json).map_err(|source| ErrorKind::Invalid.caused_by(source))?;
-    Request::post("/")
+    // The client needs an absolute URI, but sends only its path. The connector knows the address.
+    Request::post("http://storage-node/")
         .header("host", to.endpoint.as_str())
         .header(REQUEST_HEADER, header)
         .body(body)

@@ -13,6 +13,7 @@ use std::sync::OnceLock;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use hyper_util::client::legacy::connect;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
@@ -66,6 +67,13 @@ const UNACKNOWLEDGED_MAX_MS: u32 = 5_000;
 pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
+
+/// Lets hyper-util's HTTP client keep such connections in its pool.
+impl connect::Connection for Box<dyn Wire> {
+    fn connected(&self) -> connect::Connected {
+        connect::Connected::new()
+    }
+}
 
 type Later<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
 

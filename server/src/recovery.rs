@@ -6,15 +6,15 @@ use std::time::Duration;
 use std::{fs, io};
 
 use futures::future::join_all;
+use hyper::{Request, StatusCode, Version};
 use tenure_core::access::Fingerprint;
 use tenure_core::{
     Endpoint, Note, Restore, RestoredIdentities, ServerStatus, State, Timestamp, Topology,
 };
 use tenure_host::secret;
 use tenure_identity::{PrivateKey, decrypt};
-use tenure_proto::net::Security;
+use tenure_proto::net::{self, Security};
 use tenure_storage::{Backup, DirectoryOwner, Label, types::ServerAddr};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::config::Address;
@@ -332,10 +332,14 @@ async fn check_none_leads(
 
 /// Whether the server answers `GET /ready` with the status 200.
 async fn has_quorum(server: &str, security: &Security) -> io::Result<bool> {
-    let mut connection = security.open(server).await?;
-    connection.write_all(b"GET /ready HTTP/1.0\r\n\r\n").await?;
-    connection.flush().await?;
-    let mut status_line = [0; b"HTTP/1.0 200".len()];
-    connection.read_exact(&mut status_line).await?;
-    Ok(status_line.ends_with(b" 200"))
+    let connection = security.open(server).await?;
+    // HTTP/1.0 needs no `Host` header, which the server could refuse.
+    let request = Request::get("/ready")
+        .version(Version::HTTP_10)
+        .body(String::new())
+        .map_err(io::Error::other)?;
+    let answer = net::request(connection, request)
+        .await
+        .map_err(io::Error::other)?;
+    Ok(answer.status == StatusCode::OK)
 }
