@@ -192,14 +192,8 @@ async fn large(deployment: &Deployment, megabytes: usize) -> String {
     );
     deployment.shell(&format!("head -c {megabytes}MB /dev/zero | curl -sf -T - {to}; test $(curl -sf {to} | wc -c) = {megabytes}000000; curl -sf -X DELETE {to}"), 0).await;
     let peak = |pid: u32| {
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        status.lines().find_map(|it| {
-            it.strip_prefix("VmHWM:")?
-                .trim()
-                .strip_suffix(" kB")?
-                .parse::<u64>()
-                .ok()
-        })
+        let process = procfs::process::Process::new(pid.cast_signed()).ok()?;
+        process.status().ok()?.vmhwm
     };
     let most = deployment
         .stores

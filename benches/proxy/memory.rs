@@ -39,7 +39,7 @@ pub fn measure(proxy: SocketAddr, pid: u32, connections: usize) -> Result<String
 }
 
 fn resident_mb(pid: u32) -> Option<f64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let kib = status.split_once("VmRSS:")?.1.split_whitespace().next()?;
-    Some(kib.parse::<f64>().ok()? * 1_024.0 / 1e6)
+    let process = procfs::process::Process::new(pid.cast_signed()).ok()?;
+    let kib = process.status().ok()?.vmrss?;
+    Some(kib as f64 * 1_024.0 / 1e6)
 }

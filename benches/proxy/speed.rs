@@ -73,12 +73,10 @@ async fn turn((_, address, pid): &Path, arguments: &str, requests: u32) -> Resul
 
 /// The processor time of all threads of a process.
 fn processor_us(pid: u32) -> f64 {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+    let threads = procfs::process::Process::new(pid.cast_signed()).and_then(|it| it.tasks());
+    let times = threads
         .into_iter()
-        .flatten();
-    let times = threads.filter_map(|thread| {
-        let text = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
-        text.split(' ').next()?.parse::<f64>().ok()
-    });
+        .flatten()
+        .filter_map(|thread| Some(thread.ok()?.schedstat().ok()?.sum_exec_runtime as f64));
     times.sum::<f64>() / 1e3
 }

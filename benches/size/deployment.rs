@@ -23,8 +23,6 @@ use crate::say;
 pub const WAIT: Wait = Wait::seconds(60).every_ms(100);
 /// The number of commands or items in one call.
 const PER_CALL: usize = 1_000;
-/// The unit of times in `/proc`.
-const TICKS_PER_SECOND: f64 = 100.0;
 
 pub struct Deployment {
     pub client: Client,
@@ -224,14 +222,12 @@ struct Usage {
 
 impl Usage {
     fn of(pid: u32) -> Option<Self> {
-        let read = |file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
-        let word = |text: &str, at| text.split_whitespace().nth(at)?.parse::<f64>().ok();
-        let (stat, status) = (read("stat")?, read("status")?);
-        let after_name = stat.rsplit_once(')')?.1;
+        let process = procfs::process::Process::new(pid.cast_signed()).ok()?;
+        let stat = process.stat().ok()?;
         Some(Self {
-            cpu_s: (word(after_name, 11)? + word(after_name, 12)?) / TICKS_PER_SECOND,
-            resident_mb: word(status.split_once("VmRSS:")?.1, 0)? * 1_024.0 / 1e6,
-            files: std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count(),
+            cpu_s: (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64,
+            resident_mb: process.status().ok()?.vmrss? as f64 * 1_024.0 / 1e6,
+            files: process.fd_count().ok()?,
         })
     }
 }

@@ -5,6 +5,8 @@ use std::io::{self, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
 use std::time::Instant;
 
+use procfs::process::{MountInfo, Process};
+use procfs::{CpuInfo, Current as _, LoadAverage};
 use serde::Serialize;
 
 use crate::summary::median;
@@ -41,14 +43,14 @@ impl Machine {
         let (growing, preallocated) = time_syncs(&dir)?;
         Ok(Self {
             cores: std::thread::available_parallelism().map_or(1, usize::from),
-            processor: processor(),
-            kernel: first_word_of("/proc/sys/kernel/osrelease"),
-            file_system: file_system_of(
-                &dir,
-                &std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default(),
-            )
-            .unwrap_or_else(|| "unknown".to_owned()),
-            load_average: first_word_of("/proc/loadavg").parse().unwrap_or(f64::NAN),
+            processor: processor().unwrap_or_else(|| "unknown".to_owned()),
+            kernel: rustix::system::uname()
+                .release()
+                .to_string_lossy()
+                .into_owned(),
+            file_system: file_system_of(&dir, &mounts()).unwrap_or_else(|| "unknown".to_owned()),
+            load_average: LoadAverage::current()
+                .map_or(f64::NAN, |it| (f64::from(it.one) * 100.0).round() / 100.0),
             fdatasync_growing_ms: growing,
             fdatasync_preallocated_ms: preallocated,
         })
@@ -61,37 +63,22 @@ impl Machine {
     }
 }
 
-fn first_word_of(path: &str) -> String {
-    std::fs::read_to_string(path)
-        .ok()
-        .and_then(|text| text.split_whitespace().next().map(str::to_owned))
-        .unwrap_or_else(|| "unknown".to_owned())
+fn processor() -> Option<String> {
+    Some(CpuInfo::current().ok()?.model_name(0)?.to_owned())
 }
 
-fn processor() -> String {
-    std::fs::read_to_string("/proc/cpuinfo")
-        .unwrap_or_default()
-        .lines()
-        .find_map(|line| line.strip_prefix("model name"))
-        .map_or_else(
-            || "unknown".to_owned(),
-            |rest| rest.trim_start_matches([' ', '\t', ':']).to_owned(),
-        )
+fn mounts() -> Vec<MountInfo> {
+    let mounts = Process::myself().and_then(|it| it.mountinfo());
+    mounts.map(|it| it.0).unwrap_or_default()
 }
 
-/// The type of the innermost mount above `dir`, from the text of `/proc/self/mountinfo`.
-fn file_system_of(dir: &Path, mountinfo: &str) -> Option<String> {
-    mountinfo
-        .lines()
-        .filter_map(|line| {
-            let (mount, file_system) = line.split_once(" - ")?;
-            let point = mount.split(' ').nth(4)?;
-            let kind = file_system.split(' ').next()?;
-            dir.starts_with(point)
-                .then(|| (point.len(), kind.to_owned()))
-        })
-        .max_by_key(|(depth, _kind)| *depth)
-        .map(|(_depth, kind)| kind)
+/// The type of the innermost mount above `dir`.
+fn file_system_of(dir: &Path, mounts: &[MountInfo]) -> Option<String> {
+    mounts
+        .iter()
+        .filter(|mount| dir.starts_with(&mount.mount_point))
+        .max_by_key(|mount| mount.mount_point.as_os_str().len())
+        .map(|mount| mount.fs_type.clone())
 }
 
 /// Returns the median `fdatasync` time in milliseconds: on a growing file, then on its preallocated blocks.
@@ -126,11 +113,15 @@ mod tests {
 
     #[test]
     fn the_innermost_mount_decides() {
-        let kind = |dir: &str| file_system_of(Path::new(dir), MOUNTS);
+        let mounts: Vec<_> = MOUNTS
+            .lines()
+            .map(|line| MountInfo::from_line(line).unwrap())
+            .collect();
+        let kind = |dir: &str| file_system_of(Path::new(dir), &mounts);
         assert_eq!(kind("/tmp/bench").as_deref(), Some("tmpfs"));
         assert_eq!(kind("/tmpfiles").as_deref(), Some("xfs"));
         assert_eq!(kind("/var/tmp").as_deref(), Some("ext4"));
-        assert_eq!(file_system_of(Path::new("/x"), "nonsense"), None);
+        assert_eq!(file_system_of(Path::new("/x"), &[]), None);
     }
 
     #[test]

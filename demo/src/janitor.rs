@@ -4,9 +4,10 @@
 //! system closes that pipe when the demo ends for any reason.
 
 use crate::{Error, handle, say};
+use procfs::process::all_processes;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
     process::Stdio,
     time::{Duration, Instant},
@@ -90,19 +91,11 @@ pub fn work() -> Result<(), Error> {
 
 /// Sends SIGKILL to the other running processes of the janitor's group, and counts them.
 fn kill_the_others() -> usize {
-    let own = getpid();
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|it| Pid::from_raw(it.file_name().to_str()?.parse().ok()?));
-    pids.filter(|pid| *pid != own && running_group(*pid) == Some(own))
+    let own = getpid().as_raw_pid();
+    let all = all_processes().into_iter().flatten().flatten();
+    all.filter_map(|process| process.stat().ok())
+        .filter(|stat| stat.pid != own && stat.pgrp == own && stat.state != 'Z')
+        .filter_map(|stat| Pid::from_raw(stat.pid))
         .filter(|pid| kill_process(*pid, Signal::KILL).is_ok())
         .count()
-}
-
-/// The group of a process. None once the process has ended.
-fn running_group(pid: Pid) -> Option<Pid> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name may contain any character. The state, the parent and the group follow it.
-    let mut fields = stat.rsplit(") ").next()?.split(' ');
-    fields.next().filter(|state| *state != "Z")?;
-    Pid::from_raw(fields.nth(1)?.parse().ok()?)
 }

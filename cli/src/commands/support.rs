@@ -75,11 +75,19 @@ pub(super) async fn run(args: SupportArgs, context: &Context) -> Result<Exit, Co
     let (home, mut secrets) = (Home::find(), Vec::new());
     let (mut parts, checks, journal) =
         tokio::join!(of_cluster(context), check::all(context), journal());
-    let kernel = fs::read_to_string("/proc/version").unwrap_or_default();
+    let system = rustix::system::uname();
+    let kernel = [
+        system.sysname(),
+        system.release(),
+        system.version(),
+        system.machine(),
+    ]
+    .map(|part| part.to_string_lossy())
+    .join(" ");
     parts.extend([
         (
             "version.txt".to_owned(),
-            format!("tenure {}\n{kernel}", env!("CARGO_PKG_VERSION")),
+            format!("tenure {}\n{kernel}\n", env!("CARGO_PKG_VERSION")),
         ),
         ("check.txt".to_owned(), check::Checked::text(&checks)),
         ("journal.txt".to_owned(), journal),

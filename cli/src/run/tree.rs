@@ -1,10 +1,11 @@
 //! The descendants of this process. Orphans become its children, so none escapes by a fork or a new session.
 
+use procfs::process::{Process, Stat, all_processes};
 use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper, wait,
 };
-use std::{fs, io, time::Duration};
+use std::{io, time::Duration};
 
 /// Returns the children that the process has already. A shell leaves its own to a program that it runs by `exec`.
 pub fn adopt_orphans() -> io::Result<Vec<Pid>> {
@@ -45,29 +46,27 @@ fn children() -> Vec<Pid> {
     ) {
         return Vec::new();
     }
-    let own = getpid().to_string();
-    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let all = all.filter_map(|it| Pid::from_raw(it.file_name().to_str()?.parse().ok()?));
-    all.filter(|it| status(*it, "PPid:").is_some_and(|parent| parent == own))
+    let own = getpid().as_raw_pid();
+    let all = all_processes().into_iter().flatten().flatten();
+    all.filter_map(|process| process.stat().ok())
+        .filter(|stat| stat.ppid == own)
+        .filter_map(|stat| Pid::from_raw(stat.pid))
         .collect()
 }
 
 /// Whether a signal has stopped the process, such as by Ctrl-Z.
 pub fn is_stopped(process: Pid) -> bool {
-    status(process, "State:").is_some_and(|it| it.starts_with('T'))
+    stat(process).is_some_and(|it| it.state == 'T')
 }
 
-/// Whether this process ignores a signal.
+/// Whether this process ignores a signal. The answer for a real-time signal is always no.
 pub fn ignores(signal: Signal) -> bool {
-    let mask = status(getpid(), "SigIgn:").and_then(|it| u64::from_str_radix(&it, 16).ok());
-    mask.is_some_and(|mask| mask >> (signal.as_raw() - 1) & 1 == 1)
+    stat(getpid()).is_some_and(|it| it.sigignore >> (signal.as_raw() - 1) & 1 == 1)
 }
 
-fn status(process: Pid, key: &str) -> Option<String> {
-    let bytes = fs::read(format!("/proc/{process}/status")).ok()?;
-    String::from_utf8_lossy(&bytes)
-        .lines()
-        .find_map(|it| Some(it.strip_prefix(key)?.trim().to_owned()))
+/// `Process::status` would fail for a process whose name is not UTF-8.
+fn stat(process: Pid) -> Option<Stat> {
+    Process::new(process.as_raw_pid()).ok()?.stat().ok()
 }
 
 /// The code that a shell would report.
