@@ -3,7 +3,7 @@
 use crate::{args::Global, exit::CommandError};
 use std::{os::unix::fs::MetadataExt, path::PathBuf, time::Duration};
 use tenure_client::Credentials;
-use tenure_core::Endpoint;
+use tenure_core::{Endpoint, NodeName};
 use tokio::time::{Instant, sleep};
 
 /// The directories that `init` and `join` write to.
@@ -235,4 +235,22 @@ impl ConfigArgs {
             ))),
         }
     }
+}
+
+/// The first label of this machine's name.
+pub fn host_name() -> Result<NodeName, CommandError> {
+    let system = rustix::system::uname();
+    let name = system.nodename().to_string_lossy();
+    let name = name
+        .trim()
+        .split('.')
+        .next()
+        .unwrap_or_default()
+        .to_lowercase();
+    NodeName::new(&name).map_err(|why| {
+        CommandError::invalid(format!(
+            "the host name \"{name}\" is not a valid node name ({why}). Choose a name for this node, with \
+             --name for `tenure join` or --node for `tenure run`"
+        ))
+    })
 }

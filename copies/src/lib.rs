@@ -21,6 +21,7 @@ mod port;
 mod repair;
 mod storage_node;
 mod stream;
+mod tasks;
 
 pub use error::{Error, ErrorKind};
 pub use gateway::{Adopted, Adoption, Condition, Fetched, Gateway, Written};

@@ -9,7 +9,6 @@ use crate::{
     disk::make_directory,
     git,
     local_store::{DirectoryMarker, LocalStore},
-    port,
 };
 use parking_lot::Mutex;
 use std::{
@@ -26,10 +25,9 @@ use tenure_core::{
     wording::{agreeing, counted},
 };
 use tenure_host::file_lock::FileLock;
-use tenure_proto::net::Incoming;
 use tokio::time::{Instant, sleep, timeout};
 
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The pause between two checks while the directory waits for the catalog to have its id.
 const CHECK_SOON: Duration = Duration::from_millis(100);
 /// How long a check waits for each answer of the servers.
@@ -116,7 +114,7 @@ impl StorageServer {
         self.directory_state.lock().clone()
     }
 
-    fn set_directory_state(&self, state: DirectoryState) {
+    pub(crate) fn set_directory_state(&self, state: DirectoryState) {
         let before = std::mem::replace(&mut *self.directory_state.lock(), state.clone());
         if before == state {
             return;
@@ -207,24 +205,7 @@ impl StorageServer {
             .await
     }
 
-    /// Never returns.
-    pub(crate) async fn run(self: Arc<Self>, listen: &str) {
-        let (_directory_lock, incoming) = loop {
-            match self.start(listen).await {
-                Ok(started) => break started,
-                Err(error) => self.set_directory_state(DirectoryState::Broken(error)),
-            }
-            sleep(CHECK_EVERY).await;
-        };
-        self.set_directory_state(DirectoryState::Unknown);
-        tokio::join!(
-            port::serve(self.clone(), incoming),
-            self.check_forever(),
-            self.sweep_forever()
-        );
-    }
-
-    async fn check_forever(self: &Arc<Self>) {
+    pub(crate) async fn check_forever(self: &Arc<Self>) {
         loop {
             self.check_directory(Binding::IfEmpty).await;
             let is_claimed = matches!(self.directory_state(), DirectoryState::Claimed(_));
@@ -232,7 +213,7 @@ impl StorageServer {
         }
     }
 
-    async fn sweep_forever(self: &Arc<Self>) {
+    pub(crate) async fn sweep_forever(self: &Arc<Self>) {
         loop {
             let pause = match self.sweep().await {
                 Ok(SweepOutcome::Complete) => SWEEP_EVERY,
@@ -243,26 +224,24 @@ impl StorageServer {
         }
     }
 
-    async fn start(self: &Arc<Self>, listen: &str) -> Result<(FileLock, Incoming), Error> {
+    /// Takes the sole access to the data directory.
+    pub(crate) async fn open_directory(self: &Arc<Self>) -> Result<FileLock, Error> {
         // Only the first start makes the directory.
         let is_first_start = !self.local_store.directory.is_dir()
             && self
                 .catalog_entry()
                 .await
                 .is_some_and(|it| it.directory_id == 0);
-        let directory_lock = self
-            .in_local_store(move |local_store| {
-                if local_store.kind == ItemKind::Git {
-                    git::check_version()?;
-                }
-                if is_first_start {
-                    make_directory(&local_store.directory)?;
-                }
-                lock_directory(local_store)
-            })
-            .await?;
-        let incoming = port::listen(listen, self.gateway.client.credentials()).await?;
-        Ok((directory_lock, incoming))
+        self.in_local_store(move |local_store| {
+            if local_store.kind == ItemKind::Git {
+                git::check_version()?;
+            }
+            if is_first_start {
+                make_directory(&local_store.directory)?;
+            }
+            lock_directory(local_store)
+        })
+        .await
     }
 
     /// None without a leader. This also tells the gateway which storage node is its own.

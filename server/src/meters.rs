@@ -12,11 +12,11 @@ use prometheus_client::metrics::histogram::Histogram;
 use tenure_core::{Cause, Epoch, HookName, Millis, Phase, Receipt, ServiceName, Timeline, buckets};
 use tenure_storage::LogReader;
 
-use crate::api::backup;
 use crate::config::hooks::Hook;
 
 #[rustfmt::skip]
 pub(crate) mod names;
+pub(crate) mod backups;
 mod page;
 
 pub(crate) use page::Page;
@@ -55,7 +55,7 @@ struct Rare {
     /// The numbers of failed and of successful attempts, for each hook.
     hooks: BTreeMap<HookName, [u64; 2]>,
     hook_errors: BTreeMap<HookName, String>,
-    backups: Option<backup::Standing>,
+    backups: Option<backups::BackupStatus>,
 }
 
 /// Counts as one watcher until it is dropped.
@@ -97,7 +97,7 @@ impl Meters {
             .retain(|name, _| hooks.iter().any(|it| it.name == *name));
     }
 
-    pub(crate) fn set_backups(&self, standing: Option<backup::Standing>) {
+    pub(crate) fn set_backups(&self, standing: Option<backups::BackupStatus>) {
         self.rare.lock().backups = standing;
     }
 

@@ -197,7 +197,7 @@ impl Joining<'_> {
                 None => JoinDetails::Node(name.clone()),
             },
             None if self.invitation.is_named() => JoinDetails::Invited,
-            None => JoinDetails::Node(host_name()?),
+            None => JoinDetails::Node(crate::home::host_name()?),
         })
     }
 
@@ -380,23 +380,6 @@ fn has_server(home: &Home) -> CommandError {
          data directory",
         home.server().display()
     ))
-}
-
-/// The first label of this machine's name.
-pub fn host_name() -> Result<NodeName, CommandError> {
-    let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let name = name
-        .trim()
-        .split('.')
-        .next()
-        .unwrap_or_default()
-        .to_lowercase();
-    NodeName::new(&name).map_err(|why| {
-        CommandError::invalid(format!(
-            "the host name \"{name}\" is not a valid node name ({why}). Choose a name for this node, with \
-             --name for `tenure join` or --node for `tenure run`"
-        ))
-    })
 }
 
 pub(super) fn quoted(path: &Path) -> toml::Value {

@@ -1,6 +1,6 @@
 //! `node drain`, `maintenance`, `activate` and `remove`: change the lifecycle of a node, and wait until it is empty.
 
-use super::{Context, copies, node};
+use super::{Context, copies};
 use crate::{
     args::{Expected, OfNode, ReasonArgs},
     exit::{CommandError, Exit},
@@ -9,7 +9,7 @@ use crate::{
 use clap::Args;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use tenure_client::ops::{AssignmentView, DoneView, ExplanationView, Ops, OpsErrorKind};
+use tenure_client::ops::{AssignmentView, DoneView, ExplanationView, Ops, OpsErrorKind, find_node};
 use tenure_core::{
     Command, Done, Lifecycle, NodeRecord, RecordKind, ServiceKind, ServiceName, State,
     controller::{Blocker, Explanation},
@@ -97,10 +97,9 @@ struct Changing<'a> {
 
 impl<'a> Changing<'a> {
     async fn read(args: LifecycleArgs, context: &'a Context) -> Result<Self, CommandError> {
-        let (ops, (node, _)) = (
-            context.ops().await?,
-            node::read(&args.of.node, context).await?,
-        );
+        let ops = context.ops().await?;
+        let nodes = ops.state(&[RecordKind::Node], &[]).await?;
+        let node = find_node(&nodes, &args.of.node)?.clone();
         let kinds = [
             RecordKind::Service,
             RecordKind::Assignment,

@@ -27,8 +27,6 @@ mod support;
 mod ui;
 mod watch;
 
-pub use join::host_name;
-
 use crate::{
     agent,
     args::Global,

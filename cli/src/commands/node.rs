@@ -197,7 +197,7 @@ pub(super) async fn run(command: NodeCommand, context: &Context) -> Result<Exit,
 }
 
 /// A node, and the revision of its pin.
-pub(super) async fn read(
+async fn read(
     node: &NodeRef,
     context: &Context,
 ) -> Result<(NodeRecord, Option<Revision>), CommandError> {

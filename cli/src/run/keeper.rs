@@ -58,7 +58,7 @@ async fn join(args: &RunArgs, context: &Context) -> Result<Node, Stop> {
     let name = match (&args.node, client.credentials().map(|it| it.principal())) {
         (Some(name), _) => name.to_string(),
         (None, Some(Principal::Node(id))) => name_of(&client, id).await?,
-        (None, _) => format!("{}-{service}", crate::commands::host_name()?),
+        (None, _) => format!("{}-{service}", crate::home::host_name()?),
     };
     let mut node = match &args.endpoint {
         Some(endpoint) => client.node(&name).instance_at(service, endpoint.as_str()),

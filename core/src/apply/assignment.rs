@@ -62,7 +62,7 @@ fn set_primary(
     if !complete {
         allow_loss(change, name, &node, accept_loss)?;
     }
-    let epoch = super::era::next_epoch(change, &now)?;
+    let epoch = super::counters::next_epoch(change, &now)?;
     let next = Assignment {
         primary: Some(node.member()),
         epoch,

@@ -3,11 +3,11 @@
 use super::{ApplyResult, assignment::assignment, failover, unchanged, within_limit};
 use crate::access::{AccessKey, Principal};
 use crate::{
-    Assignment, Attributes, Command, Detail, Endpoint, Envelope, Epoch, Era, Health, Incarnation,
-    Instance, Key, Lifecycle, LogIndex, Loss, Member, MembershipRecord, NodeId, NodeName,
-    NodeRecord, NodeRef, Note, Outcome, Pause, Policy, Record, Reject, RejectCode, Report,
-    Revision, Scope, ServerId, ServerRecord, ServerStatus, ServiceName, Settings, State, Subject,
-    Timestamp, Topology, change::Change, limits::NODES_MAX, topology,
+    Assignment, Attributes, Command, Endpoint, Envelope, Epoch, Era, Health, Incarnation, Instance,
+    Key, Lifecycle, LogIndex, Loss, Member, MembershipRecord, NodeId, NodeName, NodeRecord,
+    NodeRef, Note, Outcome, Pause, Policy, Record, Reject, RejectCode, Report, Revision, Scope,
+    ServerId, ServerRecord, ServerStatus, ServiceName, Settings, State, Subject, Timestamp,
+    Topology, change::Change, limits::NODES_MAX, topology,
 };
 use std::sync::Arc;
 
@@ -44,33 +44,6 @@ pub(super) fn begin(change: &mut Change<'_>, succeeds: Era, above: Era) -> Apply
     };
     change.put(Record::Settings(Arc::new(settings)));
     Ok(None)
-}
-
-/// The epoch of a service's next primary.
-pub(super) fn next_epoch(change: &Change<'_>, now: &Assignment) -> Result<Epoch, Reject> {
-    let epoch = change.state.epoch_after(now);
-    within_era(change, Subject::Assignment(now.service.clone()), epoch.0).map(|()| epoch)
-}
-
-/// The incarnation of a node that joins again.
-pub(super) fn next_incarnation(
-    change: &Change<'_>,
-    node: &NodeRecord,
-) -> Result<Incarnation, Reject> {
-    let incarnation = change.state.era().incarnation_after(node.incarnation);
-    within_era(change, Subject::from(&node.name), incarnation.0).map(|()| incarnation)
-}
-
-/// Promise 1: a restore continues at the floor of the next era. A counter that had passed that floor would then fall.
-fn within_era(change: &Change<'_>, subject: Subject, number: u64) -> Result<(), Reject> {
-    let ceiling = change.state.era().ceiling();
-    if number < ceiling {
-        return Ok(());
-    }
-    let reject = Reject::new(RejectCode::LimitReached, subject);
-    Err(reject
-        .values(ceiling.saturating_sub(1), number)
-        .detail(Detail::EraFull))
 }
 
 /// The records that keep the leader from acting on what the log knows of each service.

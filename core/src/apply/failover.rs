@@ -113,7 +113,7 @@ fn promote(
     check_size(account)?;
     check_complete(change, &now, to.node, account)?;
     check_members(change, name, to.node, followers)?;
-    let epoch = super::era::next_epoch(change, &now)?;
+    let epoch = super::counters::next_epoch(change, &now)?;
     let lossless = account.completeness.is_lossless();
     let next = Assignment {
         service: name.clone(),

@@ -6,6 +6,7 @@ mod assignment;
 mod automation;
 mod client;
 mod copies;
+mod counters;
 mod delivery;
 mod era;
 mod failover;

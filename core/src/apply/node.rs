@@ -117,7 +117,7 @@ fn join(change: &mut Change<'_>, wanted: &NodeRef, last: Incarnation) -> ApplyRe
         | Lifecycle::Removed) => kept,
     };
     let next = NodeRecord {
-        incarnation: super::era::next_incarnation(change, &now)?,
+        incarnation: super::counters::next_incarnation(change, &now)?,
         lifecycle,
         ..(*now).clone()
     };

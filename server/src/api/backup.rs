@@ -15,9 +15,7 @@ use super::read::Reads;
 use crate::clock;
 use crate::config::backup::Schedule;
 use crate::consensus::Consensus;
-
-/// The longest pause between two looks at the directory, and before a retry.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+use crate::meters::backups::{BackupStatus, LOOK_EVERY};
 
 /// The bytes of a backup's file. Checkpoints wait until the stream is dropped.
 pub(super) async fn file(
@@ -74,26 +72,6 @@ pub(super) fn start(
     });
 }
 
-/// How the scheduled backups of a server stand.
-#[derive(Debug, Clone)]
-pub(crate) struct Standing {
-    /// The time of the latest backup, or else of the server's start.
-    latest: Timestamp,
-    every: Millis,
-    error: Option<String>,
-}
-
-impl Standing {
-    /// The age of the latest backup, and why the next one is missing. None while it is in time.
-    pub(crate) fn late(&self) -> Option<(Millis, String)> {
-        let age = Millis(clock::wall().0.saturating_sub(self.latest.0));
-        let overdue = age.0 > 2 * self.every.0.max(LOOK_EVERY.as_millis() as u64);
-        let hangs = overdue
-            .then(|| "the server has no quorum, or writes to its backup directory hang".to_owned());
-        Some((age, self.error.clone().or(hangs)?))
-    }
-}
-
 struct Writer {
     consensus: Consensus,
     reads: Reads,
@@ -103,7 +81,7 @@ struct Writer {
 impl Writer {
     async fn run(&self) {
         let every = Duration::from(self.schedule.every);
-        let mut standing = Standing {
+        let mut standing = BackupStatus {
             latest: clock::wall(),
             every: Millis(every.as_millis() as u64),
             error: None,
@@ -144,7 +122,7 @@ impl Writer {
         format!("{cluster}-{id}-{:08x}-", directory as u32)
     }
 
-    async fn write_if_due(&self, standing: &mut Standing) -> io::Result<()> {
+    async fn write_if_due(&self, standing: &mut BackupStatus) -> io::Result<()> {
         let (dir, prefix, now) = (self.schedule.dir.clone(), self.prefix(), clock::wall());
         let mut known = work::blocking(move || list(&dir, &prefix)).await??;
         // A file from the future must neither stop the schedule nor push the real ones out.
