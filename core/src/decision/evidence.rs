@@ -100,6 +100,8 @@ pub enum PassedOver {
     #[n(19)] NoPosition,
     /// The instance has no data.
     #[n(20)] NoData,
+    /// The instance's agent is about to stop.
+    #[n(21)] Leaving,
 }
 
 impl From<Unknown> for PassedOver {

@@ -162,6 +162,7 @@ impl Display for PassedOver {
             Self::OtherHistory => write!(f, "has a different replication history"),
             Self::NoPosition => write!(f, "cannot report its replication position"),
             Self::NoData => write!(f, "has no data"),
+            Self::Leaving => write!(f, "is shutting down"),
         }
     }
 }

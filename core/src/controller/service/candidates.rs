@@ -148,7 +148,8 @@ pub(super) fn primary_position<'a>(
     as_primary.then_some(&instance.report.position)
 }
 
-/// Chooses a switchover's candidate. It must be in sync and linked; then [`Candidate::rank`] and the name decide.
+/// Chooses a switchover's candidate. It must be in sync and linked, and its agent must not be about to stop. Then
+/// [`Candidate::rank`] and the name decide.
 pub(super) fn for_switchover(
     view: &View<'_>,
     named: Option<NodeId>,
@@ -158,9 +159,12 @@ pub(super) fn for_switchover(
     let wanted = view.others().filter(|it| named.is_none_or(|to| to == *it));
     for it in wanted.filter_map(|node| candidate(view, node, None, initiator)) {
         let in_sync = view.assignment.in_sync.contains(&it.node);
+        // A node that leaves must hand the role on at once. Two such nodes would pass it back and forth.
+        let is_leaving = view.heard(it.node).is_some_and(|known| known.beat.leaving);
         let unfit = it
             .unfit
             .clone()
+            .or(is_leaving.then_some(PassedOver::Leaving))
             .or((!in_sync).then_some(PassedOver::NotInSync));
         match unfit.or((!view.is_linked(it.node)).then_some(PassedOver::NotLinked)) {
             Some(why) if named.is_some() => return Err(Blocker::Unfit { node: it.name, why }),

@@ -1,6 +1,6 @@
 //! What operators ask for, and what they forbid.
 
-use super::{done, note, pin, seamless, world};
+use super::{begun, done, note, pin, seamless, world};
 use crate::failover::world::{Place, Setup, World, policy};
 use crate::fixture::node_name;
 use tenure_core::decision::{Blocker, Excluded, PassedOver};
@@ -76,6 +76,26 @@ fn a_node_that_leaves_hands_over_first() {
     let left = |world: &World| world.notes.iter().any(|it| it.ends_with("n1 left"));
     world.run_until(Millis(500), |world| left(world) && world.moved_to(2));
     assert_eq!(world.cause(), Cause::Drain);
+    done(world);
+}
+
+#[test]
+fn a_node_that_leaves_gets_no_role_from_another_that_leaves() {
+    let mut setup = Setup::new(19, LossPolicy::Never);
+    // Both nodes would prefer each other to n3.
+    setup.services[0].2[2].1 = 1;
+    // As the only instance of this service, n2 cannot hand it over, so its agent stays.
+    let alone = PrimaryPolicy::stateless();
+    let alone = PrimaryPolicy {
+        replicas: 0,
+        ..alone
+    };
+    let mut world = begun(&setup.with("alone", Policy::Primary(alone), &[2]));
+    world.tell_agent(2, AgentInput::Leave);
+    world.run(Millis(200));
+    world.tell_agent(1, AgentInput::Leave);
+    world.run_until(Millis(500), |world| world.epoch() > 1);
+    assert_eq!((world.primary(), world.epoch()), (3, 2));
     done(world);
 }
 
