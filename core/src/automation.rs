@@ -77,8 +77,8 @@ pub struct Automation {
     /// How many members of one zone may be lost within the storm window; 1 to 10,000. Beyond that, a service fails over
     /// only to a candidate that is proven complete.
     #[n(12)] pub storm_budget: u32,
-    /// The longest fast lease that was ever set, if it is longer than the present one; else 0. The
-    /// cluster maintains this value and ignores the one in a command.
+    /// The longest lease that was ever set for the cluster or for a service, if it is longer than the fast lease; else 0.
+    /// The cluster maintains this value and ignores the one in a command.
     #[serde(skip)]
     #[n(13)] pub earlier_lease: Millis,
     /// The revision that last changed these settings.

@@ -90,6 +90,12 @@ pub struct PrimaryPolicy {
     /// Whether the primary stops when no leader renews its lease. It asks for no pledges. So an expired lease is always
     /// a proof that it has stopped. It cannot change.
     #[n(6)] pub needs_quorum: bool,
+    /// The shortest lease of the service's nodes; up to a minute. A node has one lease, so this applies to its other
+    /// services too. 0 means the cluster's lease.
+    #[n(7)] pub lease_ms: Millis,
+    /// How long the primary may take no write before it counts as stuck; 100 ms to an hour. 0 means the cluster's
+    /// setting.
+    #[n(8)] pub stuck_after_ms: Millis,
 }
 
 impl Default for PrimaryPolicy {
@@ -102,6 +108,8 @@ impl Default for PrimaryPolicy {
             outage_ms: Millis(0),
             stateless: false,
             needs_quorum: false,
+            lease_ms: Millis(0),
+            stuck_after_ms: Millis(0),
         }
     }
 }
@@ -283,6 +291,15 @@ impl Policy {
         }
     }
 
+    /// The shortest lease that the service's nodes may get. 0 if the service asks for none.
+    #[must_use]
+    pub fn lease(&self) -> Millis {
+        match self {
+            Self::Primary(policy) => policy.lease_ms,
+            Self::Peers(_) | Self::Copies(_) => Millis(0),
+        }
+    }
+
     /// Checks ranges and the relations between settings.
     ///
     /// # Errors
@@ -293,6 +310,10 @@ impl Policy {
                 within("replicas", p.replicas.into(), 0, 64)?;
                 time_within("anti_flap", p.anti_flap_ms, 0, 86_400_000)?;
                 time_within("outage", p.outage_ms, 0, 60_000)?;
+                time_within("lease", p.lease_ms, 0, 60_000)?;
+                if p.stuck_after_ms > Millis(0) {
+                    time_within("stuck_after", p.stuck_after_ms, 100, 3_600_000)?;
+                }
                 let about_data = [
                     ("write_acks", p.write_acks > 0),
                     ("loss", p.loss != LossPolicy::Never),
@@ -336,6 +357,20 @@ mod tests {
             (
                 Policy::Primary(primary),
                 "write_acks is 2, but cannot be more than replicas, which is 1",
+            ),
+            (
+                Policy::Primary(PrimaryPolicy {
+                    lease_ms: Millis(61_000),
+                    ..PrimaryPolicy::default()
+                }),
+                "lease must be between 0s and 1m, not 61s",
+            ),
+            (
+                Policy::Primary(PrimaryPolicy {
+                    stuck_after_ms: Millis(5),
+                    ..PrimaryPolicy::default()
+                }),
+                "stuck_after must be between 100ms and 1h, not 5ms",
             ),
             (
                 Policy::Copies(copies),

@@ -287,7 +287,12 @@ async fn objective(service: &ServiceName, context: &Context) -> Result<Exit, Com
     while let Ok((_, explained)) = admin.explain(service).await {
         let mut facts = explained.facts;
         if !Fact::lease_is_shrinking(&facts) {
-            facts.retain(|it| matches!(it, Fact::Objective { .. } | Fact::Lease { .. }));
+            facts.retain(|it| {
+                matches!(
+                    it,
+                    Fact::Objective { .. } | Fact::Lease { .. } | Fact::ServiceLease { .. }
+                )
+            });
             context.out.show(&facts, || lines(&facts))?;
             return Ok(Exit::ok_if(
                 !facts

@@ -54,6 +54,18 @@ fn set(change: &mut Change<'_>, expected: Revision, wanted: &Automation) -> Appl
     Ok(None)
 }
 
+/// Promise 1: a new leader must wait for a service's lease, even after the lease was lowered or the service was removed.
+pub(super) fn remember_lease(change: &mut Change<'_>, lease: Millis) {
+    if lease > change.state.automation.longest_lease() {
+        let next = Automation {
+            earlier_lease: lease,
+            modified: change.revision,
+            ..*change.state.automation
+        };
+        change.put(Record::Automation(Arc::new(next)));
+    }
+}
+
 fn pause(
     change: &mut Change<'_>,
     scope: &Scope,

@@ -1,6 +1,6 @@
 //! Commands on services.
 
-use super::{ApplyResult, copies, known_service, unchanged, within_limit};
+use super::{ApplyResult, automation, copies, known_service, unchanged, within_limit};
 use crate::{
     Assignment, Command, Detail, Health, InstanceRole, Key, LossPolicy, NodeId, Policy, Record,
     Reject, RejectCode, Revision, Scope, Service, ServiceKind, ServiceName, State, Subject,
@@ -38,6 +38,7 @@ fn add(change: &mut Change<'_>, name: &ServiceName, policy: Policy) -> ApplyResu
         let known = change.state.assignments.len();
         within_limit(Subject::Assignments, known, SERVICES_MAX)?;
     }
+    automation::remember_lease(change, policy.lease());
     let at = change.revision;
     let service = Service {
         name: name.clone(),
@@ -82,6 +83,7 @@ fn update(
         if acks_of(&policy) > acks_of(&now.policy) {
             restate_members(change, name);
         }
+        automation::remember_lease(change, policy.lease());
         let next = Service {
             policy,
             modified: change.revision,

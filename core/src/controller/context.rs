@@ -49,7 +49,7 @@ impl<'a> Context<'a> {
         lease::cautious(span, self.automation().drift_permille)
     }
 
-    /// The configured length of a primary's lease, with the clock drift added.
+    /// The cluster's length of a primary's lease, with the clock drift added.
     pub fn primary_lease(&self) -> Millis {
         self.with_drift(self.automation().fast_lease)
     }
@@ -57,12 +57,21 @@ impl<'a> Context<'a> {
     /// Latest end of a primary's lease that was granted no later than `at`.
     pub fn primary_lease_end(&self, at: Moment) -> Moment {
         let automation = self.automation();
-        lease::granter_until(at, automation.fast_lease, automation.drift_permille)
+        lease::granter_until(at, automation.longest_lease(), automation.drift_permille)
     }
 
     /// The lease and the heartbeat interval of a node. Both are short if the node can hold a primary.
     pub fn intervals(&self, node: NodeId) -> (Millis, Millis) {
-        self.tempo(self.is_fast(node))
+        let (lease, heartbeat) = self.tempo(self.is_fast(node));
+        (lease.max(self.service_lease(node)), heartbeat)
+    }
+
+    /// The longest lease that a service on the node asks for. 0 if none asks for one.
+    pub fn service_lease(&self, node: NodeId) -> Millis {
+        let names = self.state.services_on(node);
+        let services = names.filter_map(|name| self.state.services().get(name));
+        let leases = services.map(|service| service.policy.lease());
+        leases.max().unwrap_or(Millis(0))
     }
 
     /// Whether a node can hold a primary.

@@ -35,7 +35,7 @@ impl<'a> Heard<'a> {
             // The lease of a peer is long, so that a pause of its agent moves no load. The health must not wait for it.
             let (lease, heartbeat) = ctx.tempo(known.is_fast);
             let fresh = if known.is_fast {
-                lease.0
+                lease.max(known.service_lease).0
             } else {
                 heartbeat.0.saturating_mul(3)
             };

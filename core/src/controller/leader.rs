@@ -357,7 +357,7 @@ impl LeaderState {
             heartbeat: automation.fast_heartbeat,
             drift_permille: automation.drift_permille,
             control_loss: automation.control_loss,
-            pledge_max: automation.fast_lease,
+            pledge_max: self.cluster.pledge_max(ctx, member.node),
             lifecycle: node.map_or(Lifecycle::Removed, |it| it.lifecycle),
             directives: Vec::new(),
         }

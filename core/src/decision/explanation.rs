@@ -1,7 +1,7 @@
 //! What `explain` and `what-if` report.
 
 use crate::{
-    Cause, Epoch, Health, LossPolicy, Millis, NodeName, Note, Presence, PrimaryState,
+    Cause, Epoch, Health, LossPolicy, Millis, NodeName, Note, Presence, PrimaryState, ServiceName,
     wording::Unknown,
 };
 use serde::{Deserialize, Serialize};
@@ -105,6 +105,8 @@ pub enum Fact {
     },
     /// A node's lease, the shortest one that is safe, and what forbids a shorter one.
     Lease { node: NodeName, lease: Millis, shortest: Millis, limit: LeaseLimit },
+    /// The primary's node has this lease because the policy of `service` asks for it.
+    ServiceLease { node: NodeName, lease: Millis, service: ServiceName },
 }
 
 /// Why a node may get no shorter lease.

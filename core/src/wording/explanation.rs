@@ -144,6 +144,14 @@ impl Display for Fact {
                 f,
                 "{node} has a lease of {lease}. It cannot be shorter than {shortest}, because {limit}"
             ),
+            Self::ServiceLease {
+                node,
+                lease,
+                service,
+            } => write!(
+                f,
+                "{node} has a lease of {lease} for all its services, because the policy of {service} asks for it (lease)"
+            ),
         }
     }
 }

@@ -58,6 +58,8 @@ impl TryFrom<v1::PrimaryPolicy> for PrimaryPolicy {
             outage_ms: Millis(wire.outage_ms),
             stateless: wire.stateless,
             needs_quorum: wire.needs_quorum,
+            lease_ms: Millis(wire.lease_ms),
+            stuck_after_ms: Millis(wire.stuck_after_ms),
         })
     }
 }
@@ -107,6 +109,8 @@ impl From<&PrimaryPolicy> for v1::PrimaryPolicy {
             outage_ms: policy.outage_ms.0,
             stateless: policy.stateless,
             needs_quorum: policy.needs_quorum,
+            lease_ms: policy.lease_ms.0,
+            stuck_after_ms: policy.stuck_after_ms.0,
         }
     }
 }

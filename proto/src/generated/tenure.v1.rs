@@ -67,6 +67,12 @@ pub struct PrimaryPolicy {
     /// The primary asks for no pledges, and stops when no leader renews its lease. It cannot change.
     #[prost(bool, tag = "8")]
     pub needs_quorum: bool,
+    /// The shortest lease of the service's nodes. 0 means the cluster's lease.
+    #[prost(uint64, tag = "9")]
+    pub lease_ms: u64,
+    /// How long the primary may take no write before it counts as stuck. 0 means the cluster's setting.
+    #[prost(uint64, tag = "10")]
+    pub stuck_after_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeersPolicy {
@@ -441,8 +447,8 @@ pub struct Automation {
     pub storm_budget: u32,
     #[prost(uint64, tag = "14")]
     pub modified: u64,
-    /// The longest fast lease that was ever set, or 0 if the current lease is the longest. A grant or a pledge
-    /// of that length may still be valid. Servers report this field, and ignore it in commands.
+    /// The longest lease that was ever set for the cluster or for a service, or 0 if the current fast lease is the
+    /// longest. A grant or a pledge of that length may still be valid. Servers report this field, and ignore it in commands.
     #[prost(uint64, tag = "15")]
     pub earlier_lease_ms: u64,
     /// The leader pins a node down that was away for this long. 0 turns that off.

@@ -116,9 +116,11 @@ impl Cluster {
     fn check_free(&mut self, ctx: Context<'_>, node: &NodeRecord) -> Result<(), Reject> {
         let known = self.members.member(node.member());
         // After the join, the leader treats every process of the old incarnation as stopped. So the old lease must
-        // have expired.
-        let is_over =
-            self.lease.is_overdue(ctx, node.id, known) || known.is_some_and(|it| it.has_ended());
+        // have expired, and it may be longer than the node's present one.
+        let longest = ctx.with_drift(ctx.automation().longest_lease());
+        let has_expired =
+            self.lease.is_overdue(ctx, node.id, known) && self.lease.silence(ctx, known) >= longest;
+        let is_over = has_expired || known.is_some_and(|it| it.has_ended());
         let why = match known {
             _ if is_over => return Ok(()),
             Some(known) => Detail::AgentHeard(known.silent(ctx.now)),

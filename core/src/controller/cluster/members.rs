@@ -47,6 +47,8 @@ pub(in crate::controller) struct MemberState {
     pub renewals: Renewals,
     /// The member's lease, if an outage objective shortens it. It changes only at a heartbeat.
     pub fitted: Option<Millis>,
+    /// The longest lease that a service on the node asks for, or 0. It changes only at a heartbeat.
+    pub service_lease: Millis,
     /// Whether the member could hold a primary at its latest heartbeat.
     pub is_fast: bool,
 }
@@ -186,6 +188,7 @@ impl Members {
             asked: None,
             renewals,
             fitted: None,
+            service_lease: Millis(0),
             is_fast: true,
         };
         self.0.insert(member.node, next);
@@ -351,7 +354,13 @@ impl MemberState {
 
     /// The lease and the heartbeat interval that the member has while it can hold a primary.
     pub fn intervals(&self, ctx: Context<'_>) -> (Millis, Millis) {
-        fit::intervals(ctx, self.fitted)
+        let (lease, heartbeat) = fit::intervals(ctx, self.fitted);
+        (lease.max(self.service_lease), heartbeat)
+    }
+
+    /// The member's lease as if no outage objective shortened it, with the clock drift added.
+    pub fn unfitted_lease(&self, ctx: Context<'_>) -> Millis {
+        ctx.primary_lease().max(ctx.with_drift(self.service_lease))
     }
 
     /// Whether a member that can hold a primary has missed three heartbeats.

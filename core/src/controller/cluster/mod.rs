@@ -102,6 +102,7 @@ impl Cluster {
                 self.fast.insert(member.node);
                 known.renewals.heard(ctx, known.beat.heard, deaf);
                 known.fitted = known.renewals.fit(ctx, member.node);
+                known.service_lease = ctx.service_lease(member.node);
             } else {
                 self.fast.remove(&member.node);
                 known.renewals = fit::Renewals::new(ctx.now);
@@ -110,7 +111,9 @@ impl Cluster {
         taken
     }
 
-    /// Counts each member that has been silent for longer than its lease as lost.
+    /// Counts each member that has been silent for longer than the cluster's lease as lost.
+    ///
+    /// A service's longer lease does not apply. Otherwise nodes that fail together would not count as one storm.
     pub fn on_tick(&mut self, ctx: Context<'_>) {
         let window = ctx.automation().storm_window;
         self.losses.retain(|lost| ctx.now.since(lost.at) < window);
@@ -121,13 +124,35 @@ impl Cluster {
             let node = known.member.node;
             if !known.lost
                 && known.may_be_overdue(ctx)
-                && self.lease.is_overdue(ctx, node, Some(known))
+                && self.lease.silence(ctx, Some(known))
+                    >= ctx.with_drift(ctx.tempo(ctx.is_fast(node)).0)
             {
                 known.lost = true;
                 let (at, zone) = (ctx.now, ctx.zone_of(node));
                 self.losses.push(Lost { at, node, zone });
             }
         }
+    }
+
+    /// The longest pledge that a node may give: the longest lease of any node with which it shares a service.
+    ///
+    /// A primary asks for pledges as long as its own lease, which another service on its node may have lengthened.
+    pub fn pledge_max(&self, ctx: Context<'_>, node: NodeId) -> Millis {
+        let automation = ctx.automation();
+        // Most clusters have no longer lease, and the search visits every instance of the node's services.
+        if automation.longest_lease() == automation.fast_lease {
+            return automation.fast_lease;
+        }
+        let services = ctx.state.services_on(node);
+        let with_primary = services.filter(|name| ctx.state.assignment(name).is_some());
+        let instances = with_primary.flat_map(|name| ctx.state.instances(name));
+        let nodes: BTreeSet<NodeId> = instances.map(|instance| instance.node).collect();
+        let leases = nodes.into_iter().map(|other| {
+            // A primary that is cut off has not heard that the lease was lowered.
+            let granted = self.members.get(other).map(|known| known.service_lease);
+            ctx.service_lease(other).max(granted.unwrap_or(Millis(0)))
+        });
+        leases.fold(automation.fast_lease, Ord::max)
     }
 
     /// The members that can hold a primary and have missed three heartbeats.

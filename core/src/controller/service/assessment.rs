@@ -114,7 +114,7 @@ fn exited(
 /// The primary's write makes no progress. If a linked replica still advances, the primary works and only
 /// the probe's own write is stuck.
 fn stuck(view: &View<'_>, primary: Member, status: &InstanceStatus) -> Option<Assessment> {
-    let time_limit = view.ctx.automation().stuck_after;
+    let time_limit = view.stuck_after();
     let advances = |node| {
         let moved_at = view.heard(node).and_then(|known| known.moved_at(view.name));
         view.is_linked(node) && moved_at.is_some_and(|at| view.now.since(at) < time_limit)
@@ -144,13 +144,14 @@ fn idle(
     status: &InstanceStatus,
 ) -> Assessment {
     let node = view.ctx.name_of(known.member.node);
-    let (idle, lease) = (view.now.since(since), view.ctx.primary_lease());
+    let idle = view.now.since(since);
+    let lease = known.unfitted_lease(view.ctx);
     let (cause, time_limit) = if view.now.since(known.hears_at) >= lease {
         (Cause::OneWayPartition, lease)
     } else if status.presence == Presence::Running && status.report.health == Health::Starting {
         return Assessment::Watching(Blocker::Starting { node });
     } else {
-        (Cause::Stuck, view.ctx.automation().stuck_after.max(lease))
+        (Cause::Stuck, view.stuck_after().max(lease))
     };
     if idle < time_limit || !matches!(status.primary_state, PrimaryState::Idle(_)) {
         return Assessment::Watching(Blocker::Idle { node, idle });

@@ -362,6 +362,7 @@ fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
         hears_majority: view.cluster.lease.hears(view.ctx),
     });
     facts.extend(view.is_storm().then_some(Fact::Storm));
+    facts.extend(service_lease_fact(view));
     if view.policy.outage_ms > Millis(0) {
         facts.push(objective_fact(view, observed));
         facts.extend(view.nodes().filter_map(|node| lease_fact(view, node)));
@@ -372,8 +373,28 @@ fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
 /// The lease that a node gets at its next heartbeat.
 fn next_lease(view: &View<'_>, node: Option<NodeId>) -> Millis {
     let fitted = |node| view.cluster.members.get(node)?.renewals.fit(view.ctx, node);
-    node.and_then(fitted)
-        .unwrap_or(view.ctx.automation().fast_lease)
+    let lease = node
+        .and_then(fitted)
+        .unwrap_or(view.ctx.automation().fast_lease);
+    lease.max(node.map_or(view.policy.lease_ms, |node| view.ctx.service_lease(node)))
+}
+
+/// Names the service whose policy sets the lease of the primary's node. None if no policy does.
+fn service_lease_fact(view: &View<'_>) -> Option<Fact> {
+    let known = view.primary()?;
+    let lease = known.service_lease;
+    if lease < known.intervals(view.ctx).0 {
+        return None;
+    }
+    let state = view.ctx.state;
+    let names = state.services_on(known.member.node);
+    let mut services = names.filter_map(|name| state.services().get(name));
+    let service = services.find(|it| it.policy.lease() == lease)?;
+    Some(Fact::ServiceLease {
+        node: view.ctx.name_of(known.member.node),
+        lease,
+        service: service.name.clone(),
+    })
 }
 
 fn objective_fact(view: &View<'_>, observed: &Observed) -> Fact {
@@ -392,8 +413,8 @@ fn objective_fact(view: &View<'_>, observed: &Observed) -> Fact {
         node_lost,
         exited: TAKEOVER,
         // A frozen store fails the switchover and confirms no fence. Then the leader waits for its lease.
-        stuck: automation
-            .stuck_after
+        stuck: view
+            .stuck_after()
             .plus(automation.switchover)
             .plus(RETRY_AFTER)
             .plus(next)

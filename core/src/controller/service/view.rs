@@ -80,8 +80,20 @@ impl<'a> View<'a> {
 
     /// The lease and the heartbeat interval of the assigned primary.
     pub fn intervals(&self) -> (Millis, Millis) {
-        let known = self.primary();
-        known.map_or(self.ctx.tempo(true), |known| known.intervals(self.ctx))
+        if let Some(known) = self.primary() {
+            return known.intervals(self.ctx);
+        }
+        let (lease, heartbeat) = self.ctx.tempo(true);
+        (lease.max(self.policy.lease_ms), heartbeat)
+    }
+
+    /// How long the primary may take no write before it counts as stuck.
+    pub fn stuck_after(&self) -> Millis {
+        if self.policy.stuck_after_ms > Millis(0) {
+            self.policy.stuck_after_ms
+        } else {
+            self.ctx.automation().stuck_after
+        }
     }
 
     /// The length of the assigned primary's lease, with the clock drift added.
@@ -153,7 +165,7 @@ impl<'a> View<'a> {
 
     /// Whether the leader's grants reach a node. A silent node gets the benefit of the doubt.
     pub fn hears_grants(&self, node: NodeId) -> bool {
-        let hears = |it: &MemberState| self.now.since(it.hears_at) < self.ctx.primary_lease();
+        let hears = |it: &MemberState| self.now.since(it.hears_at) < it.unfitted_lease(self.ctx);
         self.heard(node).is_none_or(hears)
     }
 

@@ -160,6 +160,23 @@ pub fn change_lease(world: &mut World) {
     });
 }
 
+/// Sometimes sets, raises, lowers or removes the lease of a service.
+pub fn change_service_lease(world: &mut World) {
+    if !has_leader(world) || !world.dice.percent(25) {
+        return;
+    }
+    let services = world.state.services().values();
+    let with_primary = services.filter(|it| it.kind() == tenure_core::ServiceKind::Primary);
+    let names: Vec<_> = with_primary.map(|it| it.name.clone()).collect();
+    let service = world.dice.pick(names).expect("not empty");
+    let lease = world
+        .dice
+        .pick([0, 0, 700, 3_000, 6_000])
+        .expect("not empty");
+    world.set_lease(&service, Millis(lease));
+    world.count("lease of a service changed");
+}
+
 pub fn change_objective(world: &mut World) {
     if has_leader(world) {
         let objective = world.dice.pick([0, 100, 400, 700]).expect("not empty");

@@ -5,8 +5,8 @@ use super::{
     kinds::{befall, heal},
     plan::Plan,
     setting::{
-        drift, has_restores, heals_within, is_named_by_hand, items_heal_within, setting, stays_cut,
-        vary_stores,
+        drift, has_restores, has_service_leases, heals_within, is_named_by_hand, items_heal_within,
+        setting, stays_cut, vary_stores,
     },
     tally::Tally,
     timed,
@@ -89,6 +89,9 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
         befall(world, step);
         if has_restores(plan.seed) {
             big::back_up_or_restore(world);
+        }
+        if has_service_leases(plan.seed) {
+            big::change_service_lease(world);
         }
         world.count(step.kind().1);
         world.run(step.span);

@@ -41,6 +41,13 @@ fn is_stateless(seed: u64) -> bool {
     seed % STATELESS == 6 && !is_named_by_hand(seed)
 }
 
+/// In one of this many seeds, operators give services leases of their own.
+const SERVICE_LEASES: u64 = 11;
+
+pub fn has_service_leases(seed: u64) -> bool {
+    seed % SERVICE_LEASES == 4
+}
+
 /// One of this many seeds ends with a permanent network cut.
 const STAYS_CUT: u64 = 4;
 

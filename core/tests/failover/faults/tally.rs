@@ -44,6 +44,7 @@ pub const SOMETIMES: &[&str] = &[
     "lease changed",
     "objective changed",
     "lease fitted",
+    "lease of a service changed",
     "copy fetched",
     "fetch failed",
     "slow fetch ended",

@@ -205,6 +205,23 @@ fn a_join_is_rejected_while_the_agent_of_that_node_is_heard() {
 }
 
 #[test]
+fn a_join_waits_for_a_longer_lease_that_was_removed() {
+    let mut bench = heard();
+    let service = crate::failover::world::service();
+    bench.state.set_lease(&service, Millis(3_000));
+    bench.state.set_lease(&service, Millis(0));
+    bench.pass(2_900);
+    let reject = joins(&mut bench, 1).unwrap_err();
+    assert_eq!(
+        reject.code,
+        RejectCode::NodeIsHeard,
+        "the lease may still run"
+    );
+    bench.pass(300);
+    assert_eq!(joins(&mut bench, 1), Ok(()), "the lease has expired");
+}
+
+#[test]
 fn a_silent_node_is_reported_although_enough_others_remain() {
     let mut bench = heard();
     for sequence in 2..=30 {

@@ -6,6 +6,7 @@ mod evidence;
 mod forbids;
 mod foresight;
 mod leaders;
+mod leases;
 mod loss;
 mod objectives;
 mod operators;

@@ -207,6 +207,20 @@ impl World {
         });
     }
 
+    /// Changes the policy `lease` of a service.
+    pub fn set_lease(&mut self, service: &ServiceName, lease_ms: Millis) {
+        let known = self.state.services()[service].clone();
+        let Policy::Primary(policy) = known.policy else {
+            panic!("{service} has no primary");
+        };
+        self.longest_lease = self.longest_lease.max(lease_ms);
+        self.must(Command::UpdateService {
+            name: known.name.clone(),
+            expected: known.modified,
+            policy: Policy::Primary(PrimaryPolicy { lease_ms, ..policy }),
+        });
+    }
+
     pub fn revision_of(&self, node: u64) -> Revision {
         self.state.nodes()[&NodeId(node)].modified
     }

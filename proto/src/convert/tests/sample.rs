@@ -56,6 +56,8 @@ pub(super) fn policies() -> Vec<Policy> {
             write_acks: 1,
             anti_flap_ms: Millis(500),
             outage_ms: Millis(350),
+            lease_ms: Millis(4_000),
+            stuck_after_ms: Millis(9_000),
             ..PrimaryPolicy::default()
         })
     };

@@ -1,0 +1,158 @@
+//! A service with a longer lease than the cluster's.
+
+use super::{begun, done, seamless, world};
+use crate::failover::world::{Setup, World, policy, service};
+use crate::fixture::node_name;
+use tenure_core::decision::Fact;
+use tenure_core::{Command, ControlLoss, LossPolicy, Millis, Policy, PrimaryPolicy, ServiceName};
+
+const LONG: Millis = Millis(6_000);
+
+fn lengthen(world: &mut World, service: &ServiceName) {
+    world.set_lease(service, LONG);
+    world.run(Millis(500));
+}
+
+/// Five nodes. The first service runs on n1 to n3, and a service with a long lease on `nodes`.
+fn beside_a_slow_service(seed: u64, nodes: &[u64]) -> World {
+    let slow = PrimaryPolicy {
+        replicas: 1,
+        ..policy(LossPolicy::Never)
+    };
+    let mut setup = Setup::of(seed, 5, policy(LossPolicy::Never));
+    setup.services[0].2.truncate(3);
+    let mut world = World::new(&setup.with("slow", Policy::Primary(slow), nodes));
+    world.run_until(Millis(3_000), |it| {
+        it.serves() && it.assignment().in_sync.len() == 3
+    });
+    world.writing = true;
+    let slow = world.services[1].clone();
+    lengthen(&mut world, &slow);
+    world
+}
+
+/// Checks that the primary, which was cut off just now, is replaced only after the long lease.
+fn is_replaced_late(mut world: World) {
+    let took = world.run_until(Millis(15_000), |world| world.epoch() > 1);
+    assert!(took > Millis(5_500), "{took}");
+    done(world);
+}
+
+#[test]
+fn a_stall_within_the_lease_causes_no_failover() {
+    let mut world = world(501);
+    lengthen(&mut world, &service());
+    world.isolate(1);
+    world.run(Millis(4_000));
+    world.heal();
+    world.run(Millis(4_000));
+    assert_eq!(world.epoch(), 1);
+    let (least, _) = world.what_if_lost(1)[0].outage_ms.expect("it fails over");
+    assert!(least > 5_500, "{least}");
+    done(world);
+}
+
+#[test]
+fn a_failover_waits_for_a_lease_that_was_removed() {
+    let mut world = world(502);
+    lengthen(&mut world, &service());
+    world.isolate(1);
+    world.set_lease(&service(), Millis(0));
+    is_replaced_late(world);
+}
+
+#[test]
+fn a_new_leader_waits_for_a_lease_that_was_removed() {
+    let mut setup = Setup::new(503, LossPolicy::Never);
+    setup.automation.control_loss = ControlLoss::Fence;
+    let mut world = begun(&setup);
+    lengthen(&mut world, &service());
+    world.isolate(1);
+    world.set_lease(&service(), Millis(0));
+    world.kill_server(world.leader().expect("a leader"));
+    is_replaced_late(world);
+}
+
+#[test]
+fn the_lease_of_a_removed_service_is_remembered() {
+    let mut world = world(504);
+    let name = ServiceName::new("slow").expect("a name");
+    let slow = PrimaryPolicy {
+        lease_ms: LONG,
+        ..PrimaryPolicy::default()
+    };
+    world.must(Command::AddService {
+        name: name.clone(),
+        policy: Policy::Primary(slow),
+    });
+    let expected = world.state.services()[&name].modified;
+    world.must(Command::RemoveService { name, expected });
+    assert_eq!(world.state.automation().longest_lease(), LONG);
+}
+
+#[test]
+fn a_restore_from_before_the_lease_was_set_keeps_one_primary() {
+    let mut world = world(505);
+    let backup = world.state.clone();
+    lengthen(&mut world, &service());
+    world.restore(backup);
+    world.run_until(Millis(5_000), |it| it.state.era().0 == 1 && it.is_whole());
+    world.isolate(1);
+    world.run_until(Millis(10_000), |world| world.epoch() > 1 && world.serves());
+    done(world);
+}
+
+#[test]
+fn a_service_on_other_nodes_fails_over_as_fast_as_before() {
+    let mut world = beside_a_slow_service(506, &[4, 5]);
+    world.isolate(1);
+    world.run_until(Millis(1_500), |world| world.moved_to(2));
+    done(world);
+}
+
+#[test]
+fn a_service_on_the_same_node_shares_the_lease_despite_its_objective() {
+    let mut world = beside_a_slow_service(507, &[4, 1]);
+    world.set_objective(Millis(400));
+    world.run(Millis(11_000));
+    let facts = world.explain_of(&service()).expect("a leader").facts;
+    let reason = Fact::ServiceLease {
+        node: node_name("n1"),
+        lease: LONG,
+        service: world.services[1].clone(),
+    };
+    assert!(facts.contains(&reason), "{facts:?}");
+    assert!(
+        facts
+            .iter()
+            .any(|it| matches!(it, Fact::Objective { met: false, .. }))
+    );
+    world.isolate(1);
+    is_replaced_late(world);
+}
+
+#[test]
+fn replicas_with_a_short_lease_pledge_to_a_primary_with_a_long_one() {
+    let mut world = beside_a_slow_service(508, &[4, 1]);
+    world.checks.longest_gap = Millis(0);
+    for server in [3, 2, 1] {
+        world.kill_server(server);
+    }
+    world.run(Millis(15_000));
+    assert!(world.serves());
+    seamless(&world);
+    done(world);
+}
+
+#[test]
+fn a_primary_counts_as_stuck_only_after_the_time_of_its_service() {
+    let patient = PrimaryPolicy {
+        stuck_after_ms: Millis(10_000),
+        ..policy(LossPolicy::Never)
+    };
+    let mut world = begun(&Setup::of(509, 3, patient));
+    world.jam_store(1);
+    let took = world.run_until(Millis(15_000), |world| world.moved_to(2));
+    assert!(took >= Millis(10_000), "{took}");
+    done(world);
+}
