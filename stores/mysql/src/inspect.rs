@@ -2,58 +2,33 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::{Inspection, InspectionFinding};
+use tenure_agent::driver::store::StoreError;
+use tenure_agent::driver::{DriverError, Inspection, InspectionFinding};
 use tenure_core::Endpoint;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 
-use super::checks::Checks;
-use super::connection::{Answers, Connector, Denial, StoreError, rows};
-use super::connections::{Connections, On};
-use super::dialect::{Dialect, at_least};
-use super::settings::Settings;
-use super::status::Status;
-use super::tables::{Method, Tables};
-use super::{errant, manual};
+use crate::connection::{Connections, Connector, On, wrong_password};
+use crate::facts::dialect::Dialect;
+use crate::facts::row::rows;
+use crate::facts::status::Status;
+use crate::facts::{errant, variables};
+use crate::read::checks::Checks;
+use crate::read::tables::{Method, Tables};
+use crate::settings::Settings;
+use crate::sql::{self, Right, rights};
 
 /// Longer than the agent waits. A busy moment is no reason to call a store unreachable.
 const WITHIN: Duration = Duration::from_secs(2);
 const OLDEST_MYSQL: [u32; 3] = [8, 0, 26];
-const UNLOGGED: &str = "SET SESSION sql_log_bin = 0;";
-const PASSES_ON: &str = " WITH GRANT OPTION";
 
-/// Privileges, their scope, and whether the account passes them on.
-type Right = (&'static str, &'static str, &'static str);
-
-/// The rights of the agent's account, as in `docs/guides/mysql.md`.
-fn rights(dialect: Dialect) -> Vec<Right> {
-    let mut all = match dialect {
-        Dialect::MariaDb => vec![(
-            "RELOAD, PROCESS, SHUTDOWN, SHOW DATABASES, LOCK TABLES, CREATE USER, CONNECTION ADMIN, READ_ONLY ADMIN, \
-             BINLOG ADMIN, BINLOG MONITOR, REPLICATION SLAVE, REPLICATION SLAVE ADMIN, REPLICATION MASTER ADMIN, REPLICA MONITOR",
-            "*.*",
-            PASSES_ON,
-        )],
-        Dialect::MySql => vec![
-            (
-                "RELOAD, PROCESS, SHUTDOWN, SHOW DATABASES, CREATE USER, REPLICATION SLAVE, REPLICATION CLIENT, CONNECTION_ADMIN, \
-                 REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, BINLOG_ADMIN, CLONE_ADMIN, BACKUP_ADMIN, SYSTEM_USER, EVENT",
-                "*.*",
-                PASSES_ON,
-            ),
-            (
-                "SELECT",
-                "performance_schema.replication_applier_status_by_worker",
-                "",
-            ),
-            ("INSERT", "mysql.plugin", ""),
-        ],
-    };
-    all.extend([
-        ("SELECT", "mysql.*", ""),
-        ("ALL PRIVILEGES", "tenure.*", PASSES_ON),
-    ]);
-    all
+/// Why the agent cannot inspect an instance.
+#[derive(Debug, thiserror::Error)]
+enum Unreadable {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Driver(#[from] DriverError),
 }
 
 /// The statements that grant what the lines of `SHOW GRANTS` lack.
@@ -79,10 +54,11 @@ fn grants(wanted: &[Right], account: &str, shown: &[String]) -> Vec<String> {
                 && rest.contains(option)
         })
     };
-    let granting = |(privileges, scope, option): (&str, &str, &str)| {
-        let missing =
-            Vec::from_iter(privileges.split(", ").filter(|it| !has(it, scope, option))).join(", ");
-        (!missing.is_empty()).then(|| format!("GRANT {missing} ON {scope} TO {account}{option};"))
+    let granting = |right: Right| {
+        let privileges = right.privileges.split(", ");
+        let missing = privileges.filter(|privilege| !has(privilege, right.scope, right.option));
+        let missing = Vec::from_iter(missing).join(", ");
+        (!missing.is_empty()).then(|| sql::advise_grant(&missing, right, account))
     };
     wanted.iter().copied().filter_map(granting).collect()
 }
@@ -92,15 +68,17 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
     connections.connector = connections
         .connector
         .to(other.unwrap_or(&settings.endpoint));
-    (connections.connector.within, connections.within) = (WITHIN, WITHIN);
+    connections.connector.within = WITHIN;
+    connections.within = WITHIN;
     let (dialect, process) = match connections.connector.open().await {
         Ok(conn) => (conn.dialect, connections.watching.insert(conn).id),
-        Err(StoreError::Denied(Denial::Login(why))) if !why.starts_with("TLS") => {
-            return no_account(&connections.connector, &connections.agent, &why)
-                .await
-                .into();
+        Err(error @ StoreError::Denied(_)) => {
+            let finding = match wrong_password(&error) {
+                Some(why) => no_account(&connections.connector, &connections.agent, why).await,
+                None => InspectionFinding::critical(error),
+            };
+            return finding.into();
         }
-        Err(error @ StoreError::Denied(_)) => return InspectionFinding::critical(error).into(),
         Err(error) => {
             return InspectionFinding::critical(format!(
                 "cannot connect to the instance ({error}). Check that it is running, and check its `bind-address` \
@@ -141,12 +119,8 @@ async fn no_account(connector: &Connector, user: &str, why: &str) -> InspectionF
     }
     let dialect = Dialect::of(&String::from_utf8_lossy(&greeting), "");
     let account = format!("'{user}'@'%'");
-    let creating = format!(
-        "CREATE USER {account} IDENTIFIED BY '{}';",
-        InspectionFinding::PASSWORD
-    );
     let statements = [
-        vec![UNLOGGED.to_owned(), creating],
+        vec![sql::advise_unlogged(), sql::advise_account(&account)],
         grants(&rights(dialect), &account, &[]),
     ]
     .concat();
@@ -162,10 +136,8 @@ async fn of_tables(
     connections: &Connections,
     method: Method,
     own: &Status,
-) -> Result<Option<InspectionFinding>, String> {
-    let tables = Tables::of(&connections.connector)
-        .await
-        .map_err(|why| why.to_string())?;
+) -> Result<Option<InspectionFinding>, Unreadable> {
+    let tables = Tables::of(&connections.connector).await?;
     let left_behind = tables.left_behind_by(method, own.values.text("datadir").as_ref());
     Ok(left_behind.map(|why| {
         InspectionFinding::warning(format!(
@@ -179,12 +151,8 @@ async fn read(
     method: Method,
     dialect: Dialect,
     is_own: bool,
-) -> Result<Inspection, String> {
-    let said = ask(
-        connections,
-        "SELECT @@version AS version, CURRENT_USER() AS account; SHOW GRANTS",
-    )
-    .await?;
+) -> Result<Inspection, Unreadable> {
+    let said = connections.query(On::Watching, &sql::own_grants()).await?;
     let own = rows(&said, 0).first().cloned().unwrap_or_default();
     let version = own.text("version");
     let mut found = Inspection {
@@ -203,7 +171,7 @@ async fn read(
     wanted.extend(for_events(connections, dialect, version).await);
     let missing = grants(&wanted, &account, &shown);
     if !missing.is_empty() {
-        let statements = [vec![UNLOGGED.to_owned()], missing].concat();
+        let statements = [vec![sql::advise_unlogged()], missing].concat();
         found.lacks.push(
             InspectionFinding::critical(
                 "the agent's account lacks privileges. Run this as an administrator",
@@ -213,7 +181,10 @@ async fn read(
         return Ok(found);
     }
     let own = status(connections, On::Watching, dialect).await?;
-    let attached = ask(connections, dialect.replicas()).await?.concat();
+    let attached = connections
+        .query(On::Watching, &sql::registered_replicas(dialect))
+        .await?
+        .concat();
     found.replicas = Vec::from_iter(
         attached
             .iter()
@@ -249,59 +220,36 @@ async fn read(
     Ok(found)
 }
 
-/// Without these rights, scheduled events would go on at a former primary, and run at no new one.
-async fn for_events(connections: &mut Connections, dialect: Dialect, version: &str) -> Vec<Right> {
-    let (table, privileges) = match dialect {
-        Dialect::MariaDb => ("mysql.event", "EVENT, SET USER"),
-        Dialect::MySql if at_least(version, (8, 2)) => {
-            ("information_schema.EVENTS", "SET_ANY_DEFINER")
-        }
-        Dialect::MySql => ("information_schema.EVENTS", "SET_USER_ID"),
-    };
-    let found = ask(
-        connections,
-        &format!("SELECT 1 FROM {table} WHERE status != 'DISABLED' LIMIT 1"),
-    )
-    .await;
-    let has_any = found.is_ok_and(|it| !rows(&it, 0).is_empty());
-    Vec::from_iter(has_any.then_some((privileges, "*.*", "")))
-}
-
-async fn ask(connections: &mut Connections, text: &str) -> Result<Answers, String> {
-    connections
-        .ask(On::Watching, text)
-        .await
-        .map_err(|why| why.to_string())
+/// The further right that the agent needs if the server has scheduled events.
+async fn for_events(
+    connections: &mut Connections,
+    dialect: Dialect,
+    version: &str,
+) -> Option<Right> {
+    let found = connections
+        .query(On::Watching, &sql::has_events(dialect))
+        .await;
+    let has_any = found.is_ok_and(|answers| !rows(&answers, 0).is_empty());
+    has_any.then(|| sql::rights_for_events(dialect, version))
 }
 
 async fn status(
     connections: &mut Connections,
     on: On<'_>,
     dialect: Dialect,
-) -> Result<Status, String> {
-    let read = connections
-        .status(on, dialect)
-        .await
-        .map_err(|why| why.to_string())?;
-    read.map_err(|why| why.to_string())
+) -> Result<Status, Unreadable> {
+    Ok(connections.status(on, dialect).await??)
 }
 
 /// Names the accounts that write past a fence, except those of the agent and of the installation.
 async fn of_accounts(
     connections: &mut Connections,
     dialect: Dialect,
-) -> Result<Option<InspectionFinding>, String> {
-    let privileged = match dialect {
-        // Only this table has the roles too. The bits are those of SUPER and READ_ONLY ADMIN.
-        Dialect::MariaDb => {
-            "SELECT CONCAT(QUOTE(User), '@', QUOTE(Host)) FROM mysql.global_priv \
-             WHERE CAST(JSON_VALUE(Priv, '$.access') AS UNSIGNED) & (1 << 15 | 1 << 33)"
-        }
-        Dialect::MySql => {
-            "SELECT DISTINCT GRANTEE FROM information_schema.USER_PRIVILEGES WHERE PRIVILEGE_TYPE IN ('SUPER', 'CONNECTION_ADMIN')"
-        }
-    };
-    let all = ask(connections, privileged).await?.concat();
+) -> Result<Option<InspectionFinding>, Unreadable> {
+    let all = connections
+        .query(On::Watching, &sql::privileged_accounts(dialect))
+        .await?
+        .concat();
     let usual = ["root", "mysql", "mysql.session", "debian-sys-maint"]
         .map(|it| format!("'{it}'@'localhost'"));
     let is_usual = |it: &&str| {
@@ -318,7 +266,7 @@ async fn of_accounts(
 }
 
 fn of_status(own: &Status) -> Vec<InspectionFinding> {
-    let wrong = manual::left_to_operator(own).map(|(name, wanted)| {
+    let wrong = variables::left_to_operator(own).map(|(name, wanted)| {
         let value = own.values.text(name);
         InspectionFinding::critical(format!(
             "{name} is {value}. Put `{name} = {wanted}` into the instance's configuration file, and restart the \
@@ -330,20 +278,11 @@ fn of_status(own: &Status) -> Vec<InspectionFinding> {
         return lacks;
     };
     if !replica.by_gtid {
-        let change = match own.dialect {
-            Dialect::MariaDb => "CHANGE MASTER TO MASTER_USE_GTID = slave_pos",
-            Dialect::MySql => "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1",
-        };
-        let statements = [
-            own.dialect.stop_replication(),
-            change,
-            own.dialect.start_replication(),
-        ];
         lacks.push(
             InspectionFinding::critical(
                 "this replica does not replicate by GTID. Run this to switch it over",
             )
-            .repaired_by(statements.map(|it| format!("{it};")).into()),
+            .repaired_by(sql::advise_gtid_replication(own.dialect)),
         );
     }
     if !replica.is_linked() {
@@ -370,9 +309,12 @@ fn of_status(own: &Status) -> Vec<InspectionFinding> {
 
 /// Whether the options with which the server starts make it read-only. None if they cannot be read.
 async fn starts_read_only(process: Option<i32>) -> Option<bool> {
-    let started = std::fs::read_to_string(format!("/proc/{}/cmdline", process?)).ok()?;
+    let started = procfs::process::Process::new(process?)
+        .ok()?
+        .cmdline()
+        .ok()?;
     let files = started
-        .split('\0')
+        .iter()
         .filter(|it| it.starts_with("--defaults-") || *it == "--no-defaults");
     let mut printing = tokio::process::Command::new("my_print_defaults");
     printing
@@ -384,9 +326,13 @@ async fn starts_read_only(process: Option<i32>) -> Option<bool> {
         .ok()?
         .ok()
         .filter(|it| it.status.success())?;
-    let options = format!("{}\0{started}", String::from_utf8_lossy(&printed.stdout))
-        .to_lowercase()
-        .replace('_', "-");
+    let options = format!(
+        "{}\0{}",
+        String::from_utf8_lossy(&printed.stdout),
+        started.join("\0")
+    )
+    .to_lowercase()
+    .replace('_', "-");
     let value = |option: &str| {
         Some(
             option
@@ -429,7 +375,7 @@ mod tests {
         shown[0] = shown[0]
             .replace("REPLICATION SLAVE, ", "")
             .replace("REPLICA MONITOR", "SLAVE MONITOR");
-        shown[2] = shown[2].replace(PASSES_ON, "");
+        shown[2] = shown[2].replace(sql::PASSES_ON, "");
         let wanted = [
             "GRANT REPLICATION SLAVE ON *.* TO t WITH GRANT OPTION;",
             "GRANT ALL PRIVILEGES ON tenure.* TO t WITH GRANT OPTION;",

@@ -1,6 +1,7 @@
 //! The driver of MariaDB and MySQL: how the agent promotes, fences, pauses and attaches an instance.
 //!
-//! `facts.rs` reads the instance, `plan.rs` chooses each step, and `run.rs` takes it.
+//! `read/` reads the instance into `facts/`, `plan/` chooses each step from those, and `run/` takes it. `sql.rs` has every
+//! statement that the agent sends.
 //!
 //! # What it relies on
 //!
@@ -27,48 +28,15 @@
 //!   its commits counts as the same store. A restarted replica counts as a new store, because it may have
 //!   lost what it had received.
 
-mod accounts;
-mod ack_waits;
-mod binlog;
-mod checks;
-mod commit_group;
-mod comparison;
 mod connection;
-mod connection_limit;
-mod connections;
-mod copy;
-mod depose;
-mod dialect;
-mod errant;
-mod exit;
 mod facts;
-mod fence;
-mod gtid;
-mod harmless;
 mod inspect;
-mod lineage;
-mod manual;
-mod pause;
 mod plan;
-mod primary_gtids;
-mod probe;
-mod process;
 mod read;
-mod reclone;
-mod relay_log;
 mod release;
-
-mod report;
 mod run;
-mod scheduled_events;
-mod semisync;
 mod settings;
-mod status;
-mod stuck;
-mod swap;
-mod tables;
-mod tail;
-mod tls;
+mod sql;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -77,9 +45,7 @@ use std::time::Duration;
 use tenure_agent::driver::reconcile::{
     Attempt, Journal, Next, ReconciledStore, Reconciler, Repair, StoreGoal,
 };
-use tenure_agent::driver::store::{
-    Deposing, ProbeWriter, RestartRecovery, StoreError, Supervisor, TailSaver,
-};
+use tenure_agent::driver::store::{Deposing, ProbeWriter, RestartRecovery, Supervisor, TailSaver};
 use tenure_agent::driver::{
     DriverError, DriverKind, Inspection, InstanceAt, PresenceWatch, SettingsError,
 };
@@ -87,11 +53,13 @@ use tenure_core::agent::Observation;
 use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
 
-use connections::Connections;
-use facts::{Facts, Notes};
-use gtid::Gtids;
-pub use manual::settings_table;
+use connection::Connections;
+use facts::gtid::Gtids;
+pub use facts::variables::settings_table;
+use facts::{Facts, Notes, Tail, TailKey};
 use plan::Step;
+use read::{ack_waits, checks, primary_gtids};
+use run::{pause, probe, reclone};
 use settings::Settings;
 
 /// The driver `mysql`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
@@ -123,8 +91,8 @@ struct Mysql {
     deposing: Option<Deposing>,
     earlier: read::Earlier,
     recovery: RestartRecovery<Gtids>,
-    /// Saves the transactions that only this instance has, by their fork and their GTIDs.
-    saving: TailSaver<(Gtids, Gtids), tail::Tail>,
+    /// Saves the transactions that only this instance has.
+    saving: TailSaver<TailKey, Tail>,
     /// Keeps the logs of an instance that has these transactions.
     keeping: TailSaver<Gtids, PathBuf>,
     copier: reclone::Copier,
@@ -138,8 +106,9 @@ impl Mysql {
         let journal = Journal::<Notes>::of(&instance);
         let notes = journal.notes();
         let connections = Connections::new(&settings, notes.process.clone());
-        let writer = probe::RowWriter(connections.connector.by(accounts::probe_login(&settings)));
-        let (endpoint, process) = (settings.endpoint.clone(), settings.process.clone());
+        let writer = probe::RowWriter(connections.connector.by(settings.probe_login()));
+        let endpoint = settings.endpoint.clone();
+        let process = settings.process.clone();
         let mut supervisor = Supervisor::new(
             &instance,
             endpoint,
@@ -189,9 +158,10 @@ impl ReconciledStore for Mysql {
     }
 
     fn notices(step: &Step, facts: &Facts) -> Vec<String> {
-        match matches!(step, Step::EndConnections(_)) {
-            true => plan::detached(facts),
-            false => Vec::new(),
+        if matches!(step, Step::EndConnections(_)) {
+            plan::detached(facts)
+        } else {
+            Vec::new()
         }
     }
 
@@ -235,7 +205,7 @@ impl ReconciledStore for Mysql {
     }
 
     async fn release(&mut self) -> Result<Vec<String>, DriverError> {
-        self.give_back().await
+        release::give_back(&mut self.connections, self.journal.notes().former).await
     }
 
     async fn inspect(&mut self, other: Option<&Endpoint>) -> Option<Inspection> {
@@ -247,7 +217,7 @@ impl ReconciledStore for Mysql {
             .connections
             .connector
             .to(at)
-            .by(accounts::probe_login(&self.settings));
+            .by(self.settings.probe_login());
         Some(probe::RowWriter(connector).write_once(epoch).await)
     }
 

@@ -12,6 +12,8 @@ use tenure_agent::driver::store::{
 };
 use tenure_agent::driver::{InstanceAt, SettingsError, store};
 
+use crate::facts::accounts::PROBE;
+
 /// The table as an operator writes it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -110,6 +112,14 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// The login of the progress probe.
+    pub(crate) fn probe_login(&self) -> Login {
+        Login {
+            username: PROBE.to_owned(),
+            password: Some(self.replication_password.of_account(PROBE)),
+        }
+    }
+
     /// Reads and checks the table.
     pub(crate) fn parse(instance: &InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
         let raw: RawSettings = typed(table)?;

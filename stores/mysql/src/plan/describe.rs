@@ -7,10 +7,17 @@ use super::Step;
 impl Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Run(statements) | Self::RunUnlogged(statements) => {
-                let first = statements.first();
-                f.write_str(first.map_or("running statements", |statement| statement.what.as_str()))
-            }
+            Self::SetUp(changes) => match changes.first() {
+                Some(first) => first.fmt(f),
+                None => f.write_str("running statements"),
+            },
+            Self::SetVariable { name, .. } => write!(f, "setting {name}"),
+            Self::StopAdministrators => f.write_str("turning super_read_only on"),
+            Self::LetClientsIn => f.write_str("turning offline_mode off after a fence"),
+            Self::SetAckCount(_) => f.write_str("setting how many replicas commits wait for"),
+            Self::ForgetPrimary => f.write_str("removing old replication settings"),
+            Self::RecreateTables(..) => f.write_str("recreating the agent's tables"),
+            Self::DeleteEpoch(_) => f.write_str("deleting an old row of tenure.epochs"),
             Self::EndConnections(_) => f.write_str("disconnecting replicas that are not members"),
             Self::EndClients => f.write_str("disconnecting clients"),
             Self::Fence => f.write_str("fencing the instance"),
@@ -23,7 +30,10 @@ impl Display for Step {
             }
             Self::CommitOnceMore(_) => f.write_str("committing a write to release waiting commits"),
             Self::ListEvents(_) => f.write_str("recording which scheduled events are enabled"),
-            Self::TurnEventsOff(_) => f.write_str("disabling scheduled events"),
+            Self::EnableEvents(_) => f.write_str("enabling scheduled events"),
+            Self::DisableEvents(_) | Self::TryDisableEvents(_) => {
+                f.write_str("disabling scheduled events")
+            }
             Self::Pause(_) => f.write_str("pausing writes"),
             Self::Resume => f.write_str("resuming writes"),
             Self::StopReceiver => f.write_str("stopping the replication I/O thread"),

@@ -13,7 +13,7 @@ use tenure_core::Epoch;
 use tenure_core::agent::ActionResult;
 
 use super::{Step, await_applied, reset, still_applying};
-use crate::dialect::Dialect;
+use crate::facts::dialect::Dialect;
 use crate::facts::{Facts, PrimaryRole, Suspicion};
 
 /// How long the agent holds writes back until a replica acknowledges. Commits would wait for that replica anyway.
@@ -30,12 +30,13 @@ pub(super) fn as_primary(
     let own = &facts.own;
     if own.dialect == Dialect::MariaDb && acks > 1 {
         // The leader would count on more acknowledgements than commits wait for. So take no writes.
-        return match facts.was_primary() && !own.read_only {
-            true => Next::Step(Step::Close { gently: true }),
-            false => Next::Blocked(format!(
+        return if facts.was_primary() && !own.read_only {
+            Next::Step(Step::Close { gently: true })
+        } else {
+            Next::Blocked(format!(
                 "write_acks is {acks}, but MariaDB's semi-synchronous replication can wait for only one replica. Set \
                  write_acks to 1"
-            )),
+            ))
         };
     }
     if facts.notes.suspicion == Some(Suspicion::Shrunk) {
@@ -50,9 +51,9 @@ pub(super) fn as_primary(
     if own.pause().is_some() {
         return Next::Step(Step::Resume);
     }
-    let setup = [own.semi.installing(), facts.setup.clone()].concat();
+    let setup = [own.semi.plugins.missing(), facts.setup.clone()].concat();
     if !setup.is_empty() {
-        return Next::Step(Step::RunUnlogged(setup));
+        return Next::Step(Step::SetUp(setup));
     }
     if epoch == Epoch(1)
         && !own.replication.done.is_empty()
@@ -73,23 +74,27 @@ pub(super) fn as_primary(
     };
     // An instance that takes writes stays open. Closing it would fail clients' writes. Switching the wait off would
     // report success for commits that still wait for a replica.
-    Next::Step(match () {
-        () if own.read_only => Step::Open(primary_role),
+    if own.read_only {
+        return Next::Step(Step::Open(primary_role));
+    }
+    if !own.lineage.has(epoch.0) {
         // The epoch's commit would wait for replicas, and they attach only after the promotion.
-        () if !own.lineage.has(epoch.0) && own.semi.waits && own.semi.clients < own.semi.count => {
-            Step::Close { gently: false }
+        if own.semi.waits && own.semi.clients < own.semi.count {
+            return Next::Step(Step::Close { gently: false });
         }
-        () if !own.lineage.has(epoch.0) => Step::WriteEpoch(primary_role),
-        // A wait that has fallen back to asynchronous starts again only with writes kept out.
-        () if own.offline
-            || (is_unsafe && attempt.taken.contains(&Step::WaitForReplicas(primary_role))) =>
-        {
-            Step::Close { gently: true }
-        }
-        () if is_unsafe => Step::WaitForReplicas(primary_role),
-        () if facts.notes.primary_role() != Some(primary_role) => Step::Assume(primary_role),
-        () => return Next::Reached(ActionResult::Done),
-    })
+        return Next::Step(Step::WriteEpoch(primary_role));
+    }
+    // A wait that has fallen back to asynchronous starts again only with writes kept out.
+    if own.offline || (is_unsafe && attempt.taken.contains(&Step::WaitForReplicas(primary_role))) {
+        return Next::Step(Step::Close { gently: true });
+    }
+    if is_unsafe {
+        return Next::Step(Step::WaitForReplicas(primary_role));
+    }
+    if facts.notes.primary_role() != Some(primary_role) {
+        return Next::Step(Step::Assume(primary_role));
+    }
+    Next::Reached(ActionResult::Done)
 }
 
 /// What a replica must do until it has applied all that it has acknowledged. None once it has.
@@ -121,7 +126,7 @@ fn applying_all(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
 pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
     let own = &facts.own;
     if !facts.setup.is_empty() {
-        return Next::Step(Step::RunUnlogged(facts.setup.clone()));
+        return Next::Step(Step::SetUp(facts.setup.clone()));
     }
     if let Some(primary_role) = facts.notes.primary_role().filter(|it| it.is_adopting) {
         let has_gap = own.semi.gap(primary_role.acks).is_some();

@@ -9,11 +9,8 @@ use tenure_agent::driver::reconcile::Repair;
 
 use super::Step;
 use super::primary::ADOPTION_PAUSE;
-use crate::ack_waits::Deadlock;
-use crate::connection::Statement;
-use crate::dialect::Dialect;
-use crate::facts::{Facts, PrimaryRole};
-use crate::{accounts, lineage, manual};
+use crate::facts::dialect::Dialect;
+use crate::facts::{Deadlock, Facts, PrimaryRole, accounts, variables};
 
 /// How long commits of an adopted primary succeed without replicas, if the leader does not name the replicas.
 const ALONE_FOR: Duration = Duration::from_secs(10);
@@ -30,11 +27,8 @@ impl Facts {
     }
 }
 
-fn run(what: &str, text: impl Into<String>) -> Repair<Step> {
-    Repair::new(
-        "an automatic repair failed",
-        Step::Run(vec![Statement::new(what, text)]),
-    )
+fn routine(step: Step) -> Repair<Step> {
+    Repair::new("an automatic repair failed", step)
 }
 
 /// One sentence for each non-member. An adoption detaches the operator's own replicas, which is no news.
@@ -86,12 +80,8 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
     }
     // Let clients in only if the instance is read-only or commits wait. Otherwise a commit would succeed without a replica.
     let is_safe = own.read_only || primary_role.is_some_and(|it| own.semi.gap(it.acks).is_none());
-    if let Some(let_in) = own
-        .dialect
-        .let_in()
-        .filter(|_| own.offline && is_safe && facts.upkeep.was_cut_off)
-    {
-        repairs.push(run("turning offline_mode off after a fence", let_in).of_fence());
+    if own.offline && is_safe && facts.upkeep.was_cut_off {
+        repairs.push(routine(Step::LetClientsIn).of_fence());
     }
     if !facts.is_busy() {
         repairs.extend(of_upkeep(facts, primary_role));
@@ -102,7 +92,8 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
 /// Keeps the commits of a primary waiting for replicas. A primary that this closes needs a new promotion.
 fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
     const ERROR: &str = "commits could succeed without a replica's acknowledgement";
-    let (own, upkeep) = (&facts.own, &facts.upkeep);
+    let own = &facts.own;
+    let upkeep = &facts.upkeep;
     let steps = match (own.semi.gap(primary_role.acks), primary_role.is_adopting) {
         (Some(_), true) if upkeep.as_primary < ALONE_FOR => Vec::new(),
         (Some(_), true) => vec![Step::PauseAndWait(ADOPTION_PAUSE, primary_role)],
@@ -128,12 +119,7 @@ fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
         }
         (None, false) => {
             let count = upkeep.count.filter(|it| *it != own.semi.count);
-            let count = count.map(|it| {
-                run(
-                    "setting how many replicas commits wait for",
-                    own.semi.counting(it),
-                )
-            });
+            let count = count.map(|count| routine(Step::SetAckCount(count)));
             let ending = upkeep
                 .deadlock
                 .map(|it| of_deadlock(it, own.dialect, primary_role));
@@ -166,16 +152,13 @@ fn of_deadlock(deadlock: Deadlock, dialect: Dialect, primary_role: PrimaryRole) 
 fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Step>> {
     let own = &facts.own;
     let mut repairs = Vec::new();
-    for (name, wanted) in manual::to_repair(own) {
-        repairs.push(run(
-            &format!("setting {name}"),
-            format!("SET GLOBAL {name} = {wanted}"),
-        ));
+    for (name, value) in variables::to_repair(own) {
+        repairs.push(routine(Step::SetVariable { name, value }));
     }
     if !facts.setup.is_empty() {
         repairs.push(Repair::new(
             "the accounts that the agent manages need a repair",
-            Step::RunUnlogged(facts.setup.clone()),
+            Step::SetUp(facts.setup.clone()),
         ));
     }
     if let Some(retry) = &facts.upkeep.retry {
@@ -186,9 +169,9 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
     }
     if own.read_only {
         let off = facts.events.turning_off();
-        repairs.extend(off.map(|(error, off)| Repair::new(error, Step::RunUnlogged(off))));
+        repairs.extend(off.map(|off| Repair::new(off.error, Step::DisableEvents(off.events))));
         if own.dialect == Dialect::MySql && !own.sealed {
-            repairs.push(run("turning super_read_only on", own.dialect.close()));
+            repairs.push(routine(Step::StopAdministrators));
         }
     }
     let Some(primary_role) = primary_role else {
@@ -196,31 +179,15 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
     };
     // Otherwise somebody could start that replication again.
     if own.replica().is_some() {
-        repairs.push(run(
-            "removing old replication settings",
-            own.dialect.forget_primary(),
-        ));
+        repairs.push(routine(Step::ForgetPrimary));
     }
     // Without its tables the probe fails, and no position is known.
     if !facts.upkeep.broken_tables.is_empty() {
-        let drops: String = facts
-            .upkeep
-            .broken_tables
-            .iter()
-            .map(|it| format!("DROP TABLE IF EXISTS tenure.{it}; "))
-            .collect();
-        let epoch = lineage::written_by(primary_role.epoch, &own.replication.done);
-        repairs.push(run(
-            "recreating the agent's tables",
-            format!("{drops}{}; {epoch}", lineage::TABLES),
-        ));
+        let broken = facts.upkeep.broken_tables.clone();
+        repairs.push(routine(Step::RecreateTables(broken, primary_role.epoch)));
     }
-    repairs.extend(
-        facts
-            .events
-            .turning_on()
-            .map(|(error, on)| Repair::new(error, Step::Run(on))),
-    );
+    let on = facts.events.turning_on();
+    repairs.extend(on.map(|on| Repair::new(on.error, Step::EnableEvents(on.events))));
     let listing = facts.events.listing(facts.upkeep.has_unlisted_events);
     repairs.extend(listing.map(|it| {
         Repair::new(

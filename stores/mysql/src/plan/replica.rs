@@ -10,13 +10,11 @@ use tenure_agent::driver::reconcile::{Attempt, Next};
 use tenure_core::{Endpoint, Epoch, Rejoin, wording};
 
 use super::{COPY, REWIND, Step, await_applied, destroy, reset, still_applying};
-use crate::comparison::{Comparison, compare};
-use crate::connection::Statement;
-use crate::dialect::Dialect;
-use crate::facts::{Facts, Primary, Suspicion};
-use crate::gtid::Gtids;
-use crate::status::Replica;
-use crate::tail::Tail;
+use crate::facts::comparison::{Comparison, compare};
+use crate::facts::dialect::Dialect;
+use crate::facts::lineage::SCHEMA;
+use crate::facts::status::Replica;
+use crate::facts::{Facts, Primary, Suspicion, Tail, TailKey};
 
 /// How long a replica may take to apply what it received. It acknowledges nothing meanwhile.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
@@ -69,9 +67,9 @@ pub(super) fn as_replica(
             Step::RemoveChannel(name.clone()),
         );
     }
-    let installing = own.semi.installing();
+    let installing = own.semi.plugins.missing();
     if !installing.is_empty() {
-        return Next::Step(Step::RunUnlogged(installing));
+        return Next::Step(Step::SetUp(installing));
     }
     let is_promoted = |it: &Primary| !it.status.read_only && it.status.lineage.epoch().is_some();
     let attached = facts
@@ -88,7 +86,7 @@ pub(super) fn as_replica(
         .next(),
         // The replica goes on as it is, and the next action compares again.
         (_, Some(replica)) => linking(facts, replica, attempt),
-        (Some(Err(why)), None) => Next::NotYet(why.clone()),
+        (Some(Err(why)), None) => Next::NotYet(why.to_string()),
         (Some(Ok(_)) | None, None) => Next::NotYet(format!(
             "waiting to replicate from {primary}, which is not promoted yet"
         )),
@@ -117,12 +115,12 @@ fn linking(facts: &Facts, replica: &Replica, attempt: &Attempt<Step>) -> Next<St
     let has_time = attempt.since_step < facts.settings.link_within
         && attempt.count(|it| *it == Step::RestartReceiver) < 4;
     let is_due = is_untouched || (has_time && attempt.since_step >= RECONNECT_AFTER);
-    match () {
-        () if replica.applies && (has_failed || !replica.has_receiver()) && is_due => {
-            Next::Step(Step::RestartReceiver)
-        }
-        () if !replica.receives() && has_time && !is_untouched => Next::Wait(READ_EVERY),
-        () => Next::Reached(facts.notes.rejoin.result()),
+    if replica.applies && (has_failed || !replica.has_receiver()) && is_due {
+        Next::Step(Step::RestartReceiver)
+    } else if !replica.receives() && has_time && !is_untouched {
+        Next::Wait(READ_EVERY)
+    } else {
+        Next::Reached(facts.notes.rejoin.result())
     }
 }
 
@@ -134,7 +132,8 @@ impl Choice<'_> {
             theirs,
             ..
         } = *self;
-        let (own, here) = (&facts.own, &facts.settings.endpoint);
+        let own = &facts.own;
+        let here = &facts.settings.endpoint;
         let id = own.server_id();
         if theirs.has_twin || theirs.status.server_id() == id {
             let other = if theirs.has_twin {
@@ -213,7 +212,8 @@ impl Choice<'_> {
     }
 
     fn with_suspicion(&self, suspicion: &Suspicion) -> Next<Step> {
-        let (facts, primary) = (self.facts, self.primary);
+        let facts = self.facts;
+        let primary = self.primary;
         let never_waited = facts.notes.primary_role().is_some_and(|it| it.acks == 0);
         match suspicion {
             Suspicion::Filtered(filter) => {
@@ -245,12 +245,12 @@ impl Choice<'_> {
         let Self { facts, attempt, .. } = *self;
         let own = &facts.own;
         // An event that still runs at a former primary writes rows that no other instance has.
-        if let Some((_, off)) = facts
+        if let Some(off) = facts
             .events
             .turning_off()
-            .filter(|_| attempt.count(|it| matches!(it, Step::TurnEventsOff(_))) == 0)
+            .filter(|_| attempt.count(|it| matches!(it, Step::TryDisableEvents(_))) == 0)
         {
-            return Some(Next::Step(Step::TurnEventsOff(off)));
+            return Some(Next::Step(Step::TryDisableEvents(off.events)));
         }
         let replica = own.replica()?;
         // A running receiver adds to the relay log. So only a reading after its stop shows all that is in there.
@@ -272,12 +272,15 @@ impl Choice<'_> {
         }
         let is_unapplied = own.replication.unapplied().is_some() && !has_primary_all;
         let may_start = replica.apply_error.is_empty() && !replica.discards_at_start(own.dialect);
-        match replica.applies {
+        if replica.applies && is_unapplied {
             // Only applied transactions can be saved.
-            true if is_unapplied => Some(still_applying(facts)),
-            false if is_unapplied && may_start => Some(Next::Step(Step::StartApplier(None))),
-            true => Some(Next::Step(Step::StopApplier)),
-            false => None,
+            Some(still_applying(facts))
+        } else if replica.applies {
+            Some(Next::Step(Step::StopApplier))
+        } else if is_unapplied && may_start {
+            Some(Next::Step(Step::StartApplier(None)))
+        } else {
+            None
         }
     }
 
@@ -286,7 +289,8 @@ impl Choice<'_> {
         if self.attempt.count(|it| matches!(it, Step::Attach { .. })) > 0 {
             return Next::Reached(self.facts.notes.rejoin.result());
         }
-        let (epoch, primary) = (self.epoch, self.primary.clone());
+        let epoch = self.epoch;
+        let primary = self.primary.clone();
         Next::Step(Step::Attach {
             epoch,
             primary,
@@ -296,22 +300,18 @@ impl Choice<'_> {
 
     /// Saves the transactions that only this instance has, and removes the difference.
     fn with_own_transactions(&self, found: Option<Comparison>) -> Next<Step> {
-        let (facts, own) = (self.facts, &self.facts.own);
+        let facts = self.facts;
+        let own = &self.facts.own;
         if facts
             .schemas
             .as_ref()
-            .is_some_and(|all| all.iter().all(|it| it == crate::lineage::SCHEMA))
+            .is_some_and(|all| all.iter().all(|it| it == SCHEMA))
         {
             return reset(self.epoch);
         }
-        let alone = found.as_ref().map_or(&own.replication.done, |it| &it.own);
-        // MariaDB names only the latest transaction, so the same GTIDs may stand for a longer tail.
-        let fork = found
-            .as_ref()
-            .map_or(Gtids::none(own.dialect), |it| it.fork.clone());
-        let Some((_, tail)) = facts.tail.as_ref().filter(|(saved, _)| {
-            (own.dialect == Dialect::MySql || saved.0 == fork) && saved.1 == *alone
-        }) else {
+        let key = TailKey::of(own, found.as_ref());
+        let alone = &key.own;
+        let Some((_, tail)) = facts.tail.as_ref().filter(|(saved, _)| *saved == key) else {
             return Next::Step(Step::SaveTail(self.epoch, found));
         };
         let errant = match &found {
@@ -325,20 +325,23 @@ impl Choice<'_> {
         {
             return self.without_a_copy(&found);
         }
-        let (here, primary) = (&facts.settings.endpoint, self.primary);
-        let error = match () {
-            () if !tail.is_complete => format!(
+        let here = &facts.settings.endpoint;
+        let primary = self.primary;
+        let error = if !tail.is_complete {
+            format!(
                 "{here} has errant transactions that {primary} lacks ({errant}), and its binary logs no longer have \
                  them all"
-            ),
-            () if tail.has_gap => format!(
+            )
+        } else if tail.has_gap {
+            format!(
                 "{here} lacks transactions of {primary}, because it has logged errant transactions of its own \
                  ({errant})"
-            ),
-            () => format!(
+            )
+        } else {
+            format!(
                 "{here} has {} that {primary} lacks ({errant})",
                 wording::counted(tail.transactions, "errant transaction")
-            ),
+            )
         };
         if !tail.is_complete && !facts.settings.keeps_old_data {
             return Next::Blocked(format!(
@@ -359,7 +362,8 @@ impl Choice<'_> {
 
     /// Removes a difference that changes only the agent's own tables. The primary's transactions overwrite those.
     fn without_a_copy(&self, found: &Comparison) -> Next<Step> {
-        let (own, theirs) = (&self.facts.own, &self.theirs.status);
+        let own = &self.facts.own;
+        let theirs = &self.theirs.status;
         // The rows of epochs that ended before they reached a replica.
         let oldest = theirs.lineage.changes().last().map(|it| it.epoch);
         let epochs = own.lineage.changes().iter().map(|it| it.epoch);
@@ -367,11 +371,7 @@ impl Choice<'_> {
             .filter(|it| Some(*it) > oldest)
             .find(|it| !theirs.lineage.has(*it))
         {
-            let text = format!("DELETE FROM tenure.epochs WHERE epoch = {epoch}");
-            return Next::Step(Step::RunUnlogged(vec![Statement::new(
-                "deleting an old row of tenure.epochs",
-                text,
-            )]));
+            return Next::Step(Step::DeleteEpoch(epoch));
         }
         // This keeps the binary logs. It is impossible while commits wait for this very replica.
         let can_commit = !theirs.semi.enabled || theirs.semi.clients >= theirs.semi.count;
@@ -385,9 +385,10 @@ impl Choice<'_> {
                 Step::StopApplier
             });
         }
-        let rejoin = match theirs.data().gtids.count() > found.fork.count() {
-            true => Rejoin::Behind,
-            false => Rejoin::Identical,
+        let rejoin = if theirs.data().gtids.count() > found.fork.count() {
+            Rejoin::Behind
+        } else {
+            Rejoin::Identical
         };
         let said = "it has no extra writes, except writes of the agent".to_owned();
         let why = format!("only they have {}, which changed no data", found.own);
@@ -402,8 +403,8 @@ impl Choice<'_> {
 
     /// Copies all data to an instance that has no transactions of its own.
     fn copy(&self, why: &str) -> Next<Step> {
-        match self.facts.settings.may_resync {
-            true => self.copying(
+        if self.facts.settings.may_resync {
+            self.copying(
                 why,
                 self.facts.was_primary().then(|| {
                     (
@@ -411,12 +412,13 @@ impl Choice<'_> {
                         format!("all data was copied from the primary, because {why}"),
                     )
                 }),
-            ),
-            false => Next::Blocked(format!(
+            )
+        } else {
+            Next::Blocked(format!(
                 "{why}, and on_diverged is \"block\". Save what you need, then replace this instance's data with a \
                  copy of {}",
                 self.primary
-            )),
+            ))
         }
     }
 

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use tenure_core::{Millis, Rejoin};
 
 use super::*;
-use crate::connection::Row;
-use crate::dialect::Dialect;
-use crate::errant::ErrantTransactions;
-use crate::facts::{NonMember, Notes, PlanSettings, Primary, Role, Source, Suspicion};
-use crate::lineage::Lineage;
-use crate::semisync::SemiSync;
-use crate::status::{Replica, Replication, Status};
-use crate::tail::Tail;
+use crate::facts::dialect::Dialect;
+use crate::facts::errant::ErrantTransactions;
+use crate::facts::lineage::Lineage;
+use crate::facts::row::Row;
+use crate::facts::semisync::{Naming, Plugins, SemiSync};
+use crate::facts::status::{Replica, Replication, Status};
+use crate::facts::{
+    Deadlock, NonMember, Notes, PlanSettings, Primary, Role, Source, Suspicion, Tail, TailKey,
+};
 
 /// The primary writes as `A`, and the instance of the table as `B`.
 const A: &str = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa";
@@ -37,7 +38,6 @@ fn lineage(epochs: &[&str]) -> Lineage {
 }
 
 fn status(id: &str, author: &str, read_only: bool) -> Status {
-    let words = Some(("source", "replica"));
     Status {
         dialect: Dialect::MySql,
         read_only,
@@ -58,7 +58,10 @@ fn status(id: &str, author: &str, read_only: bool) -> Status {
             point: "AFTER_SYNC".to_owned(),
             count: 1,
             acknowledges: read_only,
-            plugins: (words, words),
+            plugins: Plugins {
+                source: Some(Naming::New),
+                replica: Some(Naming::New),
+            },
         },
         lineage: lineage(&["1"]),
         values: Row::of(&[("server_id", id), ("author", author)]),
@@ -159,7 +162,11 @@ fn errant(facts: &mut Facts, changes: u64, is_complete: bool) {
         has_gap: false,
         is_complete,
     };
-    facts.tail = Some(((gtids("A:1-10"), gtids("B:1")), tail));
+    let key = TailKey {
+        fork: gtids(""),
+        own: gtids("B:1"),
+    };
+    facts.tail = Some((key, tail));
 }
 
 /// What it shows, the change to the facts, and words of the step that must follow.
@@ -198,7 +205,7 @@ fn towards_a_replica() {
     let cases: &[Case] = &[
         ("it is one", |_| (), "Reached(Follows"),
         ("it takes writes", |it| it.own.read_only = false, "Step(Fence"),
-        ("a plug-in is missing", |it| it.own.semi.plugins = (Some(("master", "slave")), None), "INSTALL PLUGIN"),
+        ("a plug-in is missing", |it| it.own.semi.plugins.replica = None, "InstallSemiSyncPlugin"),
         ("a filter", |it| link(it).filter = Some("x".to_owned()), "Blocked … filter"),
         ("the primary's server id", |it| it.own.values = theirs(it).status.values.clone(), "Blocked … server-id 1"),
         ("a twin's server id", |it| theirs(it).has_twin = true, "Blocked … another replica"),
@@ -211,15 +218,18 @@ fn towards_a_replica() {
         ("the primary is not promoted", |it| { stop_receiver(it); theirs(it).status.read_only = true; }, "NotYet"),
         ("its applier waits for a backup", |it| {
             stop_receiver(it);
-            (link(it).host, it.own.replication.done) = ("old".to_owned(), gtids("A:1-5"));
+            link(it).host = "old".to_owned();
+            it.own.replication.done = gtids("A:1-5");
         }, "Step(Attach"),
         ("only its relay log has a transaction", |it| {
             stop_receiver(it);
-            (link(it).host, link(it).received) = ("old".to_owned(), gtids("A:1-11"));
+            link(it).host = "old".to_owned();
+            link(it).received = gtids("A:1-11");
         }, "Step(AwaitApplied"),
         ("data without a log", |it| it.own.replication.done = gtids(""), "Blocked … position is not known"),
         ("an interrupted rewind", |it| {
-            (it.own.replication.done, it.lost_position) = (gtids(""), Some(gtids("A:1-5")));
+            it.own.replication.done = gtids("");
+            it.lost_position = Some(gtids("A:1-5"));
         }, "Step(SetPosition"),
     ];
     check(replica, &follow(), cases);
@@ -230,17 +240,24 @@ fn data_are_destroyed_only_with_proof() {
     #[rustfmt::skip]
     let cases: &[Case] = &[
         ("it has a commit that waits at the primary", |it| {
-            (it.own.replication.done, theirs(it).status.waiting) = (gtids("A:1-11"), gtids("A:11"));
+            it.own.replication.done = gtids("A:1-11");
+            theirs(it).status.waiting = gtids("A:11");
         }, "Reached(Follows"),
         ("the primary has lost its own", |it| it.own.replication.done = gtids("A:1-11"), "NotYet … keeps its data"),
         ("an errant transaction", |it| it.own.replication.done = gtids("A:1-10,B:1"), "Step(SaveTail"),
-        ("a tail of other transactions", |it| { errant(it, 0, true); it.tail.as_mut().unwrap().0.1 = gtids("B:2"); }, "Step(SaveTail"),
-        ("the replica has gone on since", |it| { errant(it, 0, true); it.tail.as_mut().unwrap().0.0 = gtids("A:1"); }, "Step(CommitEmpty"),
+        ("a tail of other transactions", |it| { errant(it, 0, true); it.tail.as_mut().unwrap().0.own = gtids("B:2"); }, "Step(SaveTail"),
+        ("the replica has gone on since", |it| {
+            errant(it, 0, true);
+            it.own.replication.done = gtids("A:1-12,B:1");
+            theirs(it).status.replication.done = gtids("A:1-12");
+        }, "Step(CommitEmpty"),
         ("a hole", |it| {
-            (link(it).received, it.own.replication.done) = (gtids(""), gtids("A:1-4:6-10"));
+            link(it).received = gtids("");
+            it.own.replication.done = gtids("A:1-4:6-10");
         }, "Step(RestartReceiver"),
         ("a reset primary whose commits never waited", |it| {
-            (it.notes.suspicion, it.notes.role) = (Some(Suspicion::Shrunk), Some(Role::Primary(PrimaryRole { acks: 0, ..PRIMARY_ROLE })));
+            it.notes.suspicion = Some(Suspicion::Shrunk);
+            it.notes.role = Some(Role::Primary(PrimaryRole { acks: 0, ..PRIMARY_ROLE }));
         }, "Blocked … Save what you need"),
         ("it changed nothing", |it| errant(it, 0, true), "Step(CommitEmpty"),
         ("it changed data", |it| errant(it, 1, true), "Destroy … Copy("),
@@ -250,12 +267,14 @@ fn data_are_destroyed_only_with_proof() {
         ("the primary waits for it", |it| {
             errant(it, 0, true);
             stop_receiver(it);
-            (link(it).applies, theirs(it).status.semi.clients) = (false, 0);
+            link(it).applies = false;
+            theirs(it).status.semi.clients = 0;
         }, "Destroy … Rewind("),
         ("its set has shrunk", |it| it.notes.suspicion = Some(Suspicion::Shrunk), "Destroy … reset its GTID set"),
         ("the primary has purged", |it| { stop_receiver(it); link(it).receive_error = "purged".to_owned(); }, "Destroy … purged"),
         ("a broken link", |it| {
-            (link(it).receiving, link(it).receive_error) = ("Connecting".to_owned(), "lost".to_owned());
+            link(it).receiving = "Connecting".to_owned();
+            link(it).receive_error = "lost".to_owned();
         }, "Step(RestartReceiver"),
     ];
     check(replica, &follow(), cases);
@@ -264,7 +283,8 @@ fn data_are_destroyed_only_with_proof() {
 #[test]
 fn a_former_primary_with_extra_writes_says_how_it_returned() {
     let mut facts = replica();
-    (facts.own.replication.replica, facts.notes.role) = (None, Some(Role::Primary(PRIMARY_ROLE)));
+    facts.own.replication.replica = None;
+    facts.notes.role = Some(Role::Primary(PRIMARY_ROLE));
     errant(&mut facts, 1, true);
     let next = next_step(&facts, &follow(), &Attempt::default());
     let Next::Destroy(_, Step::Copy(_, Some((rejoin, _)))) = next else {
@@ -282,11 +302,14 @@ fn towards_a_primary() {
         ("it has not", |it| { stop_receiver(it); link(it).received = gtids("A:1-11"); }, "Step(AwaitApplied"),
         ("its applier was stopped", |it| {
             stop_receiver(it);
-            (link(it).received, link(it).applies) = (gtids("A:1-11"), false);
+            link(it).received = gtids("A:1-11");
+            link(it).applies = false;
         }, "Step(StartApplier"),
         ("its applier has failed", |it| {
             stop_receiver(it);
-            (link(it).received, link(it).applies, link(it).apply_error) = (gtids("A:1-11"), false, "why".to_owned());
+            link(it).received = gtids("A:1-11");
+            link(it).applies = false;
+            link(it).apply_error = "why".to_owned();
         }, "NotYet … why"),
     ];
     check(replica, &promote(1), of_replica);
@@ -344,7 +367,8 @@ fn towards_the_other_goals() {
         ("an errant transaction does not", |it| { stop_receiver(it); errant(it, 1, true); }, "offset: 10"),
         ("a hole", |it| {
             stop_receiver(it);
-            (link(it).received, it.own.replication.done) = (gtids(""), gtids("A:1-4:6-10"));
+            link(it).received = gtids("");
+            it.own.replication.done = gtids("A:1-4:6-10");
         }, "Reached(At(Unknown"),
         ("a set that has shrunk", |it| { stop_receiver(it); it.notes.suspicion = Some(Suspicion::Shrunk); }, "Reached(At(Unknown"),
     ];
@@ -408,7 +432,7 @@ fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
 #[test]
 fn lost_acknowledgements_cost_mysql_no_client() {
     let mut facts = primary();
-    facts.upkeep.deadlock = Some(crate::ack_waits::Deadlock::LostAcks);
+    facts.upkeep.deadlock = Some(Deadlock::LostAcks);
     assert_eq!(
         repairs(&facts)[0].step,
         Step::CommitOnceMore(PRIMARY_ROLE.epoch)

@@ -1,0 +1,221 @@
+//! Whether a primary's commits wait for its replicas.
+
+use serde::{Deserialize, Serialize};
+
+use super::Setup;
+use super::row::Row;
+
+/// In milliseconds: the longest timeout that both dialects accept.
+pub(crate) const SEMI_TIMEOUT: u64 = 4_294_967_295;
+
+/// The words for a primary and a replica in the names of a plug-in and its variables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Naming {
+    /// That of MariaDB, and of MySQL's older plug-ins.
+    Old,
+    #[default]
+    New,
+}
+
+impl Naming {
+    pub(crate) fn source(self) -> &'static str {
+        match self {
+            Self::Old => "master",
+            Self::New => "source",
+        }
+    }
+
+    pub(crate) fn replica(self) -> &'static str {
+        match self {
+            Self::Old => "slave",
+            Self::New => "replica",
+        }
+    }
+}
+
+/// The plug-ins for a primary and for a replica. None while one is not installed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Plugins {
+    pub(crate) source: Option<Naming>,
+    pub(crate) replica: Option<Naming>,
+}
+
+impl Plugins {
+    pub(crate) fn of_source(self) -> Naming {
+        self.source.unwrap_or_default()
+    }
+
+    pub(crate) fn of_replica(self) -> Naming {
+        self.replica.unwrap_or_default()
+    }
+
+    /// Installs the plug-ins that MySQL lacks. It refuses the newer one beside the older one.
+    pub(crate) fn missing(self) -> Vec<Setup> {
+        let naming = self.source.or(self.replica).unwrap_or_default();
+        let mut missing = Vec::new();
+        if self.source.is_none() {
+            missing.push(Setup::InstallSemiSyncPlugin(naming.source()));
+        }
+        if self.replica.is_none() {
+            missing.push(Setup::InstallSemiSyncPlugin(naming.replica()));
+        }
+        missing
+    }
+}
+
+/// The semi-synchronous settings before the agent's first step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Former {
+    pub(crate) enabled: bool,
+    pub(crate) timeout: u64,
+    pub(crate) acknowledges: bool,
+}
+
+impl Default for Former {
+    /// The defaults of both dialects.
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            timeout: 10_000,
+            acknowledges: false,
+        }
+    }
+}
+
+/// How a primary's commits wait for replicas.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct SemiSync {
+    pub(crate) enabled: bool,
+    /// Whether commits wait now.
+    pub(crate) waits: bool,
+    /// How many attached replicas acknowledge.
+    pub(crate) clients: u64,
+    pub(crate) timeout: u64,
+    pub(crate) alone: bool,
+    pub(crate) point: String,
+    pub(crate) count: u64,
+    /// Whether the instance acknowledges transactions as a replica.
+    pub(crate) acknowledges: bool,
+    pub(crate) plugins: Plugins,
+}
+
+impl SemiSync {
+    /// Reads the variables and the state, by their own names.
+    pub(crate) fn read(values: &Row) -> Self {
+        let has = |word: &str| {
+            !values
+                .text(&format!("rpl_semi_sync_{word}_enabled"))
+                .is_empty()
+        };
+        let namings = [Naming::Old, Naming::New];
+        let plugins = Plugins {
+            source: namings.into_iter().find(|naming| has(naming.source())),
+            replica: namings.into_iter().find(|naming| has(naming.replica())),
+        };
+        let source = plugins.of_source().source();
+        let replica = plugins.of_source().replica();
+        let name = |rest: &str| format!("rpl_semi_sync_{source}_{rest}");
+        Self {
+            enabled: values.is_on(&name("enabled")),
+            waits: values.is_on(&name("status")),
+            clients: values.number(&name("clients")).unwrap_or(0),
+            timeout: values.number(&name("timeout")).unwrap_or(0),
+            alone: values.is_on(&name(&format!("wait_no_{replica}"))),
+            point: values.text(&name("wait_point")).to_owned(),
+            count: values
+                .number(&name(&format!("wait_for_{replica}_count")))
+                .unwrap_or(0),
+            acknowledges: values.is_on(&format!(
+                "rpl_semi_sync_{}_enabled",
+                plugins.of_replica().replica()
+            )),
+            plugins,
+        }
+    }
+
+    /// The operator's settings. None without a plug-in.
+    pub(crate) fn former(&self) -> Option<Former> {
+        self.plugins.source.and(Some(Former {
+            enabled: self.enabled,
+            timeout: self.timeout,
+            acknowledges: self.acknowledges,
+        }))
+    }
+
+    /// Why a commit could succeed with fewer than `acks` replicas. None if it cannot.
+    pub(crate) fn gap(&self, acks: u32) -> Option<String> {
+        if acks == 0 {
+            return None;
+        }
+        let why = if !self.enabled {
+            "it is switched off".to_owned()
+        } else if self.timeout < SEMI_TIMEOUT {
+            format!(
+                "it falls back to asynchronous after {}",
+                tenure_core::Millis(self.timeout)
+            )
+        } else if !self.alone {
+            "it does not wait when too few replicas are attached".to_owned()
+        } else if self.point != "AFTER_SYNC" {
+            format!(
+                "it waits at {}, when other clients can already see the write",
+                self.point
+            )
+        } else if self.count < u64::from(acks) {
+            format!("it waits for only {} of {acks} replicas", self.count)
+        } else if !self.waits {
+            // The agent reads this status after the settings. An operator may have switched the wait off in between.
+            "it is switched off, or has fallen back to asynchronous".to_owned()
+        } else {
+            return None;
+        };
+        Some(format!("semi-synchronous replication is not safe ({why})"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::dialect::Dialect;
+    use crate::sql;
+
+    #[test]
+    fn the_older_plug_ins_keep_their_names() {
+        let old = SemiSync::read(&Row::of(&[("rpl_semi_sync_master_enabled", "ON")]));
+        assert!(old.enabled);
+        assert_eq!(
+            old.plugins.missing(),
+            [Setup::InstallSemiSyncPlugin("slave")]
+        );
+        let waiting = sql::wait_for_replicas(Dialect::MySql, old.plugins, 2);
+        assert!(waiting.text().contains("master_wait_for_slave_count = 2"));
+        let none = SemiSync::read(&Row::default());
+        assert_eq!(none.plugins.missing().len(), 2);
+        let not_waiting = sql::wait_for_replicas(Dialect::MySql, none.plugins, 0);
+        assert!(not_waiting.text().ends_with("source_enabled = 0"));
+    }
+
+    #[test]
+    fn a_wait_that_could_fall_back_is_reported() {
+        let weak = SemiSync {
+            enabled: true,
+            waits: true,
+            clients: 2,
+            timeout: 10_000,
+            alone: true,
+            point: "AFTER_SYNC".to_owned(),
+            count: 1,
+            ..SemiSync::default()
+        };
+        let gap = weak.gap(1).unwrap();
+        let expected = "falls back to asynchronous after 10 s";
+        assert!(gap.contains(expected), "{gap}");
+        assert_eq!(weak.gap(0), None);
+        let firm = SemiSync {
+            timeout: SEMI_TIMEOUT,
+            ..weak
+        };
+        assert_eq!(firm.gap(1), None);
+        assert!(firm.gap(2).unwrap().contains("1 of 2"));
+    }
+}

@@ -1,0 +1,344 @@
+//! What an instance reports in one observation.
+
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::store::{endpoint_of, host_and_port};
+use tenure_core::Endpoint;
+
+use super::dialect::Dialect;
+use super::gtid::Gtids;
+use super::lineage::{DataSet, Lineage};
+use super::row::{Answers, Row, rows};
+use super::semisync::SemiSync;
+
+/// How an instance follows a primary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Replica {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    /// The account with which the replica logs in at its primary.
+    pub(crate) user: String,
+    /// The state of the receiver thread: `Yes`, `No` or `Connecting`.
+    pub(crate) receiving: String,
+    pub(crate) applies: bool,
+    /// Why the receiver has stopped, or cannot connect.
+    pub(crate) receive_error: String,
+    pub(crate) apply_error: String,
+    /// By how many seconds the applied data is behind the primary.
+    pub(crate) behind_s: Option<u64>,
+    /// The transactions that the replica has received, applied or not.
+    pub(crate) received: Gtids,
+    pub(crate) by_gtid: bool,
+    /// Whether the replica uses TLS, and verifies the primary's certificate.
+    pub(crate) verifies: bool,
+    /// Whether the primary refused the replica's user name and password.
+    pub(crate) is_denied: bool,
+    /// A filter by which the replica leaves transactions out.
+    pub(crate) filter: Option<String>,
+    /// Whether it applies each transaction only after a delay.
+    pub(crate) is_delayed: bool,
+}
+
+/// The error of a login with a wrong password, or by an account that does not exist.
+const ACCESS_DENIED: u64 = 1045;
+
+/// The filters by which a replica leaves transactions out. Both dialects use these names.
+const FILTERS: [&str; 10] = [
+    "replicate_do_db",
+    "replicate_ignore_db",
+    "replicate_do_table",
+    "replicate_ignore_table",
+    "replicate_wild_do_table",
+    "replicate_wild_ignore_table",
+    "replicate_rewrite_db",
+    "replicate_do_domain_ids",
+    "replicate_ignore_domain_ids",
+    "replicate_ignore_server_ids",
+];
+
+fn filter(row: &Row) -> Option<String> {
+    let name = FILTERS.iter().find(|name| !row.text(name).is_empty())?;
+    Some(format!("{name} = {}", row.text(name)))
+}
+
+/// A column, by its name in either dialect.
+fn either<'a>(row: &'a Row, old: &str, new: &str) -> &'a str {
+    let text = row.text(new);
+    if text.is_empty() { row.text(old) } else { text }
+}
+
+impl Replica {
+    fn read(dialect: Dialect, row: &Row) -> Option<Self> {
+        let host = either(row, "master_host", "source_host").to_owned();
+        // MySQL keeps an empty row if the instance was a replica before.
+        if host.is_empty() {
+            return None;
+        }
+        let port = either(row, "master_port", "source_port").parse().ok()?;
+        let (received, by_gtid) = match dialect {
+            Dialect::MariaDb => (row.text("gtid_io_pos"), row.text("using_gtid") != "No"),
+            Dialect::MySql => (
+                row.text("retrieved_gtid_set"),
+                row.text("auto_position") == "1",
+            ),
+        };
+        let behind = either(row, "seconds_behind_master", "seconds_behind_source");
+        Some(Self {
+            host,
+            port,
+            user: either(row, "master_user", "source_user").to_owned(),
+            receiving: either(row, "slave_io_running", "replica_io_running").to_owned(),
+            applies: either(row, "slave_sql_running", "replica_sql_running") == "Yes",
+            receive_error: row.text("last_io_error").to_owned(),
+            apply_error: row.text("last_sql_error").to_owned(),
+            behind_s: behind.parse().ok(),
+            received: Gtids::read(dialect, received)?,
+            by_gtid,
+            verifies: ["ssl_allowed", "ssl_verify_server_cert"]
+                .iter()
+                .all(|name| {
+                    either(row, &format!("master_{name}"), &format!("source_{name}")) == "Yes"
+                }),
+            is_denied: row.number("last_io_errno") == Some(ACCESS_DENIED),
+            filter: filter(row),
+            is_delayed: row.number("sql_delay") > Some(0),
+        })
+    }
+
+    /// The address of the replica's primary.
+    pub(crate) fn primary(&self) -> Option<Endpoint> {
+        endpoint_of(&self.host, self.port)
+    }
+
+    pub(crate) fn is_at(&self, primary: &Endpoint) -> bool {
+        (self.host.clone(), self.port) == host_and_port(primary)
+    }
+
+    /// Whether the receiver runs. It may still be connecting.
+    pub(crate) fn has_receiver(&self) -> bool {
+        self.receiving != "No"
+    }
+
+    /// Whether the receiver has failed with an error that has these words.
+    pub(crate) fn failed_with(&self, words: &str) -> bool {
+        !self.receives() && self.receive_error.contains(words)
+    }
+
+    pub(crate) fn receives(&self) -> bool {
+        self.receiving == "Yes"
+    }
+
+    /// Whether the start of a thread would discard the relay log. MariaDB does that if both threads are stopped.
+    pub(crate) fn discards_at_start(&self, dialect: Dialect) -> bool {
+        dialect == Dialect::MariaDb && !self.applies && self.receiving == "No"
+    }
+
+    /// Whether the replica both receives and applies.
+    pub(crate) fn is_linked(&self) -> bool {
+        self.receives() && self.applies
+    }
+}
+
+/// How an instance replicates, and which transactions it has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Replication {
+    /// How it follows on the default channel, which is the agent's.
+    pub(crate) replica: Option<Replica>,
+    /// One of the channels with a name, if it has any.
+    pub(crate) channel: Option<(String, Replica)>,
+    /// The transactions that the instance has applied and written to its own log.
+    pub(crate) done: Gtids,
+}
+
+impl Replication {
+    /// Reads the first two answers to `sql::status`.
+    pub(crate) fn read(dialect: Dialect, answers: &Answers) -> Result<Self, DriverError> {
+        let channels = rows(answers, 0).iter().filter_map(|row| {
+            let name = either(row, "connection_name", "channel_name");
+            Some((name.to_owned(), Replica::read(dialect, row)?))
+        });
+        let (mut default, mut named): (Vec<_>, Vec<_>) = channels.partition(|it| it.0.is_empty());
+        let replica = default.pop().map(|it| it.1);
+        let channel = named.pop();
+        let done = answers.get(1).and_then(|rows| rows.first());
+        let done = done.map_or("", |row| row.text("done"));
+        let done = Gtids::read(dialect, done)
+            .ok_or_else(|| unreadable("the query for the GTID position", done))?;
+        Ok(Self {
+            replica,
+            channel,
+            done,
+        })
+    }
+
+    /// The transactions that the instance has received but not applied yet. None if there are none.
+    pub(crate) fn unapplied(&self) -> Option<Gtids> {
+        let replica = self.replica.as_ref()?;
+        let behind = !self.done.has_all_of(&replica.received);
+        behind.then(|| replica.received.without(&self.done))
+    }
+
+    /// How many received transactions are not applied yet.
+    pub(crate) fn lag(&self) -> u64 {
+        let all = self.all();
+        all.count().saturating_sub(self.done.count())
+    }
+
+    /// All transactions that the instance has, applied or not.
+    pub(crate) fn all(&self) -> Gtids {
+        match &self.replica {
+            Some(replica) => self.done.with(&replica.received),
+            None => self.done.clone(),
+        }
+    }
+}
+
+fn unreadable(what: &str, found: &str) -> DriverError {
+    DriverError::Unreadable {
+        what: what.to_owned(),
+        why: format!("found {found:?}"),
+    }
+}
+
+/// What an instance says of itself in one round trip.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Status {
+    pub(crate) dialect: Dialect,
+    pub(crate) read_only: bool,
+    /// Whether `super_read_only` is on, which stops administrators too. Always true for MariaDB, which has no such
+    /// setting.
+    pub(crate) sealed: bool,
+    /// Whether clients are disconnected and kept out. Only MySQL can do this.
+    pub(crate) offline: bool,
+    pub(crate) replication: Replication,
+    /// At a primary: the commits that are logged, and still wait for a replica. MariaDB counts them as done.
+    pub(crate) waiting: Gtids,
+    pub(crate) semi: SemiSync,
+    /// Read after the transactions. Otherwise those of a new epoch could count towards the old one.
+    pub(crate) lineage: Lineage,
+    /// All variables of `sql::status`, by their columns.
+    pub(crate) values: Row,
+}
+
+impl Status {
+    /// Reads the answers to `sql::status`, or those to `sql::status_without_epochs`.
+    pub(crate) fn read(dialect: Dialect, answers: &Answers) -> Result<Self, DriverError> {
+        let values = rows(answers, 1)
+            .first()
+            .ok_or_else(|| unreadable("the query for the system variables", ""))?;
+        let values = values.with(rows(answers, 2));
+        let read_only = values.is_on("read_only");
+        // A commit without a GTID shows as text that is none.
+        let waiting = Gtids::read(dialect, values.text("owned")).filter(|_| !read_only);
+        Ok(Self {
+            dialect,
+            read_only,
+            sealed: values.is_on("sealed"),
+            offline: values.is_on("offline"),
+            replication: Replication::read(dialect, answers)?,
+            waiting: waiting.unwrap_or(Gtids::none(dialect)),
+            semi: SemiSync::read(&values),
+            lineage: Lineage::read(rows(answers, 3)),
+            values,
+        })
+    }
+
+    pub(crate) fn replica(&self) -> Option<&Replica> {
+        self.replication.replica.as_ref()
+    }
+
+    /// How it follows on any channel. Before an adoption the channel may have a name.
+    pub(crate) fn upstream(&self) -> Option<&Replica> {
+        self.replica()
+            .or(self.replication.channel.as_ref().map(|it| &it.1))
+    }
+
+    /// Each instance of a service needs a different one.
+    pub(crate) fn server_id(&self) -> u32 {
+        self.values.text("server_id").parse().unwrap_or(0)
+    }
+
+    /// Those of the transactions that this server has written.
+    pub(crate) fn own_among(&self, gtids: &Gtids) -> Gtids {
+        gtids.written_by(self.values.text("author"))
+    }
+
+    /// The connection that holds writes back for the agent, if there is one.
+    pub(crate) fn pause(&self) -> Option<u64> {
+        self.values.number("pause")
+    }
+
+    /// What the instance has logged.
+    pub(crate) fn data(&self) -> DataSet {
+        DataSet {
+            server: self.server_id(),
+            lineage: self.lineage.clone(),
+            gtids: self.replication.done.with(&self.waiting),
+            written: self.values.text("written").to_owned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answers(replica: &[(&str, &str)], variables: &[(&str, &str)]) -> Answers {
+        let replica = (!replica.is_empty()).then(|| Row::of(replica));
+        vec![replica.into_iter().collect(), vec![Row::of(variables)]]
+    }
+
+    const REPLICA: &[(&str, &str)] = &[
+        ("slave_io_running", "Yes"),
+        ("slave_sql_running", "No"),
+        ("master_host", "10.0.0.1"),
+        ("master_port", "3306"),
+        ("master_user", "repl"),
+        ("last_sql_error", "Duplicate entry"),
+        ("using_gtid", "Slave_Pos"),
+        ("gtid_io_pos", "0-1-9"),
+    ];
+
+    const VARIABLES: &[(&str, &str)] = &[("read_only", "1"), ("done", "0-1-7")];
+
+    #[test]
+    fn a_replica_is_read_with_what_it_lacks() {
+        let seen = Status::read(Dialect::MariaDb, &answers(REPLICA, VARIABLES)).unwrap();
+        let replica = seen.replication.replica.clone().unwrap();
+        assert!(replica.receives() && !replica.is_linked() && replica.by_gtid);
+        assert_eq!(replica.apply_error, "Duplicate entry");
+        assert_eq!(
+            (seen.replication.lag(), seen.replication.all().count()),
+            (2, 9)
+        );
+    }
+
+    #[test]
+    fn a_filter_and_a_refused_login_are_seen() {
+        let read = |more: (&str, &str)| {
+            let row = [REPLICA, &[more]].concat();
+            Replica::read(Dialect::MariaDb, &Row::of(&row)).unwrap()
+        };
+        let plain = read(("replicate_do_db", ""));
+        assert_eq!((plain.filter, plain.is_denied), (None, false));
+        let filtered = read(("replicate_do_db", "app")).filter;
+        assert_eq!(filtered.as_deref(), Some("replicate_do_db = app"));
+        assert!(read(("last_io_errno", "1045")).is_denied);
+    }
+
+    #[test]
+    fn the_column_names_of_mysql_are_read_too() {
+        let a = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
+        let row = Row::of(&[
+            ("replica_io_running", "Connecting"),
+            ("replica_sql_running", "Yes"),
+            ("source_host", "db"),
+            ("source_port", "3306"),
+            ("retrieved_gtid_set", &format!("{a}:5-9")),
+            ("auto_position", "1"),
+            ("seconds_behind_source", "3"),
+        ]);
+        let replica = Replica::read(Dialect::MySql, &row).unwrap();
+        assert!(!replica.is_linked() && replica.by_gtid);
+        assert_eq!((replica.behind_s, replica.received.count()), (Some(3), 5));
+    }
+}

@@ -1,0 +1,547 @@
+//! Observes an instance, and says what the core must know of it: its role, its health, and its problems.
+
+use std::time::Duration;
+
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::store::{StoreError, warn};
+use tenure_core::agent::{Observation, Observed};
+use tenure_core::{Attributes, Health, InstanceFacts, Millis, Note, Presence, Unmanaged};
+use tokio::time::Instant;
+
+use super::accounts;
+use super::checks::{self, Checks};
+use crate::connection::process::is_same;
+use crate::connection::{On, at_login};
+use crate::facts::dialect::Dialect;
+use crate::facts::gtid::BinlogState;
+use crate::facts::status::{Replica, Status};
+use crate::facts::{Facts, Role, Suspicion, errant, lineage, variables};
+use crate::plan::filtered;
+use crate::{Mysql, sql};
+
+/// How often the agent reads the tables of accounts and events. It compares variables at each observation.
+const CATALOG_EVERY: Duration = Duration::from_secs(1);
+/// How long after a fence its last statement may still take effect.
+const CUT_OFF_FOR: Duration = Duration::from_secs(5);
+/// How long an instance counts as failing if only an operator can help. After that the leader lets it try again.
+const DELAYED_FOR: Duration = Duration::from_secs(60);
+/// The longest value of an attribute, in characters. With a longer one the agent would report no attribute at all.
+const VALUE_MAX: usize = 1_000;
+const SEMI_SYNC_IN_FILE: &str = "the configuration file sets rpl_semi_sync_slave_enabled, so a restart after a crash can discard transactions. \
+     Remove that line";
+
+impl Mysql {
+    pub(crate) async fn look_at(
+        &mut self,
+        in_maintenance: bool,
+    ) -> Result<Facts, Box<Observation>> {
+        self.supervisor.probe();
+        if let Err(error @ (DriverError::Local { .. } | DriverError::Refused { .. })) =
+            self.await_copy(Duration::ZERO).await
+        {
+            tracing::warn!(%error, "cannot copy all data from the primary");
+        }
+        let run = self.journal.notes().run;
+        let theirs = self.primary_reader.finished().await;
+        let seen = match self.read_status().await {
+            Ok(Ok(own)) => {
+                let source = self.earlier.source.as_mut();
+                self.primary_reader.compare(
+                    &own,
+                    theirs,
+                    source,
+                    &mut self.journal,
+                    &self.connections,
+                );
+                return Ok(self.answered(own, in_maintenance).await);
+            }
+            Ok(Err(error)) => {
+                self.supervisor
+                    .unanswered(run, Presence::Running, &error.to_string())
+            }
+            Err(StoreError::Refused) => self.gone(in_maintenance).await,
+            Err(error) => self.supervisor.unseen(run, &at_login(error)),
+        };
+        self.supervisor.saw(&seen, None);
+        Err(Box::new(seen))
+    }
+
+    async fn read_status(&mut self) -> Result<Result<Status, DriverError>, StoreError> {
+        let conn = match self.connections.watching.take() {
+            Some(conn) => conn,
+            None => self.connections.connector.open().await?,
+        };
+        let dialect = self.connections.watching.insert(conn).dialect;
+        self.connections.status(On::Watching, dialect).await
+    }
+
+    async fn answered(&mut self, own: Status, in_maintenance: bool) -> Facts {
+        self.supervisor.note_running();
+        self.note_process(&own);
+        if let Some(former) = own.semi.former().filter(|_| !self.supervisor.managed) {
+            self.journal.note(|notes| notes.former = former);
+        }
+        if self.has_new_data(&own) {
+            self.note_new_data();
+        }
+        self.checks.is_durable = Some(variables::is_durable(&own));
+        self.earlier.in_maintenance = in_maintenance;
+        self.checks
+            .read_log_filter(&mut self.connections, &own)
+            .await;
+        if own.read_only && own.replica().is_some_and(Replica::is_linked) && self.supervisor.managed
+        {
+            self.journal.note(|notes| notes.role = Some(Role::Replica));
+        }
+        let mut facts = self.facts(own);
+        facts.upkeep.as_primary = self
+            .checks
+            .promoted_at
+            .get_or_insert_with(Instant::now)
+            .elapsed();
+        facts.upkeep.was_cut_off = self
+            .connections
+            .cut_off
+            .is_some_and(|at| at.elapsed() < CUT_OFF_FOR);
+        facts.upkeep.is_copying = self.copier.progress_note().is_some();
+        if !facts.settings.is_managed || facts.settings.is_fence_due {
+            return facts;
+        }
+        self.read_waits(&mut facts).await;
+        if let Some(stuck) = self.earlier.stuck.as_mut().filter(|_| !facts.was_primary()) {
+            facts.upkeep.retry = stuck.retry(&mut self.connections, &facts.own).await;
+        }
+        if !facts.is_busy() && self.checks.catalog.is_due(CATALOG_EVERY) {
+            self.checks.remarks = self
+                .read_catalog(&mut facts)
+                .await
+                .unwrap_or_else(|error| vec![error.to_string()]);
+        }
+        facts
+    }
+
+    /// Records which run of the server answers. A restarted primary that keeps its commits is the same store.
+    /// A restarted replica may have lost transactions that it had received but not applied.
+    fn note_process(&mut self, own: &Status) {
+        let Some(conn) = &self.connections.watching else {
+            return;
+        };
+        let process = conn.run.clone();
+        let local = conn.process.clone();
+        let known = self.journal.notes().process.as_deref();
+        let is_first = known.is_none();
+        let is_another = !known.is_some_and(|it| is_same(it, &process));
+        if is_another || self.checks.is_durable.is_none() {
+            self.supervisor.watch(local.map(|it| it.local));
+        }
+        if !is_another {
+            return;
+        }
+        // While an operator had `sync_binlog` at 0, a crash could lose commits. The configuration file does
+        // not show that.
+        let is_durable = variables::is_durable(own) && self.checks.is_durable != Some(false);
+        // Somebody may have restored a backup.
+        let is_durable = is_durable && !self.has_shrunk(own);
+        self.journal.note(|notes| {
+            if notes.primary_role().is_none()
+                || !is_durable
+                || own.semi.acknowledges
+                || notes.run == 0
+            {
+                let mut digest = tenure_core::Digest::new();
+                digest.update(process.as_bytes());
+                notes.run = digest.value().max(1);
+            }
+            notes.process = Some(process.clone());
+            notes.had = String::new();
+        });
+        self.connections.process = Some(process);
+        self.members = None;
+        self.earlier = Default::default();
+        self.saving.forget();
+        self.checks = Checks::default();
+        self.checks.started_as_semi_sync_replica = own.semi.acknowledges && !is_first;
+        self.supervisor.fence_due = self.supervisor.managed && !is_first;
+    }
+
+    /// At a primary: reads who is attached, and whether commits wait for ever.
+    async fn read_waits(&mut self, facts: &mut Facts) {
+        let own = &facts.own;
+        let lines = &mut self.connections;
+        match facts
+            .notes
+            .primary_role()
+            .filter(|it| !own.read_only && it.acks > 0 && !it.is_adopting)
+        {
+            None => self.waits = Default::default(),
+            Some(primary_role) => {
+                let is_waiting = self.supervisor.probe().waits_for_replicas();
+                let members = self
+                    .members
+                    .as_deref()
+                    .filter(|_| is_waiting)
+                    .unwrap_or_default();
+                facts.upkeep.count = (own.dialect == Dialect::MySql)
+                    .then(|| self.waits.wanted_count(lines, own, primary_role.acks));
+                facts.upkeep.deadlock = self
+                    .waits
+                    .deadlock(lines, own, primary_role.acks, members)
+                    .await;
+            }
+        }
+        if !own.read_only
+            && self.members.is_some()
+            && self.checks.may_have_non_members(lines, own).await
+        {
+            let non_members = self.read_non_members(own.dialect).await;
+            // The next observation lists them again.
+            self.checks
+                .registered
+                .take_if(|_| !non_members.as_ref().is_ok_and(Vec::is_empty));
+            facts.non_members = non_members.unwrap_or_default();
+        }
+    }
+
+    /// Reads accounts, tables and events. Returns what only an operator can do about them.
+    async fn read_catalog(&mut self, facts: &mut Facts) -> Result<Vec<String>, DriverError> {
+        let dialect = facts.own.dialect;
+        let settings = self.settings.clone();
+        let mut remarks = Vec::from_iter(
+            settings
+                .replication_password
+                .read_again()
+                .err()
+                .map(|why| why.to_string()),
+        );
+        let has_old_password = dialect == Dialect::MySql
+            && accounts::has_old_password(
+                &self.connections,
+                &settings,
+                &mut self.checks.tried_secret,
+            )
+            .await;
+        facts.setup = self.read_setup(dialect, has_old_password).await?;
+        if facts.own.read_only {
+            self.checks.has_wrong_heartbeat = facts.replica().is_some()
+                && !checks::hears_each_second(&mut self.connections, dialect).await?;
+            facts.events = checks::events(&mut self.connections, dialect).await?;
+        } else if self.supervisor.probe().overdue().is_none() {
+            // While commits wait for replicas, a repair of these would wait too.
+            facts.upkeep.broken_tables = checks::broken_tables(&mut self.connections).await?;
+            facts.upkeep.has_unlisted_events =
+                self.checks.listed_events_in != facts.notes.primary_role().map(|it| it.epoch);
+            facts.events = checks::events(&mut self.connections, dialect).await?;
+            remarks.extend(facts.events.remark());
+        }
+        Ok(remarks)
+    }
+
+    pub(crate) async fn observation(&mut self, facts: &Facts, in_maintenance: bool) -> Observation {
+        self.keep_probing(facts).await;
+        self.supervisor.writable = !facts.own.read_only;
+        self.supervisor.position = facts.position();
+        let mut seen = self.health(facts);
+        if let Some(run) = self.recovery.complete_run() {
+            self.journal.note(|notes| notes.complete_run = run);
+        }
+        self.supervisor.saw(
+            &seen,
+            self.connections.watching.as_ref().and_then(|it| it.id),
+        );
+        if seen.health.serves() {
+            if self.checks.tls.begin(self.settings.tls.as_ref()) {
+                self.checks
+                    .tls
+                    .connected(self.connections.connector.certificate_days().await);
+            }
+            warn(&mut seen, self.checks.tls.said());
+        }
+        if facts.settings.is_managed {
+            self.connections.warm_up().await;
+            warn(
+                &mut seen,
+                self.end_old_clients()
+                    .await
+                    .err()
+                    .map(|why| why.to_string()),
+            );
+            if !in_maintenance {
+                self.keep_room().await;
+            }
+            warn(&mut seen, self.connections.connector.limit.lock().said());
+        }
+        if !facts.settings.is_managed {
+            self.before_adoption(&facts.own, &mut seen).await;
+        }
+        checks::check_readiness(&mut self.connections, &mut self.supervisor).await;
+        self.supervisor.readiness.report(&mut seen);
+        seen
+    }
+
+    /// Adds what the leader must know of the replication that somebody has set up by hand.
+    async fn before_adoption(&mut self, own: &Status, seen: &mut Observation) {
+        let attached = self
+            .connections
+            .query(On::Watching, &sql::registered_replicas(own.dialect))
+            .await;
+        let schemas = self.connections.query(On::Watching, &sql::schemas()).await;
+        let primary = own
+            .upstream()
+            .filter(|it| it.receives())
+            .and_then(Replica::primary);
+        seen.facts.unmanaged = Some(Unmanaged {
+            has_data: !schemas.is_ok_and(|it| {
+                it.concat()
+                    .iter()
+                    .all(|it| it.text("name") == lineage::SCHEMA)
+            }),
+            attached: attached.map_or(u32::MAX, |it| {
+                u32::try_from(it.concat().len()).unwrap_or(u32::MAX)
+            }),
+            follows: primary.is_some(),
+        });
+        let Some(primary) = primary else {
+            return;
+        };
+        let theirs = self.connections.glance(&primary, own.dialect).await;
+        if let Some(why) = theirs.and_then(|it| errant::before_adoption(own, &it)) {
+            seen.health = Health::Failing;
+            seen.note = Note::truncated(&why);
+        }
+    }
+
+    /// Turns the probe's writes on or off, and finds out what an overdue one waits for.
+    async fn keep_probing(&mut self, facts: &Facts) {
+        let primary_role = facts.notes.primary_role().filter(|_| !facts.own.read_only);
+        self.supervisor
+            .keep_probing(primary_role.map(|it| it.epoch));
+        let Some(connection) = self.supervisor.probe().overdue() else {
+            return;
+        };
+        if let Some(found) = self
+            .connections
+            .query(On::Watching, &sql::wait_of(connection))
+            .await
+            .iter()
+            .flatten()
+            .flatten()
+            .next()
+        {
+            let is_enough =
+                facts.own.semi.clients >= u64::from(primary_role.map_or(1, |it| it.acks.max(1)));
+            self.supervisor.probe().waits_for(
+                connection,
+                super::probe_wait::wait(found.text("state"), is_enough),
+            );
+        }
+    }
+
+    /// Why a read-only instance can neither catch up nor take over. The leader then leaves the instance out. Otherwise
+    /// the other instances could not prove that they hold every acknowledged write.
+    fn why_failing(&self, facts: &Facts) -> Option<String> {
+        let held = self
+            .checks
+            .failed
+            .as_ref()
+            .filter(|(error, at)| !error.retry_helps() && at.elapsed() < DELAYED_FOR);
+        let waits = self
+            .copier
+            .progress_note()
+            .or(held.map(|it| it.0.to_string()));
+        let of_replica = facts.replica().and_then(|replica| {
+            let stuck = self.earlier.stuck.as_ref().map(|it| it.describe());
+            stuck
+                .or_else(|| replica.filter.as_deref().map(filtered))
+                .or(self.checks.log_filter.clone().flatten())
+        });
+        of_replica.or(waits.filter(|_| facts.own.read_only))
+    }
+
+    /// How the GTIDs of a replica differ from those of its primary.
+    ///
+    /// For errant transactions this compares what was applied at the previous observation with what is received now. A
+    /// replica must receive before it applies.
+    fn difference(&mut self, facts: &Facts) -> Option<String> {
+        let own = &facts.own;
+        let before = self
+            .earlier
+            .done_when_observed
+            .replace(own.replication.done.clone());
+        match &facts.notes.suspicion {
+            Some(Suspicion::Shrunk) => {
+                return Some(
+                    "this instance's GTID set was reset, so it needs a copy of all data from the primary. On a \
+                     replica, the agent replaces the data by itself, or reports why it cannot".to_owned(),
+                );
+            }
+            Some(Suspicion::BadCopy(why)) => return Some(why.clone()),
+            Some(Suspicion::Filtered(_)) | None => {}
+        }
+        // The agent does not begin the copy by itself. One that is made during an import would lack the rest of it unnoticed.
+        if let Some(gtids) = &facts.notes.lacks_for_good {
+            return Some(format!(
+                "this replica cannot be promoted, because its primary has transactions that are in no binary log, as \
+                 after loading a dump with GTID_PURGED. Once the import has ended, run `STOP REPLICA` on this \
+                 replica, and the agent copies all data (it lacks {gtids})"
+            ));
+        }
+        if facts.has_hole() {
+            return Some(
+                "this replica's GTID set has a gap, so it lacks transactions of its primary. The agent tries to fetch \
+                 them again"
+                    .to_owned(),
+            );
+        }
+        let source = facts.source.as_ref()?;
+        let alone = before?.without(&source.compared.with(&facts.replica()?.received));
+        let written = BinlogState::read(own.values.text("written")).unwrap_or_default();
+        let alone = alone.with(&source.strays.among(&written));
+        (!alone.is_empty()).then(|| {
+            format!("this replica has errant transactions ({alone}), which the agent will remove")
+        })
+    }
+
+    /// What an operator should change in the server's configuration.
+    fn advice(&self, own: &Status) -> Vec<String> {
+        let checks = &self.checks;
+        let mut advice = Vec::from_iter(variables::advice(own));
+        advice.extend(
+            checks
+                .log_filter
+                .clone()
+                .flatten()
+                .filter(|_| !own.read_only),
+        );
+        let channel = own.replication.channel.as_ref().filter(|_| !own.read_only);
+        advice.extend(channel.map(|(name, _)| {
+            format!(
+                "the replication channel '{name}' would not move to the next primary in a failover. Set it up there by \
+                 hand after each one"
+            )
+        }));
+        advice.extend(checks.remarks.clone());
+        advice.extend(
+            checks
+                .started_as_semi_sync_replica
+                .then(|| SEMI_SYNC_IN_FILE.to_owned()),
+        );
+        advice
+    }
+
+    fn health(&mut self, facts: &Facts) -> Observation {
+        let own = &facts.own;
+        let replica = facts.replica();
+        let probe_status = self.supervisor.probe().status();
+        let failing = self.why_failing(facts);
+        let difference = self.difference(facts);
+        let warnings = [Vec::from_iter(failing.clone()), self.advice(own)].concat();
+        let failed = self
+            .checks
+            .failed
+            .as_ref()
+            .filter(|_| failing.is_none())
+            .map(|it| it.0.to_string());
+        let errors = [
+            probe_status.why,
+            difference.clone(),
+            replica.and_then(unlinked),
+            failed,
+        ];
+        let errors: Vec<String> = errors
+            .into_iter()
+            .flatten()
+            .chain(warnings.clone())
+            .collect();
+        self.recovery.report(facts.notes.run);
+        // A replica that reports no link is told to follow again, which repairs these problems. Between two tries a
+        // stuck replica runs for a moment, but it applies nothing.
+        let is_misattached =
+            facts.settings.is_managed && replica.is_some_and(|it| facts.is_misattached(it));
+        let is_fit = failing.is_none()
+            && difference.is_none()
+            && !is_misattached
+            && !self.recovery.lacks_goal();
+        let linked = Observed::Following { linked: true };
+        let role = if facts.role() == linked {
+            Observed::Following { linked: is_fit }
+        } else {
+            facts.role()
+        };
+        let health = if failing.is_some() {
+            Health::Failing
+        } else if role == linked
+            && self
+                .recovery
+                .is_behind(|goal| own.replication.all().has_all_of(goal))
+        {
+            Health::Starting
+        } else if errors.is_empty() {
+            Health::Healthy
+        } else {
+            Health::Degraded
+        };
+        Observation {
+            presence: Presence::Running,
+            run: facts.notes.run,
+            health,
+            role,
+            position: facts.position(),
+            stalled: probe_status.stalled,
+            writes: probe_status.writes,
+            note: Note::truncated(&errors.join("; ")),
+            attributes: attributes(facts),
+            facts: instance_facts(facts, &warnings),
+        }
+    }
+}
+
+fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
+    let own = &facts.own;
+    let replica = facts.replica();
+    let has_bad_copy = facts.notes.is_copy_unverified
+        || matches!(facts.notes.suspicion, Some(Suspicion::BadCopy(_)));
+    InstanceFacts {
+        version: Some(Note::truncated(own.values.text("version"))),
+        // Among replicas that are equally complete, the leader prefers the one that can serve soonest.
+        load: replica.map(|_| u32::try_from(own.replication.lag()).unwrap_or(u32::MAX)),
+        apply_lag: replica
+            .and_then(|it| it.behind_s)
+            .map(|seconds| Millis(seconds.saturating_mul(1_000))),
+        never_primary: has_bad_copy || replica.is_some_and(|it| it.is_delayed),
+        warning: (!warnings.is_empty()).then(|| Note::truncated(&warnings.join("; "))),
+        ..InstanceFacts::default()
+    }
+}
+
+fn attributes(facts: &Facts) -> Attributes {
+    let own = &facts.own.replication;
+    let mut all = vec![("gtid", own.all().to_string())];
+    all.extend(
+        facts
+            .replica()
+            .map(|_| ("lag_transactions", own.lag().to_string())),
+    );
+    let all = all
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), value.chars().take(VALUE_MAX).collect()));
+    Attributes::new(all.collect()).unwrap_or_default()
+}
+
+fn unlinked(replica: &Replica) -> Option<String> {
+    if !replica.by_gtid {
+        return Some(
+            "this replica replicates by binary log file and position, not by GTID, which Tenure needs in order to \
+             compare instances. Once it has applied its relay log, set MASTER_USE_GTID = slave_pos (MariaDB) or \
+             SOURCE_AUTO_POSITION = 1 (MySQL)".to_owned(),
+        );
+    }
+    let host = &replica.host;
+    let port = replica.port;
+    match (replica.receives(), replica.receive_error.as_str()) {
+        (true, _) => None,
+        (false, "") => Some(format!("the replication link to {host}:{port} is down")),
+        (false, error) => Some(format!(
+            "the replication link to {host}:{port} is down ({error})"
+        )),
+    }
+}

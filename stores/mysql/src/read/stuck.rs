@@ -1,0 +1,229 @@
+//! Recognises a replica that stops again and again at the same transaction.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::connection::{Connections, On};
+use crate::facts::Retry;
+use crate::facts::accounts::REPLICA_PREFIX;
+use crate::facts::dialect::Dialect;
+use crate::facts::gtid::Gtids;
+use crate::facts::status::{Replica, Replication, Status};
+use crate::sql;
+
+/// How long the agent waits before it retries a failed transaction.
+const AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// The pause before a retry that discards the relay log. It is longer, because a primary must send that log's contents
+/// again.
+const ANEW_AFTER: Duration = Duration::from_secs(10);
+
+/// Why a replica stopped. It has applied nothing since.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Stuck {
+    error: String,
+    /// The error of MySQL's worker. `error` says only that a worker has failed.
+    of_worker: Option<String>,
+    /// The transactions that the replica had applied when it stopped.
+    at: Gtids,
+    tried: Option<Instant>,
+    /// When the agent last asked the primary for the transactions in the relay log, and whether it had them all.
+    at_primary: Option<(Instant, bool)>,
+}
+
+impl Stuck {
+    /// Updates this after an observation. A running applier alone does not mean that the error is gone. The agent
+    /// restarts it again and again, and it shows no error until it comes to the same transaction.
+    pub(crate) fn after(known: Option<Self>, own: &Replication) -> Option<Self> {
+        let replica = own.replica.as_ref()?;
+        let known = known.filter(|known| known.at == own.done);
+        if replica.applies || replica.apply_error.is_empty() {
+            return known.filter(|_| own.unapplied().is_some());
+        }
+        Some(Self {
+            error: replica.apply_error.clone(),
+            of_worker: known.as_ref().and_then(|known| known.of_worker.clone()),
+            at: own.done.clone(),
+            tried: known.as_ref().and_then(|known| known.tried),
+            // A running receiver adds transactions that the primary has not confirmed.
+            at_primary: known
+                .and_then(|known| known.at_primary)
+                .filter(|_| replica.receiving == "No"),
+        })
+    }
+
+    fn is_due(&self, now: Instant, pause: Duration) -> bool {
+        self.tried.is_none_or(|tried| now >= tried + pause)
+    }
+
+    /// Why the replica will not catch up by itself.
+    pub(crate) fn describe(&self) -> String {
+        let error = self.of_worker.as_ref().unwrap_or(&self.error);
+        let kept = match self.at_primary {
+            Some((_, false)) => {
+                " (the relay log may be the only copy of some transactions, and START SLAVE discards it)"
+            }
+            Some((_, true)) | None => "",
+        };
+        format!("replication has stopped{kept}: {error}")
+    }
+}
+
+/// The replica's account that a replicated statement could not find here.
+///
+/// Each server has its own accounts. An operator may drop one at the primary without `sql_log_bin = 0`. That
+/// would stop every replica that does not have it.
+fn missing_account(error: &str) -> Option<String> {
+    let is_about_account = error.contains("USER failed for") || error.contains("no such grant");
+    let (_, rest) = error.split_once(&format!("'{REPLICA_PREFIX}"))?;
+    let (digest, _) = rest.split_once('\'')?;
+    let is_plain = digest.chars().all(|it| it.is_ascii_alphanumeric());
+    (is_about_account && is_plain).then(|| format!("{REPLICA_PREFIX}{digest}"))
+}
+
+impl Stuck {
+    /// The retry that is due now, even if the instance has no primary to follow. The leader leaves a failing
+    /// instance out until it has recovered. So the agent must not wait for the leader.
+    pub(crate) async fn retry(
+        &mut self,
+        connections: &mut Connections,
+        own: &Status,
+    ) -> Option<Retry> {
+        let replica = own
+            .replica()
+            .filter(|it| !it.applies && !it.apply_error.is_empty())?;
+        let discards = replica.discards_at_start(own.dialect);
+        let pause = if discards { ANEW_AFTER } else { AGAIN_AFTER };
+        if !self.is_due(Instant::now(), pause)
+            || (discards
+                && !self
+                    .may_discard(connections, &own.replication, replica)
+                    .await)
+        {
+            return None;
+        }
+        self.tried = Some(Instant::now());
+        if own.dialect == Dialect::MySql {
+            self.of_worker = error_of_worker(connections).await;
+        }
+        Some(Retry {
+            account: missing_account(self.of_worker.as_ref().unwrap_or(&self.error)),
+        })
+    }
+
+    /// Whether the replica's primary has confirmed that it has all transactions of the relay log. Without this check,
+    /// the agent could destroy the only copy of acknowledged commits while a failover is held.
+    async fn may_discard(
+        &mut self,
+        connections: &mut Connections,
+        own: &Replication,
+        replica: &Replica,
+    ) -> bool {
+        // An earlier yes proves nothing: the primary may have died since.
+        if self
+            .at_primary
+            .is_some_and(|(at, has_all)| !has_all && at.elapsed() < AGAIN_AFTER)
+        {
+            return false;
+        }
+        let mut has_all = own.unapplied().is_none();
+        if !has_all && let Some(primary) = replica.primary() {
+            let theirs = connections.glance(&primary, Dialect::MariaDb).await;
+            has_all = theirs.is_some_and(|it| it.replication.done.has_all_of(&own.all()));
+        }
+        self.at_primary = Some((Instant::now(), has_all));
+        has_all
+    }
+}
+
+/// MySQL's status says only that a worker has failed. This reads the worker's error.
+async fn error_of_worker(connections: &mut Connections) -> Option<String> {
+    let answers = connections.query(On::Watching, &sql::worker_error()).await;
+    let answers = answers
+        .inspect_err(|error| tracing::warn!("cannot read why replication has stopped: {error}"))
+        .ok()?;
+    let error = answers.first()?.first()?.text("error");
+    // MySQL's message starts with the log position, which would push the cause out of a short remark.
+    Some(error.split_once("; ").map_or(error, |it| it.1).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::row::Row;
+
+    #[test]
+    fn an_account_that_a_statement_did_not_find_is_read_from_the_error() {
+        let error = "Error 'Operation DROP USER failed for 'tenure-replica-5a99'@'%'' on query. Default \
+                     database: ''. Query: 'DROP USER 'tenure-replica-5a99'@'%''";
+        let account = missing_account(error);
+        assert_eq!(account.as_deref(), Some("tenure-replica-5a99"));
+        let other = error.replace("tenure-replica-5a99", "app");
+        assert_eq!(missing_account(&other), None);
+    }
+
+    fn seen(applies: &str, error: &str, done: &str) -> Replication {
+        let row = Row::of(&[
+            ("slave_io_running", "Yes"),
+            ("slave_sql_running", applies),
+            ("master_host", "127.0.0.1"),
+            ("master_port", "1"),
+            ("last_sql_error", error),
+            ("using_gtid", "Slave_Pos"),
+            ("gtid_io_pos", "0-1-9"),
+        ]);
+        let answers = vec![vec![row], vec![Row::of(&[("done", done)])]];
+        Replication::read(Dialect::MariaDb, &answers).unwrap()
+    }
+
+    #[test]
+    fn a_replica_is_stuck_until_it_applies_something() {
+        let stopped = seen("No", "no such table", "0-1-7");
+        let stuck = Stuck::after(None, &stopped);
+        assert_eq!(
+            stuck.as_ref().unwrap().describe(),
+            "replication has stopped: no such table"
+        );
+        let runs_again = Stuck::after(stuck.clone(), &seen("Yes", "", "0-1-7"));
+        assert_eq!(runs_again, stuck);
+        assert_eq!(Stuck::after(stuck.clone(), &seen("Yes", "", "0-1-8")), None);
+        assert_eq!(Stuck::after(None, &seen("Yes", "", "0-1-7")), None);
+        let elsewhere = seen("No", "another", "0-1-8");
+        assert!(
+            Stuck::after(stuck, &elsewhere)
+                .unwrap()
+                .describe()
+                .ends_with("another")
+        );
+    }
+
+    #[tokio::test]
+    async fn a_relay_log_is_not_discarded_on_what_a_dead_primary_once_said() {
+        let instance = tenure_agent::driver::InstanceAt {
+            service: "s".parse().unwrap(),
+            endpoint: tenure_core::Endpoint::new("127.0.0.1:2").unwrap(),
+            directory: "/nowhere".into(),
+        };
+        let table = "password = 'a'".parse().unwrap();
+        let settings = crate::settings::Settings::parse(&instance, table).unwrap();
+        let own = seen("No", "no such table", "0-1-7");
+        let mut stuck = Stuck::after(None, &own).unwrap();
+        stuck.at_primary = Some((Instant::now(), true));
+        let mut connections = Connections::new(&settings, None);
+        let replica = own.replica.clone().unwrap();
+        assert!(!stuck.may_discard(&mut connections, &own, &replica).await);
+    }
+
+    #[test]
+    fn a_stuck_replica_is_retried_at_intervals() {
+        let stopped = seen("No", "no such table", "0-1-7");
+        let mut stuck = Stuck::after(None, &stopped).unwrap();
+        let now = Instant::now();
+        assert!(stuck.is_due(now, AGAIN_AFTER));
+        stuck.tried = Some(now);
+        let stuck = Stuck::after(Some(stuck), &stopped).unwrap();
+        assert!(!stuck.is_due(now + AGAIN_AFTER / 2, AGAIN_AFTER));
+        assert!(stuck.is_due(now + AGAIN_AFTER, AGAIN_AFTER));
+    }
+}

@@ -1,0 +1,247 @@
+//! Checks that a copy of all data can carry the primary's tables, and afterwards that it has.
+//!
+//! The GTIDs of a copy say that it is complete, whatever it contains. MySQL's clone plug-in, for one, leaves every table
+//! empty that is not in InnoDB.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::store::StoreError;
+
+use crate::connection::Connector;
+use crate::facts::dialect::Dialect;
+use crate::facts::row::rows;
+use crate::settings::Settings;
+use crate::sql;
+
+/// How long a listing may take. MariaDB opens one file for each table.
+const LISTED_WITHIN: Duration = Duration::from_secs(10);
+/// How many tables a message names.
+const NAMED_MAX: usize = 3;
+const SYSTEM_SCHEMAS: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
+
+/// Engines whose rows are stored elsewhere, or not at all. A copy of the definition is all that they need.
+const WITHOUT_ROWS: [&str; 7] = [
+    "MEMORY",
+    "BLACKHOLE",
+    "FEDERATED",
+    "MRG_MyISAM",
+    "SEQUENCE",
+    "SPIDER",
+    "S3",
+];
+const OF_BACKUP: [&str; 6] = ["InnoDB", "Aria", "MyISAM", "CSV", "ARCHIVE", "ROCKSDB"];
+/// The endings of the files in which MySQL's other engines keep their rows.
+const DATA_FILES: [(&str, &str); 3] = [("MYD", "MyISAM"), ("CSV", "CSV"), ("ARZ", "ARCHIVE")];
+
+/// How the agent copies all data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Method {
+    ClonePlugin,
+    MariadbBackup,
+    /// The operator's `reclone`.
+    Program,
+}
+
+impl Method {
+    pub(crate) fn of(settings: &Settings, dialect: Dialect) -> Self {
+        match (&settings.reclone, dialect) {
+            (Some(_), _) => Self::Program,
+            (None, Dialect::MySql) => Self::ClonePlugin,
+            (None, Dialect::MariaDb) => Self::MariadbBackup,
+        }
+    }
+
+    fn carries(self, engine: &str) -> bool {
+        let is_among = |engines: &[&str]| engines.iter().any(|it| it.eq_ignore_ascii_case(engine));
+        match self {
+            Self::ClonePlugin => is_among(&["InnoDB"]) || is_among(&WITHOUT_ROWS),
+            Self::MariadbBackup => is_among(&OF_BACKUP) || is_among(&WITHOUT_ROWS),
+            Self::Program => true,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::ClonePlugin => "MySQL's clone plug-in",
+            Self::MariadbBackup => "mariadb-backup",
+            Self::Program => "the program `reclone`",
+        }
+    }
+}
+
+/// The tables of the applications on one server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Tables {
+    /// The engine of each table, by `SCHEMA.TABLE`.
+    engines: BTreeMap<String, String>,
+    /// False if the agent's account can see only the tables of InnoDB.
+    is_complete: bool,
+}
+
+impl Tables {
+    pub(crate) async fn of(server: &Connector) -> Result<Self, DriverError> {
+        let about = |error: StoreError| error.about(&server.endpoint, "listing the tables");
+        let mut connection = server.open().await.map_err(about)?;
+        let dialect = connection.dialect;
+        let answers = connection
+            .query(&sql::tables(dialect), LISTED_WITHIN)
+            .await
+            .map_err(about)?;
+        connection.close().await;
+        let listed = rows(&answers, 0).iter().chain(rows(&answers, 1));
+        let engines = listed.map(|it| (it.text("name").to_owned(), it.text("engine").to_owned()));
+        Ok(Self {
+            engines: engines.collect(),
+            is_complete: dialect == Dialect::MariaDb || !rows(&answers, 2).is_empty(),
+        })
+    }
+
+    /// Says which tables `method` would not copy, and what helps. None if it copies them all.
+    ///
+    /// If the account cannot see every table, the files in this instance's `datadir` stand in for the list.
+    pub(crate) fn left_behind_by(&self, method: Method, datadir: &Path) -> Option<String> {
+        const GRANT: &str =
+            "grant REFERENCES ON *.* to the agent's account, so that it sees all tables";
+        let (engines, and_grant) = match (self.is_complete || method == Method::Program, datadir) {
+            (true, _) => (self.engines.clone(), String::new()),
+            (false, datadir) => match outside_innodb(datadir) {
+                Ok(engines) => (engines, format!("; then {GRANT}")),
+                Err(error) => {
+                    return Some(format!(
+                        "the agent cannot tell whether all tables are in InnoDB (reading {} failed with {error}); \
+                         {GRANT}",
+                        datadir.display()
+                    ));
+                }
+            },
+        };
+        let lost = engines.iter().filter(|(_, engine)| !method.carries(engine));
+        let named = list(lost.map(|(name, engine)| format!("{name} ({engine})")))?;
+        Some(format!(
+            "{} does not copy the rows of {named}. Convert such tables to InnoDB on the primary, or set `reclone` to \
+             a program that copies them{and_grant}",
+            method.name()
+        ))
+    }
+
+    /// Names the tables that `copy` lacks, of those that the primary had both `before` the copy and now.
+    pub(crate) fn missing_in(&self, copy: &Self, before: &Self) -> Option<String> {
+        let lasting = self
+            .engines
+            .keys()
+            .filter(|it| before.engines.contains_key(*it));
+        list(
+            lasting
+                .filter(|it| !copy.engines.contains_key(*it))
+                .cloned(),
+        )
+    }
+}
+
+/// The tables outside InnoDB that have files in a data directory.
+fn outside_innodb(datadir: &Path) -> io::Result<BTreeMap<String, String>> {
+    let mut engines = BTreeMap::new();
+    for entry in datadir.read_dir()? {
+        let directory = entry?.path();
+        let schema = directory.file_name().unwrap_or_default().to_string_lossy();
+        if !directory.is_dir() || SYSTEM_SCHEMAS.contains(&&*schema) || schema == "lost+found" {
+            continue;
+        }
+        for entry in directory.read_dir()? {
+            let file = entry?.path();
+            let ending = file.extension().unwrap_or_default();
+            if let Some((_, engine)) = DATA_FILES.iter().find(|it| ending == it.0) {
+                let table = file.file_stem().unwrap_or_default().to_string_lossy();
+                engines.insert(format!("{schema}.{table}"), (*engine).to_owned());
+            }
+        }
+    }
+    Ok(engines)
+}
+
+/// The first few names, and how many more there are. None without any.
+fn list(mut names: impl Iterator<Item = String>) -> Option<String> {
+    let first = Vec::from_iter(names.by_ref().take(NAMED_MAX)).join(", ");
+    match names.count() {
+        _ if first.is_empty() => None,
+        0 => Some(first),
+        more => Some(format!("{first} and {more} more")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tables(all: &[(&str, &str)]) -> Tables {
+        let engines = all
+            .iter()
+            .map(|(name, engine)| ((*name).to_owned(), (*engine).to_owned()));
+        Tables {
+            engines: engines.collect(),
+            is_complete: true,
+        }
+    }
+
+    #[test]
+    fn each_method_carries_only_the_engines_that_it_is_known_to() {
+        let rows = [
+            (Method::ClonePlugin, "InnoDB", true),
+            (Method::ClonePlugin, "MEMORY", true),
+            (Method::ClonePlugin, "MyISAM", false),
+            (Method::ClonePlugin, "ROCKSDB", false),
+            (Method::ClonePlugin, "", false),
+            (Method::MariadbBackup, "MyISAM", true),
+            (Method::MariadbBackup, "Columnstore", false),
+            (Method::Program, "Columnstore", true),
+        ];
+        for (method, engine, is_carried) in rows {
+            let found = tables(&[("app.t", engine)]).left_behind_by(method, Path::new("/none"));
+            assert_eq!(
+                found.is_none(),
+                is_carried,
+                "{method:?}, {engine}: {found:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn files_stand_in_for_tables_that_the_account_cannot_see() {
+        let datadir = tempfile::tempdir().unwrap();
+        let seen = Tables {
+            is_complete: false,
+            ..tables(&[])
+        };
+        let found = |datadir: &Path| seen.left_behind_by(Method::ClonePlugin, datadir);
+        let create = |schema: &str, file: &str| {
+            std::fs::create_dir_all(datadir.path().join(schema)).unwrap();
+            std::fs::write(datadir.path().join(schema).join(file), "").unwrap();
+        };
+        create("mysql", "slow_log.CSV");
+        create("app", "orders.ibd");
+        assert_eq!(found(datadir.path()), None);
+        create("app", "legacy.MYD");
+        assert!(
+            found(datadir.path())
+                .unwrap()
+                .contains("app.legacy (MyISAM)")
+        );
+        assert!(
+            found(&datadir.path().join("none"))
+                .unwrap()
+                .contains("cannot tell")
+        );
+    }
+
+    #[test]
+    fn tables_that_came_or_went_during_the_copy_are_not_missed() {
+        let before = tables(&[("app.kept", ""), ("app.dropped", ""), ("app.lost", "")]);
+        let now = tables(&[("app.kept", ""), ("app.new", ""), ("app.lost", "")]);
+        let missing = now.missing_in(&tables(&[("app.kept", "")]), &before);
+        assert_eq!(missing.as_deref(), Some("app.lost"));
+    }
+}

@@ -1,0 +1,374 @@
+//! Copies all data from the primary. There are three ways:
+//!
+//! * MariaDB uses `mariadb-backup`, if the primary runs on this machine or the operator has set `backup`.
+//! * MySQL uses its clone plug-in.
+//! * Either can use a program of the operator (`reclone`).
+//!
+//! `mariadb-backup` copies into a directory beside the old data. The instance stops only when that copy is
+//! complete.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::run::{CommandSpec, run};
+use tenure_agent::driver::store::StoreError;
+use tenure_core::Endpoint;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::{Child, Command};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::swap::{Options, beside, remove, remove_log_index, remove_old, replace, set_logs_aside};
+use crate::connection::Connector;
+use crate::facts::dialect::Dialect;
+use crate::facts::row::Row;
+use crate::settings::Settings;
+use crate::sql;
+
+const CHUNK: usize = 256 * 1024;
+const OUTPUT_MAX: usize = 1024 * 1024;
+/// How much of a program's error output an error repeats.
+const COMPLAINT_BYTES_MAX: usize = 300;
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How long a server may take to load a plug-in.
+const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
+
+/// The settings that say where InnoDB has its files. `mariadb-backup` puts them all into the data directory.
+const OF_INNODB: [&str; 3] = [
+    "innodb_log_group_home_dir",
+    "innodb_data_home_dir",
+    "innodb_undo_directory",
+];
+
+/// The progress of a copy.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    pub(crate) bytes: AtomicU64,
+    /// The estimated total size of the copy, in bytes; 0 if not known.
+    pub(crate) about: AtomicU64,
+}
+
+/// The parameters of one copy of all data from the primary.
+#[derive(Debug, Clone)]
+pub(crate) struct Job {
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) dialect: Dialect,
+    pub(crate) connector: Connector,
+    pub(crate) primary: Endpoint,
+    /// Whether the primary runs on this machine.
+    pub(crate) beside: bool,
+    pub(crate) datadir: PathBuf,
+    /// The answer to [`sql::file_places`].
+    pub(crate) places: Row,
+    pub(crate) service: String,
+    pub(crate) progress: Arc<Progress>,
+}
+
+/// Reads a program's error output, and returns its end. The end says why the program failed.
+fn complaint(of: &mut Child) -> JoinHandle<String> {
+    let stderr = of.stderr.take();
+    tokio::spawn(async move {
+        let mut all = Vec::new();
+        if let Some(mut stderr) = stderr {
+            let _ = stderr.read_to_end(&mut all).await;
+        }
+        let begin = all.len().saturating_sub(COMPLAINT_BYTES_MAX);
+        String::from_utf8_lossy(&all[begin..]).replace('\n', " ")
+    })
+}
+
+impl Job {
+    /// Why the data cannot be copied, and what would help. None if it can be copied.
+    pub(crate) fn impossible(&self) -> Option<String> {
+        if self.settings.reclone.is_some() || self.dialect == Dialect::MySql {
+            return None;
+        }
+        if let Some(setting) = misplaced(&self.datadir, &self.places) {
+            return Some(format!(
+                "the agent cannot copy all data, because {setting} points outside the data directory. Set `reclone` \
+                 to a program that replaces the data"
+            ));
+        }
+        if !self.beside && self.settings.backup.is_none() {
+            return Some(format!(
+                "to copy all data from {}, set `backup` to a program that prints a mariadb-backup stream \
+                 of it (for example over ssh), or `reclone` to a program that replaces the data",
+                self.primary
+            ));
+        }
+        let start = "the agent must restart the instance after it has copied all data. Set `start` to a command that starts \
+             it";
+        self.settings
+            .process
+            .start
+            .is_none()
+            .then(|| start.to_owned())
+    }
+
+    pub(crate) async fn run(self) -> Result<(), DriverError> {
+        if let Some(reclone) = &self.settings.reclone {
+            return self.by_program(reclone).await;
+        }
+        match self.dialect {
+            Dialect::MySql => self.by_plugin().await,
+            Dialect::MariaDb => self.by_backup().await,
+        }
+    }
+
+    async fn by_program(&self, argv: &[String]) -> Result<(), DriverError> {
+        // The server reports this directory with a slash at its end. A program might take that for a directory
+        // inside it.
+        let datadir = self.datadir.components().as_path();
+        let environment = [
+            ("TENURE_SERVICE", self.service.clone()),
+            ("TENURE_PRIMARY", self.primary.to_string()),
+            ("TENURE_DATADIR", datadir.display().to_string()),
+        ];
+        let ran = run(CommandSpec {
+            argv,
+            verb: None,
+            environment: &environment,
+            within: self.settings.reclone_within,
+            output_max: OUTPUT_MAX,
+        });
+        let ran = ran.await?;
+        if ran.status.success() {
+            Ok(())
+        } else {
+            Err(failed(argv, &format!("{}: {}", ran.status, ran.complaint)))
+        }
+    }
+
+    /// The server replaces its own data. It runs again only if a service manager or `start` starts it.
+    async fn by_plugin(&self) -> Result<(), DriverError> {
+        let clone = sql::clone_instance(
+            &self.primary,
+            &self.settings.login,
+            self.settings.tls.as_ref(),
+        );
+        let about = |error: StoreError| error.about(&self.connector.endpoint, "CLONE INSTANCE");
+        self.has_clone_plugin(&self.connector.to(&self.primary))
+            .await?;
+        let mut conn = self.connector.open().await.map_err(about)?;
+        conn.execute(&sql::allow_administrators(), self.connector.within)
+            .await
+            .map_err(about)?;
+        self.has_clone_plugin(&self.connector).await?;
+        match conn.execute(&clone, self.settings.reclone_within).await {
+            // After cloning, MySQL ends its connections. Error 3707 says that no service manager will restart
+            // it.
+            Ok(()) | Err(StoreError::Unreachable(_) | StoreError::Server { code: 3707, .. }) => {
+                Ok(())
+            }
+            Err(error) => Err(about(error)),
+        }
+    }
+
+    /// Installs the clone plug-in, which both ends of a copy need.
+    async fn has_clone_plugin(&self, at: &Connector) -> Result<(), DriverError> {
+        const THERE_ALREADY: u16 = 1125;
+        let about = |error: StoreError| error.about(&at.endpoint, "installing the clone plug-in");
+        let mut conn = at.open().await.map_err(about)?;
+        match conn
+            .execute(&sql::install_clone_plugin(), PLUGIN_WITHIN)
+            .await
+        {
+            Ok(())
+            | Err(StoreError::Server {
+                code: THERE_ALREADY,
+                ..
+            }) => Ok(()),
+            Err(error) => Err(about(error)),
+        }
+    }
+
+    async fn by_backup(&self) -> Result<(), DriverError> {
+        let copy = beside(&self.datadir, "tenure-copy");
+        remove(&copy)?;
+        // Otherwise the disk would need room for the data three times.
+        remove_old(&self.datadir)?;
+        fs::create_dir_all(&copy)
+            .map_err(|error| DriverError::file("cannot create directory", &copy, error))?;
+        self.estimate().await;
+        let options = Options::write(&self.settings, &self.primary)?;
+        let received = timeout(self.settings.reclone_within, self.receive(&copy, &options)).await;
+        drop(options);
+        received
+            .map_err(|_| DriverError::timed_out("the backup", self.settings.reclone_within))??;
+        let target = format!("--target-dir={}", copy.display());
+        let argv = ["mariadb-backup", "--prepare", &target].map(str::to_owned);
+        let prepared = run(CommandSpec {
+            argv: &argv,
+            verb: None,
+            environment: &[],
+            within: self.settings.reclone_within,
+            output_max: OUTPUT_MAX * 64,
+        });
+        let prepared = prepared.await?;
+        if !prepared.status.success() {
+            return Err(failed(&argv, &prepared.complaint));
+        }
+        self.stop().await?;
+        replace(&self.datadir, &copy)?;
+        let [logs, index] = ["logs", "log_index"].map(|it| self.datadir.join(self.places.text(it)));
+        if !logs.starts_with(&self.datadir) {
+            set_logs_aside(&logs)?;
+        }
+        remove_log_index(&index)
+    }
+
+    /// Estimates how many bytes there are to copy.
+    async fn estimate(&self) {
+        let Ok(mut conn) = self.connector.to(&self.primary).open().await else {
+            return;
+        };
+        let answers = conn.query(&sql::data_size(), Duration::from_secs(10)).await;
+        let bytes = answers.iter().flatten().flatten().next();
+        let bytes = bytes.and_then(|row| row.number("bytes")).unwrap_or(0);
+        self.progress.about.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Unpacks the stream of the backup into a directory, and counts its bytes.
+    async fn receive(&self, copy: &Path, options: &Options) -> Result<(), DriverError> {
+        let own = [
+            "mariadb-backup".to_owned(),
+            format!("--defaults-file={}", options.path.display()),
+            "--backup".to_owned(),
+            "--stream=xbstream".to_owned(),
+        ];
+        let backup = self.settings.backup.clone().unwrap_or(own.to_vec());
+        let unpack = ["mbstream", "-x", "-C", &copy.display().to_string()].map(str::to_owned);
+        let mut source = self.spawn(&backup, Stdio::null())?;
+        let mut sink = self.spawn(&unpack, Stdio::piped())?;
+        // A program blocks on a full pipe if its output is not read.
+        let complaints = [complaint(&mut source), complaint(&mut sink)];
+        self.pour(&mut source, &mut sink)
+            .await
+            .map_err(|error| failed(&backup, &error.to_string()))?;
+        let sent = source
+            .wait()
+            .await
+            .map_err(|error| failed(&backup, &error.to_string()))?;
+        let unpacked = sink
+            .wait()
+            .await
+            .map_err(|error| failed(&unpack, &error.to_string()))?;
+        let ended = [(sent, &backup[..]), (unpacked, &unpack[..])];
+        for ((status, argv), complaint) in ended.into_iter().zip(complaints) {
+            if !status.success() {
+                return Err(failed(argv, &complaint.await.unwrap_or_default()));
+            }
+        }
+        Ok(())
+    }
+
+    fn spawn(&self, argv: &[String], stdin: Stdio) -> Result<Child, DriverError> {
+        let (program, arguments) = argv
+            .split_first()
+            .ok_or_else(|| failed(argv, "the command is empty"))?;
+        Command::new(program)
+            .args(arguments)
+            .env("TENURE_SERVICE", &self.service)
+            .env("TENURE_PRIMARY", self.primary.as_str())
+            .stdin(stdin)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(|error| failed(argv, &error.to_string()))
+    }
+
+    async fn pour(&self, source: &mut Child, sink: &mut Child) -> io::Result<()> {
+        let (Some(mut from), Some(mut to)) = (source.stdout.take(), sink.stdin.take()) else {
+            return Err(io::Error::other("its output cannot be read"));
+        };
+        let mut chunk = vec![0; CHUNK];
+        loop {
+            let count = from.read(&mut chunk).await?;
+            if count == 0 {
+                return to.shutdown().await;
+            }
+            to.write_all(&chunk[..count]).await?;
+            let count = u64::try_from(count).unwrap_or(0);
+            self.progress.bytes.fetch_add(count, Ordering::Relaxed);
+        }
+    }
+
+    /// Stops the instance by the operator's `stop`, or else by `SHUTDOWN`, and waits until it is gone.
+    async fn stop(&self) -> Result<(), DriverError> {
+        let within = self.settings.process.start_within;
+        if let Some(argv) = &self.settings.process.stop {
+            let stopped = run(CommandSpec {
+                argv,
+                verb: None,
+                environment: &[],
+                within,
+                output_max: OUTPUT_MAX,
+            });
+            let stopped = stopped.await?;
+            if !stopped.status.success() {
+                return Err(failed(argv, &stopped.complaint));
+            }
+        } else {
+            let about = |error: StoreError| error.about(&self.connector.endpoint, "SHUTDOWN");
+            let mut conn = self.connector.open().await.map_err(about)?;
+            let process = conn.process.clone();
+            // The server may be gone before it answers.
+            let _ = conn.execute(&sql::shutdown(), within).await;
+            if let Some(process) = process {
+                let gone = timeout(within, process.local.gone()).await;
+                gone.map_err(|_| DriverError::timed_out("SHUTDOWN", within))?;
+            }
+        }
+        let until = Instant::now() + within;
+        while !matches!(self.connector.tcp().await, Err(StoreError::Refused)) {
+            if Instant::now() >= until {
+                return Err(DriverError::timed_out("stopping the instance", within));
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        Ok(())
+    }
+}
+
+/// A setting with which the server would not start on a copy.
+fn misplaced(datadir: &Path, places: &Row) -> Option<&'static str> {
+    let logs = datadir.join(places.text("logs"));
+    let is_in_subdirectory = logs.starts_with(datadir) && logs.parent() != Some(datadir);
+    let mut of_innodb = OF_INNODB.into_iter();
+    let other = of_innodb.find(|it| datadir.join(places.text(it)) != datadir);
+    other.or(is_in_subdirectory.then_some("log_bin"))
+}
+
+fn failed(argv: &[String], why: &str) -> DriverError {
+    DriverError::Local {
+        what: format!("{} failed", argv.first().map_or("", String::as_str)),
+        why: why.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_needs_all_files_of_innodb_in_the_data_directory() {
+        let redo = Some("innodb_log_group_home_dir");
+        for (logs, directory, wrong) in [
+            ("/data/bin", "./", None),
+            ("/logs/bin", "/data", None),
+            ("/data/logs/bin", "", Some("log_bin")),
+            ("/data/bin", "/redo", redo),
+            ("/data/bin", "redo", redo),
+        ] {
+            let places = Row::of(&[("logs", logs), ("innodb_log_group_home_dir", directory)]);
+            assert_eq!(misplaced(Path::new("/data/"), &places), wrong, "{places:?}");
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Files for a copy of the data: the options of the copy tool, the exchange of directories, and what is kept.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, chown};
+use std::path::{Path, PathBuf};
+
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::store::host_and_port;
+use tenure_core::Endpoint;
+
+use crate::connection::tls;
+use crate::read::copy_record::COPY_SAYS;
+use crate::settings::Settings;
+
+/// The ending of the directory with the data that a copy has replaced.
+const OLD: &str = "tenure-old";
+const KEPT_DIRECTORIES: usize = 3;
+const COPIED_BYTES_MAX: u64 = 1 << 30;
+
+/// A file of options with a password. Dropping this removes the file.
+pub(crate) struct Options {
+    pub(crate) path: PathBuf,
+}
+
+impl Drop for Options {
+    fn drop(&mut self) {
+        // The file may be gone already.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+impl Options {
+    pub(crate) fn write(settings: &Settings, primary: &Endpoint) -> Result<Self, DriverError> {
+        let (host, port) = host_and_port(primary);
+        let secret = settings.login.secret().unwrap_or_default();
+        let secret = secret.replace('\\', "\\\\").replace('"', "\\\"");
+        let mut text = format!(
+            "[mariadb-backup]\nhost={host}\nport={port}\nprotocol=tcp\nuser={}\npassword=\"{secret}\"\n",
+            settings.login.username
+        );
+        text.extend(settings.tls.as_ref().map(tls::backup_options));
+        let path = settings.save_dir.join("backup.cnf");
+        let write = || -> io::Result<()> {
+            tenure_agent::driver::store::create_private_directory(&settings.save_dir)?;
+            let mut options = fs::File::options();
+            let mut file = options
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(&path)?;
+            file.write_all(text.as_bytes())
+        };
+        write().map_err(|error| DriverError::file("cannot write", &path, error))?;
+        Ok(Self { path })
+    }
+}
+
+/// A directory beside the data, on the same file system.
+pub(crate) fn beside(datadir: &Path, what: &str) -> PathBuf {
+    let name = datadir.file_name().unwrap_or_default().to_string_lossy();
+    datadir.with_file_name(format!("{name}.{what}"))
+}
+
+pub(crate) fn remove(directory: &Path) -> Result<(), DriverError> {
+    match fs::remove_dir_all(directory) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(DriverError::file("cannot remove", directory, error))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Deletes the data that the previous copy has replaced.
+pub(crate) fn remove_old(datadir: &Path) -> Result<(), DriverError> {
+    remove(&beside(datadir, OLD))
+}
+
+/// Puts the old data back if an agent has ended between the two renames of [`replace`].
+pub(crate) fn undo_half_a_swap(datadir: &Path) {
+    if !datadir.exists() && fs::rename(beside(datadir, OLD), datadir).is_ok() {
+        tracing::warn!(datadir = %datadir.display(), "a copy from the primary was interrupted, so the agent put the old data directory back. No action is needed, because the agent copies again if the instance still needs it");
+    }
+}
+
+/// Replaces the data with the copy. Promise 11: the old data stay beside it until the next copy begins.
+pub(crate) fn replace(datadir: &Path, copy: &Path) -> Result<(), DriverError> {
+    let old = beside(datadir, OLD);
+    let owner = fs::metadata(datadir)
+        .map_err(|error| DriverError::file("cannot read the owner of", datadir, error))?;
+    own(copy, owner.uid(), owner.gid())
+        .map_err(|error| DriverError::file("cannot change the owner of", copy, error))?;
+    let moved = fs::rename(datadir, &old).and_then(|()| fs::rename(copy, datadir));
+    moved.map_err(|error| {
+        // The copy could not take its place, so put the old data back.
+        let _ = fs::rename(&old, datadir);
+        DriverError::file(
+            "cannot replace the data directory (which must not be a mount point)",
+            datadir,
+            error,
+        )
+    })?;
+    // Without this sync, a power cut could undo the renames.
+    let parent = datadir.parent().unwrap_or(datadir);
+    let synced = fs::File::open(parent).and_then(|it| it.sync_all());
+    synced.map_err(|error| DriverError::file("cannot sync", parent, error))
+}
+
+/// Moves binary logs that lie outside the data directory into `BASE-tenure-old`. The copy would otherwise start with the
+/// GTIDs of the old data. `base` is `log_bin_basename`.
+pub(crate) fn set_logs_aside(base: &Path) -> Result<(), DriverError> {
+    let name = base.file_name().unwrap_or_default().to_string_lossy();
+    let old = base.with_file_name(format!("{name}-{OLD}"));
+    let prefix = format!("{name}.");
+    remove(&old)?;
+    let set_aside = || -> io::Result<()> {
+        fs::create_dir(&old)?;
+        for entry in fs::read_dir(base.parent().unwrap_or(base))? {
+            let file = entry?.file_name();
+            let ending = file.to_str().and_then(|it| it.strip_prefix(&prefix));
+            if ending.is_some_and(|it| it == "state" || it.parse::<u32>().is_ok()) {
+                fs::rename(base.with_file_name(&file), old.join(&file))?;
+            }
+        }
+        Ok(())
+    };
+    set_aside()
+        .map_err(|error| DriverError::file("cannot move the old binary logs to", &old, error))
+}
+
+/// Deletes the list of the old binary logs. The server does not start while it names a file that is gone.
+pub(crate) fn remove_log_index(index: &Path) -> Result<(), DriverError> {
+    match fs::remove_file(index) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(DriverError::file("cannot remove", index, error))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Promise 11: keeps log files that the server is about to delete, in a new directory `PREFIX-SECONDS`. Deletes all but the
+/// latest [`KEPT_DIRECTORIES`] of these directories.
+///
+/// A hard link costs nothing. Where none is possible, this copies the newest files up to [`COPIED_BYTES_MAX`].
+pub(crate) fn keep_logs(logs: &[PathBuf], save_dir: &Path, prefix: &str) -> io::Result<PathBuf> {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let directory = save_dir.join(format!("{prefix}-{}", now.as_secs()));
+    tenure_agent::driver::store::create_private_directory(&directory)?;
+    let mut copied = 0;
+    for log in logs.iter().rev() {
+        let to = directory.join(log.file_name().unwrap_or_default());
+        // A copy onto a link of the same file would empty it.
+        let _missing = fs::remove_file(&to);
+        if fs::hard_link(log, &to).is_err() && copied < COPIED_BYTES_MAX {
+            copied += fs::copy(log, &to)?;
+        }
+    }
+    let all = fs::read_dir(save_dir)?
+        .flatten()
+        .filter(|it| it.file_name().to_string_lossy().starts_with(prefix));
+    let mut all: Vec<PathBuf> = all.map(|it| it.path()).collect();
+    all.sort();
+    all.iter()
+        .rev()
+        .skip(KEPT_DIRECTORIES)
+        .try_for_each(fs::remove_dir_all)?;
+    Ok(directory)
+}
+
+/// Deletes the copy tool's record of the position. If the log is deleted later, it would give an outdated position.
+pub(crate) fn forget_copy(datadir: &Path) {
+    for name in COPY_SAYS {
+        let _missing = fs::remove_file(datadir.join(name));
+    }
+}
+
+/// Gives a directory and everything in it to the owner of the data.
+fn own(path: &Path, user: u32, group: u32) -> io::Result<()> {
+    let found = fs::symlink_metadata(path)?;
+    if (found.uid(), found.gid()) != (user, group) {
+        chown(path, Some(user), Some(group))?;
+    }
+    if found.is_dir() {
+        for entry in fs::read_dir(path)? {
+            own(&entry?.path(), user, group)?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_copy_replaces_the_data() {
+        let directory = tempfile::tempdir().unwrap();
+        let datadir = directory.path().join("data");
+        let copy = beside(&datadir, "tenure-copy");
+        for (path, text) in [(&datadir, "old"), (&copy, "new")] {
+            fs::create_dir(path).unwrap();
+            fs::write(path.join("f"), text).unwrap();
+        }
+        replace(&datadir, &copy).unwrap();
+        assert_eq!(fs::read_to_string(datadir.join("f")).unwrap(), "new");
+        assert_eq!(
+            fs::read_to_string(beside(&datadir, OLD).join("f")).unwrap(),
+            "old"
+        );
+        fs::rename(&datadir, &copy).unwrap();
+        undo_half_a_swap(&datadir);
+        assert_eq!(fs::read_to_string(datadir.join("f")).unwrap(), "old");
+    }
+}
