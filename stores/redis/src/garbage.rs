@@ -9,12 +9,12 @@ use tenure_garble::{fewer_cases, frugally, garbled, garbled_text};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use super::connection::Connector;
-use super::history::compare;
-use super::info::{Memory, Persistence, Process, Replication, keys};
-use super::settings::Settings;
-use super::stream::{Counter, database_at_end};
-use super::tail::{TailSpec, read};
+use crate::connection::Connector;
+use crate::facts::info::{Memory, Persistence, Process, Replication, keys};
+use crate::plan::history::compare;
+use crate::run::stream::{Counter, database_at_end};
+use crate::run::tail::{TailSpec, read};
+use crate::settings::Settings;
 use tenure_agent::driver::InstanceAt;
 
 const PRIMARY: &str = "# Replication\r\nrole:master\r\nconnected_slaves:2\r\n\

@@ -1,6 +1,7 @@
 //! The driver of Redis. It makes an instance follow a primary, take writes, refuse writes and pause.
 //!
-//! `facts.rs` reads the instance, `plan.rs` chooses each step, and `run.rs` takes it.
+//! `read/` reads the instance into the values of `facts/`, `plan/` chooses each step from those, and `run/` takes it.
+//! `commands.rs` has every command that is ever sent.
 //!
 //! # How it works
 //!
@@ -11,7 +12,7 @@
 //!   listens. No replica can attach to it then. Redis also disconnects clients that wait for an
 //!   acknowledgement.
 //! * **Switchover.** Most applications end at an error, but connect again after a close. So writers stay paused at the
-//!   old primary until their connections end, and at the new one until it has its replicas (`pause.rs`).
+//!   old primary until their connections end, and at the new one until it has its replicas (`facts::Pause`).
 //! * **Position.** A position is a replication id, an offset, and the previous id. A detached replica keeps them, because
 //!   it becomes a replica of nowhere. `REPLICAOF NO ONE` would give it a new replication id.
 //! * **Addresses.** Each replica announces the address that the service has for it (`replica-announce-ip` and
@@ -19,54 +20,26 @@
 //! * **Accounts.** Each replica logs in at its primary with its own account. So the agent can lock out a
 //!   single replica. An account works for one run of the primary's process. The replica keeps the login only
 //!   until its link is up. So replicas attach to a restarted primary only after the agents at both ends have
-//!   checked it (`account.rs`, `plan.rs`).
-//! * **Acknowledgements.** Barriers and test writes count a replica by its account alone (`acknowledgers.rs`).
+//!   checked it (`facts/account.rs`, `plan/rejoin.rs`).
+//! * **Acknowledgements.** Barriers and test writes count a replica by its account alone (`read/acknowledgers.rs`).
 //! * **Configuration file.** The driver writes the fence into Redis's configuration file, unless
 //!   `on_restart = "leave"`. An instance that is started without its agent then takes no writes.
 //! * **Restart.** Each Redis process has a random run id. A new run id means that the instance was restarted
 //!   and may have lost acknowledged writes. The driver fences it before it reports anything about it. The
 //!   driver promotes or measures an instance only if its run id is the one that was seen last.
-//! * **Loss.** A replica also counts as restarted if its position goes back or leaves its history (`received.rs`).
-//!
-//! # Rights
-//!
-//! `docs/guides/redis.md` lists the rights that the agent's Redis user needs. If the driver sends a new command, add
-//! the right there.
+//! * **Loss.** A replica also counts as restarted if its position goes back or leaves its history (`facts/received.rs`).
 
-mod account;
-mod acknowledgers;
-mod answer;
 mod barrier;
-mod checks;
-mod config_file;
-mod config_rewrite;
+mod commands;
 mod connection;
-mod connections;
-mod depose;
-mod exit;
 mod facts;
 #[cfg(test)]
 mod garbage;
-mod history;
-mod info;
-mod inspect;
-mod manual;
-mod members;
-mod old_clients;
-mod pause;
 mod plan;
-mod probe;
-mod received;
-mod release;
-
-mod relink;
-mod report;
-mod resync;
+mod read;
 mod run;
-mod sentinels;
 mod settings;
-mod stream;
-mod tail;
+mod tools;
 
 use std::sync::{Arc, atomic::AtomicU32};
 use std::time::Duration;
@@ -83,13 +56,24 @@ use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
 
 use connection::Connector;
-use connections::Connections;
-use facts::{Facts, Notes, Role};
-pub use manual::settings_table;
-use pause::Pause;
+use connection::connections::Connections;
+use facts::members::Members;
+use facts::notes::{Fork, Notes, Role};
+use facts::received::Received;
+use facts::tail::Tail;
+use facts::{Facts, Pause};
 use plan::Step;
-pub use sentinels::{SentinelView, ask_sentinel};
+use read::checks::Checks;
+use read::old_clients::OldClients;
+use read::restart::RestartFence;
+use read::resync::Resync;
+use run::probe::KeyWriter;
+use run::relink::Relinking;
 use settings::Settings;
+use tools::inspect;
+pub use tools::manual::settings_table;
+use tools::release::Release;
+pub use tools::sentinels::{AskSentinelError, SentinelView, ask_sentinel};
 
 /// The driver `redis`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
 pub const KIND: DriverKind = DriverKind {
@@ -99,13 +83,6 @@ pub const KIND: DriverKind = DriverKind {
     make: |instance, table| Ok(Box::new(Reconciler::new(Redis::parse(instance, table)?))),
 };
 
-/// `min-replicas-to-write` of a fenced instance: the largest number that Redis takes.
-const FENCED: &str = "2147483647";
-/// An address where nothing listens, on any machine. A replica of it follows no primary and keeps its data
-/// and position.
-const NOWHERE: (&str, u16) = ("127.0.0.1", 1);
-/// The login of a replica whose link is up. No primary has such an account.
-const CLOSED: &str = "tenure-closed";
 /// How long an instance may be silent while its process is busy. Redis runs one command after the other,
 /// and `FLUSHALL` takes a minute for 100 million keys. A failover would not help, because the new primary has
 /// to run the same command.
@@ -119,22 +96,23 @@ struct Redis {
     supervisor: Supervisor,
     journal: Journal<Notes>,
     /// As primary: the replicas that may be attached. None until the core names them.
-    members: Option<members::Members>,
+    members: Option<Members>,
     /// How many replicas the probe waits for. It runs in its own task.
     probe_acks: Arc<AtomicU32>,
-    received: received::Received,
+    received: Received,
     /// The goal is an offset.
     recovery: RestartRecovery<u64>,
-    saving: TailSaver<facts::Fork, tail::Tail>,
-    resync: resync::Resync,
-    restart: config_rewrite::RestartFence,
+    saving: TailSaver<Fork, Tail>,
+    resync: Resync,
+    restart: RestartFence,
     /// At a former primary: the state for ending the clients' connections. None elsewhere.
-    old_clients: Option<old_clients::OldClients>,
+    old_clients: Option<OldClients>,
     /// After a promotion: the fence of the primary before.
     deposing: Option<Deposing>,
     /// The pause that the agent has begun and not ended, and when.
     paused: Option<(Pause, Instant)>,
-    checks: checks::Checks,
+    checks: Checks,
+    relinking: Relinking,
 }
 
 impl Redis {
@@ -146,17 +124,17 @@ impl Redis {
         let probe_acks = Arc::new(AtomicU32::new(
             notes.as_primary().map_or(0, |(_, acks)| acks),
         ));
-        let writer = probe::KeyWriter::new(
+        let writer = KeyWriter::new(
             connector.clone(),
             &instance.service,
             &settings,
             probe_acks.clone(),
         );
-        let (endpoint, process) = (settings.endpoint.clone(), settings.process.clone());
+
         let mut supervisor = Supervisor::new(
             &instance,
-            endpoint,
-            process,
+            settings.endpoint.clone(),
+            settings.process.clone(),
             TIME_LIMIT,
             connector.clone(),
             writer,
@@ -170,12 +148,13 @@ impl Redis {
             received: notes.received.clone(),
             recovery: RestartRecovery::after(notes.complete_run),
             saving: TailSaver::new("writes"),
-            resync: resync::Resync::default(),
-            restart: config_rewrite::RestartFence::new(settings.on_restart),
+            resync: Resync::default(),
+            restart: RestartFence::new(settings.on_restart),
             old_clients: None,
             deposing: None,
             paused: None,
-            checks: checks::Checks::default(),
+            checks: Checks::default(),
+            relinking: Relinking::default(),
             journal,
             instance,
             settings,
@@ -222,7 +201,8 @@ impl ReconciledStore for Redis {
                         notes.followed = followed;
                     }
                     if facts.own.is_linked() {
-                        (notes.role, notes.fork) = (Some(Role::Replica), None);
+                        notes.role = Some(Role::Replica);
+                        notes.fork = None;
                     }
                 });
             }
@@ -256,12 +236,18 @@ impl ReconciledStore for Redis {
         plan::repairs(facts)
     }
 
-    async fn report(&mut self, facts: Facts, in_maintenance: bool) -> Observation {
-        self.observation(&facts, in_maintenance).await
+    async fn report(&mut self, facts: Facts, _: bool) -> Observation {
+        self.observation(&facts).await
     }
 
     async fn release(&mut self) -> Result<Vec<String>, DriverError> {
-        self.give_back().await
+        let release = Release {
+            instance: &self.instance,
+            settings: &self.settings,
+            former: &self.journal.notes().former,
+            connections: &mut self.connections,
+        };
+        release.run().await
     }
 
     async fn inspect(&mut self, other: Option<&Endpoint>) -> Option<Inspection> {
@@ -275,9 +261,10 @@ impl ReconciledStore for Redis {
     }
 
     async fn test_write(&mut self, at: &Endpoint, epoch: Epoch, acks: u32) -> Option<bool> {
-        let (connector, acks) = (self.connections.connector.to(at), Arc::new(acks.into()));
+        let connector = self.connections.connector.to(at);
+        let acks = Arc::new(acks.into());
         Some(
-            probe::KeyWriter::new(connector, &self.instance.service, &self.settings, acks)
+            KeyWriter::new(connector, &self.instance.service, &self.settings, acks)
                 .write_once(epoch)
                 .await,
         )
@@ -285,7 +272,7 @@ impl ReconciledStore for Redis {
 
     fn look_again_within(&self) -> Option<Duration> {
         let (pause, since) = self.paused?;
-        (pause == Pause::Early).then(|| since.elapsed() / 8)
+        (pause == Pause::WaitingForReplicas).then(|| since.elapsed() / 8)
     }
 
     fn journal(&mut self) -> &mut Journal<Notes> {

@@ -1,12 +1,12 @@
 //! The settings of the `redis` driver.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Deserialize;
 use tenure_core::{Endpoint, Period};
 
-use super::connection::Renamed;
 use tenure_agent::driver::settings::{program, typed, within};
 use tenure_agent::driver::store::{OnDiverged, ProcessSettings, Tls, TlsSettings, read_secret};
 use tenure_agent::driver::{InstanceAt, SettingsError, store};
@@ -19,6 +19,18 @@ pub(crate) enum OnRestart {
     Fence,
     /// The agent leaves the configuration file alone.
     Leave,
+}
+
+/// The names that `rename-command` has given, by the usual name.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub(crate) struct Renamed(BTreeMap<String, String>);
+
+impl Renamed {
+    /// The name under which Redis knows a command.
+    pub(crate) fn name<'a>(&'a self, usual: &'a str) -> &'a str {
+        let found = self.0.iter().find(|(it, _)| it.eq_ignore_ascii_case(usual));
+        found.map_or(usual, |(_, name)| name)
+    }
 }
 
 /// The table as the operator writes it.

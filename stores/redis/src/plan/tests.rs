@@ -1,13 +1,17 @@
 //! Each row is a state of Redis, a goal, and the step that follows.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tenure_agent::driver::store::OnDiverged;
 
 use super::*;
-use crate::CLOSED;
-use crate::facts::{Followed, Notes, PlanSettings, Role, Status};
-use crate::info::{Attached, HistoryPosition, Process, Replication, Upstream};
-use crate::members::{Attachments, clients};
-use crate::stream::Counted;
+use crate::facts::info::{Attached, HistoryPosition, Memory, Process, Replication, Upstream};
+use crate::facts::members::{Attachments, clients};
+use crate::facts::notes::{Followed, Notes, Role};
+use crate::facts::status::Status;
+use crate::facts::tail::{Counted, Tail};
+use crate::facts::{CLOSED, FENCED, PlanSettings, Primary, Upkeep};
 
 fn endpoint(host: &str) -> Endpoint {
     Endpoint::new(&format!("{host}:1")).unwrap()
@@ -45,7 +49,7 @@ fn facts() -> Facts {
             },
             replication: at("a", 100, None),
             persistence: Default::default(),
-            memory: crate::info::Memory::default(),
+            memory: Memory::default(),
             keys: 5,
             rejected: 0,
             is_failing_over: false,
@@ -79,6 +83,7 @@ fn facts() -> Facts {
         is_managed: true,
         is_fence_due: false,
         paused: None,
+        upkeep: Upkeep::default(),
     }
 }
 

@@ -1,0 +1,282 @@
+//! What the agent knows when it chooses a step: what it has just read, and its notes. `read` makes these values, and
+//! `plan` sees nothing else. Nothing here reads a clock or a socket.
+
+pub(crate) mod account;
+pub(crate) mod info;
+pub(crate) mod members;
+pub(crate) mod notes;
+pub(crate) mod received;
+pub(crate) mod status;
+pub(crate) mod tail;
+
+use std::time::Duration;
+
+use tenure_agent::driver::store::{OnDiverged, host_and_port};
+use tenure_core::agent::Observed;
+use tenure_core::{Endpoint, Epoch, Position};
+
+use account::PREFIX;
+use info::{HistoryPosition, Replication};
+use members::{Admission, Attachments, Members};
+use notes::{Followed, Fork, Notes, Role};
+use status::Status;
+use tail::Tail;
+
+/// `min-replicas-to-write` of a fenced instance: the largest number that Redis takes.
+pub(crate) const FENCED: &str = "2147483647";
+/// An address where nothing listens, on any machine. A replica of it follows no primary and keeps its data
+/// and position.
+pub(crate) const NOWHERE: (&str, u16) = ("127.0.0.1", 1);
+/// The login of a replica whose link is up. No primary has such an account.
+pub(crate) const CLOSED: &str = "tenure-closed";
+/// The prefix of every probe key.
+pub(crate) const KEY_PREFIX: &str = "tenure:probe:";
+
+/// Why the agent has paused the instance. These pauses keep writers from seeing an error while the role moves. Redis does
+/// not show a pause.
+///
+/// Redis checks `min-replicas-to-write` before it looks at a pause. So the agent turns that check off during these
+/// pauses, and turns it on again before it ends them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pause {
+    /// A new primary waits for the replicas that a write needs. `min-replicas-to-write` is 0.
+    WaitingForReplicas,
+    /// The orderly fence of a former primary. It shows the fence's number, but `min-replicas-max-lag` is 0.
+    SwitchoverFence,
+}
+
+impl Pause {
+    /// After this time the agent lets Redis refuse writes.
+    pub(crate) fn time_limit(self) -> Duration {
+        match self {
+            Self::WaitingForReplicas => Duration::from_millis(500),
+            Self::SwitchoverFence => Duration::from_secs(1),
+        }
+    }
+}
+
+/// A pause that the agent has begun and not ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Paused {
+    pub(crate) pause: Pause,
+    pub(crate) lasted: Duration,
+}
+
+impl Paused {
+    pub(crate) fn is_overdue(self) -> bool {
+        self.lasted >= self.pause.time_limit()
+    }
+}
+
+/// How the instance will start if it is started without its agent.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) enum Restart {
+    /// It takes no writes until its agent promotes it.
+    Fenced,
+    /// It takes writes at once. The text says why, and follows the name of the configuration file in a
+    /// sentence.
+    Unfenced(String),
+    /// The same, and `CONFIG REWRITE` would corrupt the file. It replaces a link, and repeats the users of an included
+    /// file, after which Redis does not start.
+    Fragile(String),
+    /// The agent has not read the file yet.
+    #[default]
+    Unknown,
+}
+
+impl Restart {
+    /// The value of the instance's attribute `restart`.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Fenced => "fenced",
+            Self::Unfenced(_) | Self::Fragile(_) => "unfenced",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// Whether the fence would outlast a restart, and what may help if not.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct ConfigFile {
+    pub(crate) restart: Restart,
+    /// Whether the file may lack the agent's lines, and the agent has not just failed to add them.
+    pub(crate) is_edit_due: bool,
+    /// Whether the agent cannot add them, and Redis has not written the fence into the present file.
+    pub(crate) is_rewrite_due: bool,
+}
+
+/// A higher `maxclients` that would leave connections for replicas and the agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct MoreClients {
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+}
+
+/// What only an observation reads.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Upkeep {
+    pub(crate) file: ConfigFile,
+    /// Set while few connections are free.
+    pub(crate) more_clients: Option<MoreClients>,
+    /// Whether this is a former primary whose clients have not left for the new one.
+    pub(crate) has_old_clients: bool,
+    /// The members, while the agent may begin to help those that are not attached.
+    pub(crate) members_to_help: Members,
+}
+
+/// What a primary says of itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Primary {
+    pub(crate) run: String,
+    pub(crate) replication: Replication,
+    /// The user with which this instance logs in there. None until the primary's agent has made an account.
+    pub(crate) user: Option<String>,
+}
+
+impl Primary {
+    pub(crate) fn followed(&self, epoch: Epoch, primary: &Endpoint) -> Followed {
+        Followed {
+            epoch,
+            primary: primary.clone(),
+            run: self.run.clone(),
+        }
+    }
+}
+
+/// The operator's settings that steps depend on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PlanSettings {
+    /// Where the agent reaches the instance, and where everybody else does.
+    pub(crate) endpoint: Endpoint,
+    pub(crate) announced: (String, u16),
+    /// The one user of all replicas. None if each has its own account.
+    pub(crate) shared_user: Option<String>,
+    pub(crate) max_lag: String,
+    pub(crate) link_within: Duration,
+    pub(crate) on_diverged: OnDiverged,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Facts {
+    pub(crate) own: Status,
+    /// Read after `own`. None if the goal does not need it.
+    pub(crate) primary: Option<Primary>,
+    /// Read before `own`, so that its position covers all that a replica outside this list has acknowledged.
+    pub(crate) attachments: Option<Attachments>,
+    /// The writes beyond a fork, once they are saved.
+    pub(crate) tail: Option<(Fork, Tail)>,
+    pub(crate) notes: Notes,
+    pub(crate) settings: PlanSettings,
+    pub(crate) is_managed: bool,
+    /// Whether the process was restarted, and is not fenced yet.
+    pub(crate) is_fence_due: bool,
+    pub(crate) paused: Option<Paused>,
+    pub(crate) upkeep: Upkeep,
+}
+
+impl Facts {
+    pub(crate) fn position(&self) -> Position {
+        let own = &self.own;
+        let replication = &own.replication;
+        if own.persistence.loading {
+            return Position::Unknown;
+        }
+        let has_history = replication.track.offset > 1 || replication.backlog_from.is_some();
+        if own.keys == 0 && !has_history && self.role() != Observed::Writable {
+            return Position::Empty;
+        }
+        match self.replicated_position() {
+            // An append-only file has no replication id. After a restart its data begin a history of their own.
+            Position::Unknown if replication.is_at_start && own.keys > 0 => {
+                let track = HistoryPosition {
+                    offset: 0,
+                    ..replication.track.clone()
+                };
+                track.position()
+            }
+            position @ (Position::Unknown | Position::Empty | Position::Known { .. }) => position,
+        }
+    }
+
+    /// The position by the state of replication alone.
+    pub(crate) fn replicated_position(&self) -> Position {
+        self.own
+            .replication
+            .position(self.notes.as_primary().is_some())
+    }
+
+    /// The role that the instance shows. A former primary that is a replica of nowhere counts as fenced.
+    pub(crate) fn role(&self) -> Observed {
+        match &self.own.replication.upstream {
+            Some(it) if it.is_nowhere() && self.notes.as_primary().is_some() => Observed::Fenced,
+            Some(it) => Observed::Following { linked: it.linked },
+            None if self.own.is_fenced() => Observed::Fenced,
+            None => Observed::Writable,
+        }
+    }
+
+    pub(crate) fn takes_writes(&self) -> bool {
+        self.role() == Observed::Writable && !self.own.persistence.loading
+    }
+
+    /// After a restart, a replica looks like a primary, because it follows nothing. Its last role tells the difference.
+    pub(crate) fn was_primary(&self) -> bool {
+        match self.notes.role {
+            Some(role) => role != Role::Replica,
+            None => self.own.replication.upstream.is_none(),
+        }
+    }
+
+    pub(crate) fn is_waiting_for_replicas(&self) -> bool {
+        self.paused
+            .is_some_and(|it| it.pause == Pause::WaitingForReplicas)
+    }
+
+    /// Whether an admission cuts all links that an operator has set up, at an adopted primary whose writes need them.
+    /// That happens if a replica connects from another address than its endpoint's.
+    pub(crate) fn would_lose_adopted_links(&self, admission: &Admission) -> bool {
+        let (Some((Epoch(1), acks @ 1..)), Some(now)) =
+            (self.notes.as_primary(), &self.attachments)
+        else {
+            return false;
+        };
+        let is_open = self.is_waiting_for_replicas()
+            || self.own.get("min-replicas-to-write") == acks.to_string();
+        is_open
+            && !admission.accounts.is_empty()
+            && !now.connections.is_empty()
+            && now
+                .connections
+                .iter()
+                .all(|it| it.is_by_hand() && admission.kill.contains(&it.id))
+    }
+
+    pub(crate) fn is_in_switchover_fence(&self) -> bool {
+        self.paused
+            .is_some_and(|it| it.pause == Pause::SwitchoverFence && !it.is_overdue())
+    }
+
+    /// Whether the instance refuses or pauses every write, also as a primary.
+    pub(crate) fn refuses_writes(&self) -> bool {
+        let own = &self.own;
+        own.is_fenced()
+            && (own.get("min-replicas-max-lag") != "0" || self.is_in_switchover_fence())
+            && own.get("replica-read-only") == "yes"
+    }
+
+    /// Whether the instance follows this primary with a login from its agent, and its link is up or coming up.
+    pub(crate) fn is_attached_to(&self, primary: &Endpoint) -> bool {
+        let upstream = self.own.replication.upstream.as_ref();
+        // A replica that an operator attached has another login. It has to attach again with its own account.
+        let user = self.own.get("masteruser");
+        let is_open =
+            user.starts_with(PREFIX) || self.settings.shared_user.as_deref() == Some(user);
+        upstream.is_some_and(|it| (it.host.clone(), it.port) == host_and_port(primary))
+            && match self.own.link.as_str() {
+                "connect" => false,
+                "connected" | "sync" => is_open || user == CLOSED,
+                // With the closed login, the primary will refuse this attempt.
+                _ => is_open,
+            }
+    }
+}

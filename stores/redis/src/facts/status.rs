@@ -1,0 +1,80 @@
+//! What an instance says of itself in one round trip.
+
+use std::collections::BTreeMap;
+
+use tenure_core::TestWrite;
+
+use super::info::{Memory, Persistence, Process, Replication};
+use super::{CLOSED, FENCED};
+
+/// The parameters with which a full resync takes a second connection, in Redis and in Valkey.
+pub(crate) const SECOND_CHANNEL: [&str; 2] =
+    ["repl-rdb-channel", "dual-channel-replication-enabled"];
+
+/// What an instance says of itself in one round trip.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Status {
+    pub(crate) process: Process,
+    pub(crate) replication: Replication,
+    pub(crate) persistence: Persistence,
+    pub(crate) memory: Memory,
+    pub(crate) keys: u64,
+    /// How many commands of a primary it has answered with an error. It has acknowledged them all the same.
+    pub(crate) rejected: u64,
+    /// Whether somebody has begun a `FAILOVER`. Until it ends, Redis holds writes back and refuses `REPLICAOF`.
+    pub(crate) is_failing_over: bool,
+    /// Whether the probe's key is among them. A replica without a link may refuse reads; then the key counts as data.
+    pub(crate) is_probed: bool,
+    /// The value of the probe's key. None if there is none, or if the reading did not ask for it.
+    pub(crate) test_write: Option<TestWrite>,
+    /// As `ROLE` shows it: `connect` while Redis waits to try again, `connected` when the link is up.
+    pub(crate) link: String,
+    pub(crate) config: BTreeMap<&'static str, String>,
+}
+
+impl Status {
+    pub(crate) fn get(&self, parameter: &str) -> &str {
+        self.config.get(parameter).map_or("", String::as_str)
+    }
+
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.get("min-replicas-to-write") == FENCED
+    }
+
+    /// Whether this many replicas are attached.
+    pub(crate) fn has_replicas(&self, count: u32) -> bool {
+        let attached = self.replication.attached.iter().filter(|it| !it.waits);
+        attached.count() >= count as usize
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys <= u64::from(self.is_probed)
+    }
+
+    pub(crate) fn is_linked(&self) -> bool {
+        self.replication
+            .upstream
+            .as_ref()
+            .is_some_and(|it| it.linked)
+    }
+
+    /// Whether the instance has a primary, with or without a link.
+    pub(crate) fn follows(&self) -> bool {
+        self.replication
+            .upstream
+            .as_ref()
+            .is_some_and(|it| !it.is_nowhere())
+    }
+
+    /// Whether Redis could reconnect a broken link by itself, and no connection that is being made needs the login.
+    pub(crate) fn has_spare_login(&self) -> bool {
+        // Some versions send a full resync over a second connection, which has to log in too.
+        let has_second = SECOND_CHANNEL.iter().any(|it| self.get(it) == "yes");
+        let is_needed = match self.link.as_str() {
+            "connected" | "connect" => false,
+            "sync" => has_second,
+            _ => true,
+        };
+        self.follows() && self.get("masteruser") != CLOSED && !is_needed
+    }
+}

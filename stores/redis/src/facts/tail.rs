@@ -1,0 +1,34 @@
+//! What the agent knows of a saved tail: the writes after the fork, which no other instance has.
+
+use std::path::PathBuf;
+
+/// The number of commands in a replication stream, by kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Counted {
+    /// Commands that may change data.
+    pub(crate) changes: u64,
+    /// Commands that change no data of clients: pings, probes, barriers, and `SELECT`, `MULTI` and the
+    /// like.
+    pub(crate) others: u64,
+}
+
+/// The result of reading a tail.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Tail {
+    /// The file. None if the tail changes no data, or was only counted.
+    pub(crate) path: Option<PathBuf>,
+    pub(crate) bytes: u64,
+    /// The number of commands. None if Redis sent all its data.
+    pub(crate) counted: Option<Counted>,
+}
+
+impl Tail {
+    /// A tail without any write.
+    pub(crate) fn nothing() -> Self {
+        Self {
+            path: None,
+            bytes: 0,
+            counted: Some(Counted::default()),
+        }
+    }
+}

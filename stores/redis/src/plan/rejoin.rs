@@ -1,0 +1,242 @@
+//! Makes an instance a replica, without losing writes that only it has.
+//!
+//! Redis reconnects a broken replication link by itself, and copies any data that it finds at the primary's
+//! address. If the primary was restarted empty, the replica would lose its data too. So the agent sets
+//! another login as soon as the link is up: [`CLOSED`](crate::facts::CLOSED), which every primary refuses. When the link
+//! breaks, the agent compares the histories before it attaches the replica again.
+
+use std::time::Duration;
+
+use tenure_agent::driver::reconcile::{Attempt, Intent, Next};
+use tenure_agent::driver::store::{OnDiverged, host_and_port};
+use tenure_core::{Endpoint, Epoch, Rejoin, wording};
+
+use super::Step;
+use super::history::{compare, has_lost};
+use crate::facts::notes::Fork;
+use crate::facts::tail::Tail;
+use crate::facts::{Facts, Primary};
+
+/// For this long the agent reads the link without a pause. A partial resync takes about a millisecond.
+const READ_AT_ONCE_FOR: Duration = Duration::from_millis(5);
+/// The pause between reads after that.
+const READ_EVERY: Duration = Duration::from_millis(1);
+/// The agent repeats a failed attempt to link after this time. Redis itself would wait for a second.
+const ATTACH_AGAIN_AFTER: Duration = Duration::from_millis(4);
+const ATTACHES_MAX: usize = 8;
+
+pub(super) fn as_replica(
+    facts: &Facts,
+    epoch: Epoch,
+    primary: &Endpoint,
+    attempt: &Attempt<Step>,
+) -> Next<Step> {
+    let own = &facts.own;
+    if !facts.refuses_writes() {
+        return Next::Step(Step::RefuseWrites);
+    }
+    let attaches = attempt.count(|step| matches!(step, Step::Attach { .. }));
+    let has_time = attempt.since_step < facts.settings.link_within;
+    let is_attached = facts.is_attached_to(primary);
+    if is_attached
+        || attaches == ATTACHES_MAX
+        || (attaches > 0 && attempt.waited >= facts.settings.link_within)
+    {
+        // A full resync can take long, so the agent does not wait for its end.
+        let is_coming_up = is_attached && !["connected", "sync"].contains(&own.link.as_str());
+        if own.has_spare_login() {
+            return Next::Step(Step::CloseLogin);
+        }
+        if !is_coming_up || attaches == 0 || !has_time {
+            return Next::Reached(facts.notes.rejoin.result());
+        }
+        if attempt.since_step < READ_AT_ONCE_FOR {
+            return Next::Wait(Duration::ZERO);
+        }
+        return Next::Wait(READ_EVERY);
+    }
+    if attaches > 0 && attempt.since_step < ATTACH_AGAIN_AFTER {
+        return Next::Wait(READ_EVERY);
+    }
+    if attempt.in_maintenance && own.replication.upstream.is_none() && !facts.was_primary() {
+        return Next::Blocked(
+            "replication was stopped, and stays stopped while the node is in maintenance. `tenure node activate NODE` \
+             ends the maintenance"
+                .to_owned(),
+        );
+    }
+    match &facts.primary {
+        Some(theirs) if theirs.replication.upstream.is_none() => {
+            before_attach(facts, epoch, primary, theirs, attempt)
+        }
+        Some(_) | None => Next::NotYet(format!(
+            "waiting to replicate from {primary}, which is still a replica and not promoted yet"
+        )),
+    }
+}
+
+/// Compares the histories, and saves the writes that exist only here.
+fn before_attach(
+    facts: &Facts,
+    epoch: Epoch,
+    primary: &Endpoint,
+    theirs: &Primary,
+    attempt: &Attempt<Step>,
+) -> Next<Step> {
+    if theirs.user.is_none() {
+        if attempt.waited < facts.settings.link_within {
+            return Next::Wait((attempt.waited / 4).max(READ_EVERY));
+        }
+        return Next::NotYet(format!(
+            "waiting to replicate from {primary}, where no agent has admitted this replica since Redis started. \
+                 This instance keeps its data. Check that the primary's agent is running"
+        ));
+    }
+    let (host, port) = host_and_port(primary);
+    let here = &facts.settings.endpoint;
+    if let Some(why) = has_lost_data(facts, epoch, primary, theirs) {
+        return Next::Blocked(format!(
+            "the primary {primary} {why} and has less data than its replica {here}, which keeps its data. Fail over \
+             to the replica, or discard the replica's data by running REPLICAOF {host} {port} on it"
+        ));
+    }
+    let attaching = |rejoin, said: &str| Step::Attach {
+        epoch,
+        primary: primary.clone(),
+        compared: (rejoin, said.to_owned()),
+    };
+    let attach = |rejoin, said| Next::Step(attaching(rejoin, said));
+    let own = &facts.own.replication.track;
+    let track = &theirs.replication.track;
+    let noted = noted_fork(facts, epoch);
+    let found = compare(own, track).filter(|_| facts.replicated_position().history().is_some());
+    let fork = match (noted, found) {
+        (Some(noted), _) => noted.clone(),
+        (None, Some(found)) if own.offset <= found.fork => {
+            return attach(found.rejoin, "it has no extra writes");
+        }
+        (None, None) if facts.own.is_empty() => return attach(Rejoin::Behind, "it has no data"),
+        // It has its data from this primary. A later primary may have started empty, and then these data are the last copy.
+        (None, None) if !facts.was_primary() && facts.notes.follows(epoch, primary) => {
+            return attach(Rejoin::Behind, "it was a replica before");
+        }
+        (None, found) => Fork {
+            epoch,
+            history: own.history.clone(),
+            offset: found.map(|it| it.fork),
+        },
+    };
+    let Some((_, tail)) = facts.tail.as_ref().filter(|(saved, _)| *saved == fork) else {
+        // Saving may ask the instance for all its data, which only its own failover justifies in maintenance.
+        if attempt.in_maintenance && !facts.was_primary() {
+            return Next::NotYet(format!(
+                "comparing {here} with the primary {primary} is postponed until the node leaves maintenance"
+            ));
+        }
+        return Next::Step(Step::SaveTail(fork));
+    };
+    let is_harmless = tail.counted.is_some_and(|counted| counted.changes == 0);
+    if !is_harmless && facts.settings.on_diverged == OnDiverged::Block {
+        let what = extra_writes(tail);
+        return Next::Blocked(format!(
+            "{here} has {what} that the primary {primary} lacks, and on_diverged is \"block\". Save what you need, \
+             then discard the rest by running REPLICAOF {host} {port} on {here}, or set on_diverged = \
+             \"save-and-resync\""
+        ));
+    }
+    let has_moved_on = fork.offset.is_none_or(|fork| track.offset > fork);
+    let step = attaching(rejoin(is_harmless, has_moved_on), &said_of(tail));
+    if is_harmless {
+        return Next::Step(step);
+    }
+    Next::Destroy(resync(epoch), step)
+}
+
+/// The fork that an earlier comparison with this epoch's primary has found, if it is about the present data.
+fn noted_fork(facts: &Facts, epoch: Epoch) -> Option<&Fork> {
+    let own = &facts.own.replication;
+    let track = &own.track;
+    let fork = facts.notes.fork.as_ref().filter(|it| it.epoch == epoch)?;
+    // A primary without a backlog begins a new history when it is asked for all its data.
+    let is_whole = fork.offset.is_none() && own.upstream.is_none();
+    let was_replaced = track.before.as_ref().is_some_and(|it| it.0 == fork.history);
+    (is_whole || track.history == fork.history || was_replaced).then_some(fork)
+}
+
+fn resync(epoch: Epoch) -> Intent {
+    Intent {
+        what: "replacing all its data".to_owned(),
+        why: format!("it may have writes that the primary lacks (epoch {epoch})"),
+        detail: String::new(),
+    }
+}
+
+/// How an instance with a tail returns. `has_moved_on` says whether the primary has written since the fork.
+fn rejoin(is_harmless: bool, has_moved_on: bool) -> Rejoin {
+    match (is_harmless, has_moved_on) {
+        (true, true) => Rejoin::Behind,
+        (true, false) => Rejoin::Identical,
+        (false, true) => Rejoin::Diverged,
+        (false, false) => Rejoin::Ahead,
+    }
+}
+
+/// How the primary has lost data which this instance got from it. Following it would delete the last copy of these
+/// data. After a change of primary this does not apply, because that decision already accepts the loss.
+fn has_lost_data(
+    facts: &Facts,
+    epoch: Epoch,
+    primary: &Endpoint,
+    theirs: &Primary,
+) -> Option<&'static str> {
+    let followed = facts
+        .notes
+        .followed
+        .as_ref()
+        .filter(|_| facts.notes.follows(epoch, primary))?;
+    let is_restarted = followed.run != theirs.run;
+    // An account at the restarted primary proves that the primary's agent has checked the new process.
+    let is_checked = is_restarted && facts.settings.shared_user.is_none();
+    let lost = has_lost(
+        &facts.own.replication.track,
+        &theirs.replication.track,
+        is_restarted,
+    );
+    let why = if is_restarted {
+        "was restarted"
+    } else {
+        "was rolled back"
+    };
+    (lost && !is_checked && !facts.own.is_empty()).then_some(why)
+}
+
+fn said_of(tail: &Tail) -> String {
+    match (&tail.path, tail.counted) {
+        (Some(path), Some(counted)) => format!(
+            "{} ({}) saved to {}",
+            wording::counted(counted.changes, "change"),
+            wording::size(tail.bytes),
+            path.display()
+        ),
+        (Some(path), None) => {
+            format!(
+                "all its data ({}) saved to {}",
+                wording::size(tail.bytes),
+                path.display()
+            )
+        }
+        (None, _) => "it has no writes that the primary lacks, except heartbeats".to_owned(),
+    }
+}
+
+/// What only this instance has, in words.
+fn extra_writes(tail: &Tail) -> String {
+    match tail.counted {
+        Some(counted) => format!(
+            "{} ({})",
+            wording::counted(counted.changes, "change"),
+            wording::size(tail.bytes)
+        ),
+        None => "data from another replication history".to_owned(),
+    }
+}

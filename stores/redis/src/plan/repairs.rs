@@ -1,0 +1,146 @@
+//! Restores what somebody has changed, and what the agent relies on. No step here lets writes in.
+
+use tenure_agent::driver::reconcile::Repair;
+
+use super::{Step, admission};
+use crate::facts::members::Members;
+use crate::facts::{FENCED, Facts, Paused};
+
+pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
+    if facts.is_fence_due {
+        return vec![Repair::new("Redis was restarted and is not fenced", Step::Fence).of_fence()];
+    }
+    if !facts.is_managed {
+        return Vec::new();
+    }
+    let mut repairs = Vec::new();
+    let acks = facts.notes.as_primary().map(|(_, acks)| acks);
+    let is_ready =
+        facts.is_waiting_for_replicas() && acks.is_some_and(|acks| facts.own.has_replicas(acks));
+    // Such a replica reconnects at once with its old login, and is about to be detached again.
+    let is_ready =
+        is_ready && !admission(facts).is_some_and(|it| facts.would_lose_adopted_links(&it));
+    if is_ready || (facts.is_waiting_for_replicas() && facts.paused.is_some_and(Paused::is_overdue))
+    {
+        repairs.push(
+            Repair::new("writes are still paused after the promotion", Step::Unpause).of_fence(),
+        );
+    }
+    if facts.own.is_failing_over {
+        let message =
+            "the agent has aborted a FAILOVER command. Use `tenure switchover` instead".to_owned();
+        let abort = Repair::new("a FAILOVER command is pausing writes", Step::AbortFailover);
+        repairs.push(abort.of_fence().telling([message]));
+    }
+    if let Some(admission) = admission(facts).filter(|it| !it.is_done() || !it.accounts.is_empty())
+    {
+        let missing = admission.missing.iter().map(|it| {
+            format!("the ACL user of the replica {it} was missing, so the agent recreated it")
+        });
+        let non_members = admission.non_members.iter().map(|it| {
+            format!("the agent detached {it}, because it is not a member of the service. To keep it as a replica, run \
+                an agent for it")
+        });
+        let message: Vec<String> = missing.chain(non_members).collect();
+        repairs.push(
+            Repair::new(
+                "replicas that are not members of the service could acknowledge writes",
+                Step::Admit(admission),
+            )
+            .of_fence()
+            .telling(message),
+        );
+    }
+    if facts.own.has_spare_login() {
+        repairs.push(
+            Repair::new(
+                "this replica could resynchronize from a restarted, empty primary by itself",
+                Step::CloseLogin,
+            )
+            .of_fence(),
+        );
+    }
+    repairs.extend(of_settings(facts));
+    repairs.extend(upkeep(facts));
+    repairs
+}
+
+fn of_settings(facts: &Facts) -> Vec<Repair<Step>> {
+    let mut repairs = Vec::new();
+    for (name, wanted) in wanted_settings(facts) {
+        let found = facts.own.get(name);
+        if found != wanted {
+            let found = if found.is_empty() { "empty" } else { found };
+            let message = format!("{name} was {found}, so the agent set it back to {wanted}");
+            let repair = Repair::new(
+                format!("{name} is {found} and must be {wanted}"),
+                Step::Set(name, wanted),
+            );
+            repairs.push(Repair {
+                is_fence: !name.contains("announce"),
+                ..repair.telling([message])
+            });
+        }
+    }
+    repairs
+}
+
+fn upkeep(facts: &Facts) -> Vec<Repair<Step>> {
+    let upkeep = &facts.upkeep;
+    let mut repairs = Vec::new();
+    let unfenced = "a restart without the agent would lift the fence";
+    if upkeep.file.is_edit_due {
+        repairs.push(Repair::new(unfenced, Step::EditFile).of_fence());
+    }
+    // A file from the time of an orderly fence would have no fence.
+    if upkeep.file.is_rewrite_due && facts.own.get("min-replicas-max-lag") != "0" {
+        repairs.push(Repair::new(unfenced, Step::RewriteFile).of_fence());
+    }
+    if let Some(more) = upkeep.more_clients {
+        repairs.push(Repair::new(
+            "few connections are free",
+            Step::RaiseMaxClients(more),
+        ));
+    }
+    if upkeep.has_old_clients {
+        let stay = "clients are still connected to this former primary";
+        repairs.push(Repair::new(stay, Step::DisconnectClients).of_fence());
+    }
+    let mut away: Members = upkeep.members_to_help.clone();
+    away.remove(&facts.settings.announced);
+    for attached in &facts.own.replication.attached {
+        away.remove(&attached.address());
+    }
+    if facts.takes_writes() && !away.is_empty() {
+        repairs.push(Repair::new("a member is not attached", Step::Relink(away)));
+    }
+    repairs
+}
+
+/// What should be set on the instance in its present role.
+fn wanted_settings(facts: &Facts) -> Vec<(&'static str, String)> {
+    if facts.is_waiting_for_replicas() || facts.is_in_switchover_fence() {
+        return Vec::new();
+    }
+    // With 0, Redis would ignore `min-replicas-to-write` and accept every write.
+    let mut wanted = vec![("min-replicas-max-lag", facts.settings.max_lag.clone())];
+    if facts.own.replication.upstream.is_none() {
+        // If an operator has fenced the primary by hand, only a new promotion by the agent lifts that fence.
+        let acks = facts.notes.as_primary().filter(|_| !facts.own.is_fenced());
+        wanted.extend(acks.map(|(_, acks)| ("min-replicas-to-write", acks.to_string())));
+        return wanted;
+    }
+    wanted.push(("min-replicas-to-write", FENCED.to_owned()));
+    wanted.push(("replica-read-only", "yes".to_owned()));
+    // Otherwise it would evict keys that it has acknowledged.
+    let evicts = facts.own.get("replica-ignore-maxmemory") == "no";
+    wanted.extend(evicts.then(|| ("replica-ignore-maxmemory", "yes".to_owned())));
+    if facts.notes.followed.is_some() && facts.own.follows() {
+        let (host, port) = facts.settings.announced.clone();
+        wanted.extend([
+            ("replica-announce-ip", host),
+            ("replica-announce-port", port.to_string()),
+        ]);
+    }
+    wanted
+}

@@ -1,0 +1,266 @@
+//! Checks now what only a failover would show otherwise: commands, rights, certificates and free connections.
+
+use std::time::Duration;
+
+use redis::Value;
+use tenure_agent::driver::store::{
+    ConnectionLimit, Every, LimitAction, MARK, Supervisor, TlsCheck, warn,
+};
+use tenure_core::agent::Observation;
+use tokio::time::Instant;
+
+use super::bypass::Bypass;
+use crate::commands::{self, RIGHTS_TRIED};
+use crate::connection::answer::{Answers, Refusal, text};
+use crate::connection::connections::Connections;
+use crate::facts::MoreClients;
+use crate::facts::account::PREFIX;
+use crate::settings::Settings;
+
+/// The commands that a change of role needs. The last one is only for accounts.
+const NEEDED: [&str; 6] = ["replicaof", "client", "role", "script", "psync", "acl"];
+/// How long the instance's remark names a command that has blocked all others.
+const NAMED_FOR: Duration = Duration::from_secs(60);
+/// The shortest timeout of the query for a slow command. The agent asks only once, while Redis is still busy.
+const NAMED_WITHIN: Duration = Duration::from_secs(1);
+
+/// What the agent has found out about one process of Redis.
+#[derive(Debug, Default)]
+pub(crate) struct Checks {
+    /// The id of the process, if it runs on this machine. None before the agent has looked.
+    pub(crate) process: Option<Option<i32>>,
+    /// When the accounts of the attached replicas are read.
+    pub(crate) attachments: Every,
+    pub(super) bypass: Bypass,
+    missing_commands: Vec<String>,
+    /// Why the instance recently did not answer, and when it answered again.
+    slow: Option<(String, Instant)>,
+    tls: TlsCheck,
+    room: ConnectionLimit,
+    /// What the latest check of `maxclients` has asked for, until a step tries it.
+    more_clients: Option<MoreClients>,
+}
+
+impl Checks {
+    pub(crate) fn of(process: Option<i32>) -> Self {
+        Self {
+            process: Some(process),
+            ..Self::default()
+        }
+    }
+
+    /// Makes the checks that are due, and adds all warnings to the observation.
+    pub(crate) async fn run(
+        &mut self,
+        connections: &mut Connections,
+        settings: &Settings,
+
+        seen: &mut Observation,
+    ) {
+        self.slow.take_if(|(_, at)| at.elapsed() > NAMED_FOR);
+        warn(seen, self.slow.as_ref().map(|(said, _)| said.clone()));
+        for name in &self.missing_commands {
+            let said = format!(
+                "the agent needs the command {name}, which this Redis does not have. Give its new name in the \
+                 setting `renamed`, or remove its rename-command"
+            );
+            warn(seen, Some(said));
+        }
+        if seen.health.serves() {
+            self.check_tls(connections, settings).await;
+            warn(seen, self.tls.said());
+        }
+
+        warn(seen, self.room.said());
+    }
+
+    /// Finds commands that `rename-command` has removed. Redis renames commands only when it starts.
+    pub(crate) async fn look_for_commands(
+        &mut self,
+        connections: &mut Connections,
+        settings: &Settings,
+    ) {
+        let needed = &NEEDED[..NEEDED.len() - usize::from(settings.replication.username.is_some())];
+        let names = Vec::from_iter(needed.iter().map(|it| settings.renamed.name(it)));
+        // If the agent lacks the right to ask, it notices a missing command only when it needs it.
+        let Ok(answers) = connections
+            .query(&commands::describe_commands(&names))
+            .await
+        else {
+            return;
+        };
+        let found = answers
+            .get(0)
+            .ok()
+            .and_then(Value::as_sequence)
+            .unwrap_or_default();
+        let missing = needed
+            .iter()
+            .zip(found)
+            .filter(|(_, about)| **about == Value::Nil);
+        self.missing_commands = missing.map(|(name, _)| name.to_uppercase()).collect();
+    }
+
+    /// Notes which command has kept the instance from answering. Its arguments may be private.
+    pub(crate) async fn name_slow_command(
+        &mut self,
+        connections: &mut Connections,
+        busy: Duration,
+    ) {
+        let answers = connections
+            .query_within(&commands::slow_log(), connections.within.max(NAMED_WITHIN))
+            .await;
+        let named = answers
+            .ok()
+            .as_ref()
+            .and_then(slowest)
+            .unwrap_or("a slow command".to_owned());
+        let said = format!(
+            "Redis did not respond for {}, because {named} blocked it. See SLOWLOG GET",
+            tenure_core::Millis(busy.as_secs() * 1_000)
+        );
+        self.slow = Some((said, Instant::now()));
+    }
+
+    /// Checks the certificates, and that the instance would use TLS as a replica.
+    async fn check_tls(&mut self, connections: &mut Connections, settings: &Settings) {
+        if !self.tls.begin(settings.tls.as_ref()) {
+            return;
+        }
+        self.tls
+            .connected(connections.connector.certificate_days().await);
+        let answers = connections
+            .query(&commands::get_parameter("tls-replication"))
+            .await;
+        if answers.is_ok_and(|it| it.parameter(0).is_ok_and(|it| it == "no")) {
+            let said = "this instance cannot replicate over TLS. Set \"tls-replication yes\" in redis.conf";
+            self.tls.remarks.push(said.to_owned());
+        }
+    }
+
+    /// A higher `maxclients`, while few connections are left for replicas and the agent.
+    pub(crate) async fn look_at_clients(
+        &mut self,
+        connections: &mut Connections,
+    ) -> Option<MoreClients> {
+        if !self.room.is_due() {
+            return self.more_clients;
+        }
+        let query = commands::info("clients").and(commands::get_parameter("maxclients"));
+        let answers = connections.query(&query).await.ok()?;
+        let clients = answers.text(0).ok()?;
+        let taken = clients
+            .lines()
+            .find_map(|line| line.strip_prefix("connected_clients:"))?;
+        let taken = taken.trim().parse().ok()?;
+        let limit = answers.parameter(1).ok()?.parse().ok()?;
+        self.room.looked("maxclients", taken, limit);
+        self.more_clients = match self.room.needs(taken, limit) {
+            LimitAction::Raise(to) => Some(MoreClients { from: limit, to }),
+            LimitAction::Nothing | LimitAction::Full => None,
+        };
+        self.more_clients
+    }
+
+    /// Notes that a step is about to raise `maxclients`. If it fails, the next attempt waits for the next check.
+    pub(crate) fn note_raising(&mut self) {
+        self.more_clients = None;
+    }
+
+    pub(crate) fn note_raised(&mut self, more: MoreClients) {
+        self.room.raised(more.from, more.to);
+    }
+}
+
+fn slowest(slowlog: &Answers) -> Option<String> {
+    let entries = slowlog
+        .get(0)
+        .ok()?
+        .as_sequence()?
+        .iter()
+        .filter_map(Value::as_sequence);
+    let took = |entry: &&[Value]| match entry.get(2) {
+        Some(Value::Int(took)) => *took,
+        Some(_) | None => 0,
+    };
+    Some(text(entries.max_by_key(took)?.get(3)?.as_sequence()?.first()?)?.to_uppercase())
+}
+
+/// Marks the instance, or looks for another agent's mark. Tries the agent's login and rights on a new connection.
+pub(crate) async fn check_readiness(connections: &mut Connections, supervisor: &mut Supervisor) {
+    let is_managed = supervisor.managed;
+    let readiness = &mut supervisor.readiness;
+    if !readiness.begin() {
+        return;
+    }
+    let marking = if is_managed {
+        commands::name_connection(MARK)
+    } else {
+        commands::list_connections()
+    };
+    if let Ok(answers) = connections.query(&marking).await {
+        readiness.is_taken = answers
+            .text(0)
+            .is_ok_and(|it| it.contains(&format!(" name={MARK} ")));
+    }
+    if !is_managed {
+        return;
+    }
+    let query = commands::try_rights()
+        .and(commands::list_user_rules())
+        .and(commands::list_users())
+        .and(commands::get_parameter("protected-mode"));
+    let answers = match connections
+        .connector
+        .query_once(&query, connections.within)
+        .await
+    {
+        Ok(answers) => answers,
+        Err(error) => {
+            return readiness.not_connected(&connections.connector.explained(error).await);
+        }
+    };
+    readiness.unfit = missing_right(&answers).map(|said| {
+        format!("the agent would be unable to change this instance's role ({said}). See docs/guides/redis.md for the \
+             permissions that it needs")
+    });
+    let users = answers
+        .texts(RIGHTS_TRIED)
+        .or_else(|_| answers.texts(RIGHTS_TRIED + 1));
+    let users: Option<Vec<String>> = users.ok();
+    let is_protected = answers
+        .parameter(RIGHTS_TRIED + 2)
+        .is_ok_and(|it| it == "yes");
+    readiness.logins = users.map(|users| digest(&users, is_protected));
+}
+
+/// The first refusal among the answers to [`commands::try_rights`] that shows a missing right or command.
+pub(crate) fn missing_right(answers: &Answers) -> Option<Refusal> {
+    let mut refusals = (0..RIGHTS_TRIED).filter_map(|index| answers.refusal(index));
+    refusals.find(|it| matches!(it.code.as_str(), "NOPERM" | "NOAUTH") || it.is_unknown_command())
+}
+
+/// Covers the names of the users, whether each is on, and their passwords. Versions of Redis print the rights
+/// differently, so those are left out. The digest is too short to test a guessed password.
+fn digest(users: &[String], is_protected: bool) -> String {
+    let mut logins: Vec<String> = users.iter().filter_map(|it| login(it)).collect();
+    logins.sort();
+    // Protected mode has an effect only while the default user needs no password.
+    let is_open =
+        |it: &String| it == "default" || (it.starts_with("default ") && it.contains("nopass"));
+    let is_protected = is_protected && logins.iter().any(is_open);
+    let sum = crc32c::crc32c(format!("{logins:?} {is_protected}").as_bytes());
+    format!("{:03x}", sum & 0xfff)
+}
+
+/// None for the accounts that agents make for replicas.
+fn login(line: &str) -> Option<String> {
+    let mut words = line.strip_prefix("user ").unwrap_or(line).split(' ');
+    let name = words.next().filter(|it| !it.starts_with(PREFIX))?;
+    let mut kept: Vec<&str> = words
+        .filter(|it| it.starts_with('#') || ["on", "nopass"].contains(it))
+        .collect();
+    kept.sort_unstable();
+    kept.insert(0, name);
+    Some(kept.join(" "))
+}

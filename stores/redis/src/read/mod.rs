@@ -1,0 +1,386 @@
+//! Reads an instance, its primary and its configuration file, and makes the facts and the report. Nothing here writes.
+
+pub(crate) mod acknowledgers;
+mod bypass;
+pub(crate) mod checks;
+pub(crate) mod config_file;
+mod exit;
+pub(crate) mod old_clients;
+pub(crate) mod report;
+pub(crate) mod restart;
+pub(crate) mod resync;
+pub(crate) mod status;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::pid::{LocalProcess, has_run_for};
+use tenure_agent::driver::reconcile::StoreGoal;
+use tenure_agent::driver::store::host_and_port;
+use tenure_core::agent::Observation;
+use tenure_core::{Endpoint, Epoch};
+
+use crate::Redis;
+use crate::commands::{self, Query};
+use crate::connection::answer::{AnswerError, another_run};
+use crate::facts::account::{PREFIX, account_of};
+use crate::facts::info::{Attached, Process};
+use crate::facts::members::{Attachments, Members, clients};
+use crate::facts::notes::{CHANGED, Former, Role};
+use crate::facts::status::Status;
+use crate::facts::{CLOSED, FENCED, Facts, Pause, Paused, PlanSettings, Primary, Upkeep};
+use checks::Checks;
+use old_clients::OldClients;
+
+/// How often the agent checks the account of each connection while all members are attached. Redis walks
+/// through all its clients for each check.
+const ATTACHMENTS_EVERY: Duration = Duration::from_secs(1);
+
+impl Redis {
+    /// The core's number for the data that were seen last; 0 if there were none.
+    pub(crate) fn run_number(&self) -> u64 {
+        self.received
+            .run_number(self.journal.notes().run.as_deref())
+    }
+
+    /// Puts the notes beside a reading. Counts a loss if the replica lacks writes that it had received.
+    pub(crate) fn facts(&mut self, own: Status) -> Facts {
+        let notes = self.journal.notes();
+        if let Some(followed) = notes
+            .followed
+            .as_ref()
+            .filter(|_| notes.as_primary().is_none())
+        {
+            let upstream = own
+                .replication
+                .upstream
+                .as_ref()
+                .filter(|it| !it.is_nowhere());
+            if upstream
+                .is_some_and(|it| (it.host.clone(), it.port) != host_and_port(&followed.primary))
+            {
+                self.received.note_other_upstream();
+            }
+            self.received.note(&own.replication);
+        }
+        let received = self.received.without_offset();
+        self.journal.note(|notes| notes.received = received);
+        Facts {
+            own,
+            primary: None,
+            attachments: None,
+            tail: self.saving.saved(),
+            notes: self.journal.notes().clone(),
+            settings: PlanSettings {
+                endpoint: self.settings.endpoint.clone(),
+                announced: host_and_port(&self.instance.endpoint),
+                shared_user: self.settings.replication.username.clone(),
+                max_lag: self.settings.min_replicas_max_lag.to_string(),
+                link_within: self.settings.link_within,
+                on_diverged: self.settings.on_diverged,
+            },
+            is_managed: self.supervisor.managed,
+            is_fence_due: self.supervisor.fence_due,
+            paused: self.paused.map(|(pause, since)| Paused {
+                pause,
+                lasted: since.elapsed(),
+            }),
+            upkeep: Upkeep::default(),
+        }
+    }
+
+    pub(crate) async fn read_for(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
+        let mut query = status::query();
+        let mut attachments = None;
+        match goal {
+            StoreGoal::Members(members) => {
+                self.members = Some(members.values().map(host_and_port).collect());
+                attachments = self.read_attachments().await?;
+            }
+            StoreGoal::Replica { epoch, .. } => {
+                self.supervisor.probe().turn(None);
+                self.members = None;
+                let followed = self.journal.notes().followed.as_ref();
+                if followed.is_none_or(|it| it.epoch != *epoch) {
+                    self.received.forget();
+                }
+                query.push(commands::has_probe_key(&self.instance.service));
+            }
+            StoreGoal::Primary { .. }
+            | StoreGoal::Paused(_)
+            | StoreGoal::Resumed
+            | StoreGoal::Detached
+            | StoreGoal::Measured => {}
+        }
+        let own = status::parse(&self.connections.query_after_steps(&query).await?)?;
+        match &self.journal.notes().run {
+            Some(seen) if *seen != own.process.run => {
+                return Err(another_run(seen, &own.process.run));
+            }
+            Some(_) => {}
+            None => self
+                .journal
+                .note(|notes| notes.run = Some(own.process.run.clone())),
+        }
+        let mut facts = Facts {
+            attachments,
+            ..self.facts(own)
+        };
+        match goal {
+            StoreGoal::Primary { .. } | StoreGoal::Detached | StoreGoal::Measured => {
+                self.recovery.check_reported(self.run_number())?
+            }
+            StoreGoal::Replica { epoch, primary } => {
+                facts.primary = self.read_primary_for(&facts, *epoch, primary).await?
+            }
+            StoreGoal::Members(_) | StoreGoal::Paused(_) | StoreGoal::Resumed => {}
+        }
+        Ok(facts)
+    }
+
+    /// Reads the primary if the next step can depend on it.
+    async fn read_primary_for(
+        &mut self,
+        facts: &Facts,
+        epoch: Epoch,
+        primary: &Endpoint,
+    ) -> Result<Option<Primary>, DriverError> {
+        if !facts.refuses_writes() {
+            return Ok(None);
+        }
+        if !facts.is_attached_to(primary) {
+            if facts.was_primary() {
+                OldClients::note_successor(&mut self.old_clients, epoch);
+            }
+            return self.read_primary(primary).await.map(Some);
+        }
+        if !facts.notes.follows(epoch, primary) {
+            return self.read_primary(primary).await.map(Some);
+        }
+        if self.recovery.lacks_goal() {
+            let theirs = self.read_primary(primary).await?;
+            self.recovery.aim_at(theirs.replication.track.offset);
+        }
+        let is_down = facts
+            .own
+            .replication
+            .upstream
+            .as_ref()
+            .is_some_and(|it| it.is_down());
+        // Without an answer the instance does not count as waiting. The next call asks again.
+        if is_down
+            && self.resync.is_question_due()
+            && let Ok(theirs) = self.read_primary(primary).await
+        {
+            self.resync
+                .hear(&theirs.replication, &facts.settings.announced);
+        }
+        Ok(None)
+    }
+
+    async fn read_primary(&mut self, primary: &Endpoint) -> Result<Primary, DriverError> {
+        let mut query = commands::info("server").and(commands::info("replication"));
+        let shared = self.settings.replication.username.clone();
+        if shared.is_none() {
+            query.push(commands::list_users());
+        }
+        let answers = self.connections.query_primary(primary, &query).await?;
+        let run = Process::read(&answers.text(0)?).run;
+        let (host, port) = host_and_port(&self.instance.endpoint);
+        let account = account_of(&host, port, &run);
+        let user = match shared {
+            Some(user) => Some(user),
+            None => answers
+                .texts::<Vec<_>>(2)?
+                .contains(&account)
+                .then_some(account),
+        };
+        Ok(Primary {
+            run,
+            replication: answers.replication(1)?,
+            user,
+        })
+    }
+
+    /// Reads the connections and accounts of replicas. None while the members are unknown.
+    pub(crate) async fn read_attachments(&mut self) -> Result<Option<Attachments>, DriverError> {
+        let Some(members): Option<Members> = self.members.clone() else {
+            return Ok(None);
+        };
+        let mut query = commands::info("replication").and(commands::list_replicas());
+        let has_accounts = self.settings.replication.username.is_none();
+        if has_accounts {
+            query.push(commands::list_users());
+        }
+        let answers = self.connections.query_after_steps(&query).await?;
+        let users = has_accounts.then(|| answers.texts(2).map_err(AnswerError::about_accounts));
+        let connections = clients(&answers.text(1)?);
+        let newest = connections.last().map_or(0, |it| it.id);
+        self.journal
+            .note(|notes| notes.adopted_up_to = notes.adopted_up_to.or(Some(newest)));
+        Ok(Some(Attachments {
+            members,
+            attached: answers.replication(0)?.attached,
+            connections,
+            users: users.transpose()?,
+        }))
+    }
+
+    pub(crate) async fn look_at(&mut self) -> Result<Facts, Box<Observation>> {
+        self.supervisor.probe();
+        let mut query = status::query();
+        // The leader needs the test write only in a failover, and no candidate takes writes then.
+        if self.supervisor.managed && !self.supervisor.writable {
+            query.push(commands::get_probe_key(&self.instance.service));
+        }
+        let seen = match self
+            .connections
+            .query(&query)
+            .await
+            .map(|it| status::parse(&it))
+        {
+            Ok(Ok(own)) => return Ok(self.answered(own).await),
+            Ok(Err(error)) => self.unread(&error).await,
+            Err(error) => self.unseen(error).await,
+        };
+        self.supervisor.saw(&seen, None);
+        Err(Box::new(seen))
+    }
+
+    async fn answered(&mut self, own: Status) -> Facts {
+        self.supervisor.note_running();
+        let before = self.journal.notes().run.clone();
+        let is_another = before.as_ref() != Some(&own.process.run);
+        if is_another {
+            self.supervisor.fence_due |= before.is_some() && self.supervisor.managed;
+            // Replicas must not attach to a new process before its agent has checked it. So the agent makes
+            // no accounts there yet.
+            self.members = None;
+            self.paused = None;
+            self.deposing = None;
+            self.received.forget();
+            self.saving.forget();
+            self.journal.note(|notes| {
+                notes.run = Some(own.process.run.clone());
+                notes.fork = None;
+                // The new process numbers its connections from the start.
+                notes.adopted_up_to = notes.adopted_up_to.map(|_| 0);
+            });
+        }
+        if is_another || self.checks.process.is_none() {
+            // An earlier agent may have ended during a promotion. The new history of a primary is no loss.
+            if own.replication.upstream.is_none() && !own.is_fenced() {
+                self.received.forget();
+            }
+            if !is_another {
+                self.take_pause_over(&own);
+            }
+            self.find_process(&own.process);
+            self.checks
+                .look_for_commands(&mut self.connections, &self.settings)
+                .await;
+        }
+        self.journal.note(|notes| {
+            if own.keys == 0 && !own.persistence.loading && !own.is_linked() {
+                notes.rejected = 0;
+            }
+            if own.replication.upstream.is_some() {
+                notes.rejected = notes.rejected.max(own.rejected);
+            }
+        });
+        if own.is_linked() && self.supervisor.managed {
+            self.journal.close();
+            self.journal.note(|notes| {
+                notes.role = Some(Role::Replica);
+                notes.fork = None;
+            });
+        }
+        if !self.supervisor.managed {
+            self.note_former().await;
+        }
+        let mut facts = self.facts(own);
+        if self.are_attachments_due(&facts) {
+            // The next observation retries.
+            facts.attachments = self.read_attachments().await.ok().flatten();
+        }
+        facts.upkeep = self.read_upkeep(&facts).await;
+        facts
+    }
+
+    async fn read_upkeep(&mut self, facts: &Facts) -> Upkeep {
+        let mut upkeep = Upkeep::default();
+        if let Some(old) = &mut self.old_clients {
+            upkeep.has_old_clients = old.are_connected(&mut self.connections).await;
+        }
+        if self.relinking.is_due() {
+            upkeep.members_to_help = self.members.clone().unwrap_or_default();
+        }
+        if facts.is_managed {
+            self.connections.warm_up().await;
+            let process = self.supervisor.process();
+            let file = &facts.own.process.file;
+            upkeep.file = self
+                .restart
+                .look(&mut self.connections, process, file)
+                .await;
+            upkeep.more_clients = self.checks.look_at_clients(&mut self.connections).await;
+        }
+        upkeep
+    }
+
+    /// An earlier agent may have ended during an endless pause. The settings show which one.
+    fn take_pause_over(&mut self, own: &Status) {
+        let acks = self.journal.notes().as_primary().map(|(_, acks)| acks);
+        if self.paused.is_some() || own.replication.upstream.is_some() || acks.is_none() {
+            return;
+        }
+        self.supervisor.fence_due |= own.is_fenced() && own.get("min-replicas-max-lag") == "0";
+        let is_waiting = acks > Some(0) && own.get("min-replicas-to-write") == "0";
+        self.paused = is_waiting.then(|| (Pause::WaitingForReplicas, tokio::time::Instant::now()));
+    }
+
+    fn are_attachments_due(&mut self, facts: &Facts) -> bool {
+        let own = &facts.own.replication;
+        let Some(members) = self.members.as_ref().filter(|_| own.upstream.is_none()) else {
+            return false;
+        };
+        let attached: Members = own.attached.iter().map(Attached::address).collect();
+        let others = members.iter().filter(|it| **it != facts.settings.announced);
+        // Two replicas may announce the same address, so the number must match too.
+        let is_as_wanted = others.eq(&attached) && attached.len() == own.attached.len();
+        !is_as_wanted || self.checks.attachments.is_due(ATTACHMENTS_EVERY)
+    }
+
+    /// Finds the instance's process by its id. The id counts only if it is proven to be this instance on this
+    /// machine.
+    fn find_process(&mut self, process: &Process) {
+        let found = process
+            .id
+            .and_then(|id| LocalProcess::find(id, self.connections.connector.port()));
+        let is_local = |id: &i32| found.is_some() || has_run_for(*id, process.uptime_s);
+        self.checks = Checks::of(process.id.filter(is_local));
+        self.restart.forget();
+        self.relinking = Default::default();
+        self.supervisor.watch(found);
+    }
+
+    /// Notes the settings of an instance that the agent has not changed yet.
+    async fn note_former(&mut self) -> Option<()> {
+        let mut query = Query::default();
+        for (name, _) in CHANGED {
+            query.push(commands::get_parameter(name));
+        }
+        let answers = self.connections.query(&query).await.ok()?;
+        let read = |(at, (name, _)): (usize, (&str, _))| {
+            Some((name.to_owned(), answers.parameter(at).ok()?))
+        };
+        let found = BTreeMap::from_iter(CHANGED.into_iter().enumerate().filter_map(read));
+        // An agent that has lost its journal finds the settings of an earlier agent.
+        let is_ours = |value: &String| {
+            [FENCED, CLOSED].contains(&value.as_str()) || value.starts_with(PREFIX)
+        };
+        (!found.values().any(is_ours))
+            .then(|| self.journal.note(|notes| notes.former = Former(found)))
+    }
+}

@@ -1,0 +1,200 @@
+//! Says what the core must know of an instance.
+
+use std::collections::BTreeMap;
+
+use tenure_agent::driver::store::{Denial, StoreError, warn};
+use tenure_core::agent::{Observation, Observed};
+use tenure_core::{
+    Attributes, Epoch, Health, InstanceFacts, MemoryLimit, Millis, Note, Presence, Unfit, Unmanaged,
+};
+
+use crate::Redis;
+use crate::connection::answer::{AnswerError, Refusal};
+use crate::facts::Facts;
+
+const SCRIPT_RUNS: &str = "Redis replies BUSY, because a script is running. If the script has written, only killing Redis stops it (see \
+     kill_when_stuck)";
+pub(crate) const MEMORY_FULL: &str = "Redis has reached maxmemory, so as a primary it refuses writes (OOM) or evicts keys. Raise maxmemory";
+
+impl Redis {
+    /// Reports the instance after a failed observation.
+    pub(super) async fn unseen(&mut self, error: StoreError) -> Observation {
+        let error = self.connections.connector.explained(error).await;
+        if error != StoreError::Refused {
+            return self.supervisor.unseen(self.run_number(), &error);
+        }
+        self.supervisor.note_exit();
+        // The former primary may get its role back now.
+        self.deposing = None;
+        self.supervisor.start_if_due().await;
+        self.supervisor.exited()
+    }
+
+    /// Reports the instance after an answer that lacks something, for example because the agent has no right
+    /// to it.
+    pub(super) async fn unread(&mut self, error: &AnswerError) -> Observation {
+        let said = error.to_string();
+        let refusal = error.refusal();
+        let denial = if refusal.is_some_and(Refusal::is_too_many_clients) {
+            Denial::Full(said)
+        } else if error.has_code(&["NOAUTH", "WRONGPASS"]) {
+            Denial::Login(said)
+        } else if error.has_code(&["NOPERM"]) || refusal.is_some_and(Refusal::is_unknown_command) {
+            Denial::Rights(said)
+        } else if error.has_code(&["BUSY"]) {
+            // A script gets the timeout of any long command. Redis only answers during it.
+            let silence = StoreError::Timeout(self.connections.within);
+            let mut seen = self.supervisor.unseen(self.run_number(), &silence);
+            warn(&mut seen, Some(SCRIPT_RUNS.to_owned()));
+            return seen;
+        } else {
+            return self
+                .supervisor
+                .unanswered(self.run_number(), Presence::Running, &said);
+        };
+        self.connections.log_out();
+        self.unseen(StoreError::Denied(denial)).await
+    }
+
+    pub(crate) async fn observation(&mut self, facts: &Facts) -> Observation {
+        let epoch = facts
+            .notes
+            .as_primary()
+            .map_or(Epoch(0), |(epoch, _)| epoch);
+        self.supervisor
+            .keep_probing(facts.takes_writes().then_some(epoch));
+        self.supervisor.writable = facts.role() == Observed::Writable;
+        self.supervisor.position = facts.position();
+        let mut reported = instance_facts(facts);
+        let mut attributes = BTreeMap::new();
+        let mut remarks = Vec::new();
+        if facts.takes_writes() && facts.is_managed {
+            remarks.extend(self.checks.bypass.warning(&mut self.connections).await);
+        }
+        if facts.is_managed {
+            let restart = &facts.upkeep.file.restart;
+            attributes.insert("restart".to_owned(), restart.name().to_owned());
+            remarks.extend(self.restart.warning(restart, &facts.own.process.file));
+            reported.warning = remarks.last().map(|it| Note::truncated(it));
+        }
+        add_bars(facts, &mut reported, &mut remarks);
+        let mut seen = self.health(facts, remarks);
+        if let Some(run) = self.recovery.complete_run() {
+            self.journal.note(|notes| notes.complete_run = run);
+        }
+        seen.facts = reported;
+        seen.attributes = Attributes::new(attributes).unwrap_or_default();
+        if let Some(busy) = self.supervisor.saw(&seen, self.checks.process.flatten()) {
+            // The probe's write has waited for the same command.
+            self.supervisor.probe().reset();
+            seen.stalled = Millis(0);
+            self.checks
+                .name_slow_command(&mut self.connections, busy)
+                .await;
+        }
+        self.checks
+            .run(&mut self.connections, &self.settings, &mut seen)
+            .await;
+        super::checks::check_readiness(&mut self.connections, &mut self.supervisor).await;
+        self.supervisor.readiness.report(&mut seen);
+        seen
+    }
+
+    /// The observation without its facts and attributes. `remarks` do not make the instance degraded.
+    fn health(&mut self, facts: &Facts, remarks: Vec<String>) -> Observation {
+        let own = &facts.own;
+        let probe_status = self.supervisor.probe().status();
+        let upstream = own.replication.upstream.as_ref();
+        let is_syncing = upstream.is_some_and(|it| it.syncing);
+        let is_waiting = upstream.is_some_and(|it| self.resync.waits_for(it));
+        let errors = [
+            probe_status.why,
+            own.persistence
+                .failing
+                .then(|| "the latest save to disk failed".to_owned()),
+            own.memory.is_full().then(|| MEMORY_FULL.to_owned()),
+            self.resync.see(is_syncing || is_waiting),
+            is_syncing.then(|| "a full resynchronization is running".to_owned()),
+            is_waiting.then(|| {
+                "this replica is waiting for its primary to begin a full resynchronization"
+                    .to_owned()
+            }),
+            upstream
+                .filter(|it| !it.linked && !it.is_nowhere())
+                .map(|it| format!("the replication link to {}:{} is down", it.host, it.port)),
+        ];
+        let errors: Vec<String> = errors.into_iter().flatten().collect();
+        self.recovery.report(self.run_number());
+        let is_behind = own.is_linked()
+            && self
+                .recovery
+                .is_behind(|goal| own.replication.track.offset >= *goal);
+        // The leader leaves out a replica that does not link in time. A full resync takes longer, so the
+        // replica reports that it is starting.
+        let health = if own.persistence.loading || is_syncing || is_waiting || is_behind {
+            Health::Starting
+        } else if errors.is_empty() {
+            Health::Healthy
+        } else {
+            Health::Degraded
+        };
+        Observation {
+            presence: Presence::Running,
+            run: self.run_number(),
+            health,
+            role: facts.role(),
+            position: facts.position(),
+            stalled: probe_status.stalled,
+            writes: probe_status.writes,
+            note: Note::truncated(&[errors, remarks].concat().join("; ")),
+            ..Observation::nothing()
+        }
+    }
+}
+
+/// Adds the reasons for which the instance is never promoted.
+fn add_bars(facts: &Facts, reported: &mut InstanceFacts, remarks: &mut Vec<String>) {
+    let own = &facts.own;
+    let has_rejected = facts.notes.rejected > 0;
+    if has_rejected {
+        let said = format!(
+            "this replica has rejected {} from its primary, so it lacks writes and is never promoted. Fix the cause \
+             that the Redis log names, then restart the replica without its data",
+            tenure_core::wording::counted(facts.notes.rejected, "command")
+        );
+        reported.warning = Some(Note::truncated(&said));
+        remarks.push(said);
+    }
+    reported.never_primary = has_rejected || own.get("replica-priority") == "0";
+    if own.get("replica-priority") == "0" {
+        remarks.push("replica-priority is 0, so this instance is never promoted".to_owned());
+    }
+}
+
+fn instance_facts(facts: &Facts) -> InstanceFacts {
+    let own = &facts.own;
+    let is_at_limit = own.memory.is_at_limit() && own.is_linked();
+    let would_refuse_writes = own.persistence.failing || own.memory.is_full();
+    InstanceFacts {
+        version: Some(Note::truncated(&own.process.version)),
+        // Among equally complete and preferred replicas, the leader chooses the lowest load.
+        load: match (would_refuse_writes, is_at_limit) {
+            (true, _) => Some(100),
+            (false, true) => Some(50),
+            (false, false) => None,
+        },
+        unfit: would_refuse_writes.then_some(Unfit::Writes),
+        memory: (own.memory.limit > 0).then_some(MemoryLimit {
+            bytes: own.memory.limit,
+            is_reached: is_at_limit,
+        }),
+        test_write: own.test_write,
+        unmanaged: (!facts.is_managed).then(|| Unmanaged {
+            // A Redis that never had a replica stays at offset 0, whatever it holds.
+            has_data: own.keys > 0 || own.persistence.loading,
+            attached: u32::try_from(own.replication.attached.len()).unwrap_or(u32::MAX),
+            follows: own.is_linked(),
+        }),
+        ..InstanceFacts::default()
+    }
+}

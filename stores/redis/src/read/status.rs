@@ -1,0 +1,90 @@
+//! Reads an instance's [`Status`] in one round trip.
+
+use std::collections::BTreeMap;
+
+use redis::Value;
+use tenure_core::{Epoch, TestWrite};
+
+use crate::commands::{self, Query};
+use crate::connection::answer::{AnswerError, Answers, text};
+use crate::facts::info::{Memory, Persistence, Process, is_failing_over, keys, rejected};
+use crate::facts::status::{SECOND_CHANNEL, Status};
+
+/// The sections of `INFO` that each reading has, in this order.
+const SECTIONS: [&str; 6] = [
+    "server",
+    "replication",
+    "persistence",
+    "memory",
+    "keyspace",
+    "stats",
+];
+/// The parameters that each reading has. Every version knows the first six.
+const PARAMETERS: [&str; 10] = [
+    "min-replicas-to-write",
+    "min-replicas-max-lag",
+    "replica-read-only",
+    "replica-announce-ip",
+    "replica-announce-port",
+    "masteruser",
+    "replica-priority",
+    "replica-ignore-maxmemory",
+    SECOND_CHANNEL[0],
+    SECOND_CHANNEL[1],
+];
+
+pub(crate) fn query() -> Query {
+    let mut query = Query::default();
+    for section in SECTIONS {
+        query.push(commands::info(section));
+    }
+    for name in PARAMETERS {
+        query.push(commands::get_parameter(name));
+    }
+    query.and(commands::role())
+}
+
+/// Reads the answers to [`query`], and that to an `EXISTS` or a `GET` of the probe's key if it follows.
+pub(crate) fn parse(answers: &Answers) -> Result<Status, AnswerError> {
+    let process = Process::read(&answers.text(0)?);
+    let replication = answers.replication(1)?;
+    let mut config = BTreeMap::new();
+    for (at, name) in PARAMETERS.into_iter().enumerate() {
+        match answers.parameter(SECTIONS.len() + at) {
+            Ok(value) => drop(config.insert(name, value)),
+            Err(error) if at < 6 => return Err(error),
+            Err(_) => {}
+        }
+    }
+    let role = SECTIONS.len() + PARAMETERS.len();
+    let link = answers
+        .get(role)
+        .ok()
+        .and_then(|it| it.as_sequence()?.get(3));
+    Ok(Status {
+        process,
+        replication,
+        persistence: Persistence::read(&answers.text(2)?),
+        memory: Memory::read(&answers.text(3)?),
+        keys: keys(&answers.text(4)?),
+        rejected: rejected(&answers.text(5)?),
+        is_failing_over: is_failing_over(&answers.text(1)?),
+        is_probed: answers.get(role + 1).is_ok_and(|it| *it == Value::Int(1)),
+        test_write: answers
+            .get(role + 1)
+            .ok()
+            .and_then(text)
+            .and_then(|it| test_write(&it)),
+        link: link.and_then(text).unwrap_or_default(),
+        config,
+    })
+}
+
+/// Reads the value of the probe's key.
+fn test_write(value: &str) -> Option<TestWrite> {
+    let (epoch, number) = value.split_once(':')?;
+    Some(TestWrite {
+        epoch: Epoch(epoch.parse().ok()?),
+        number: number.parse().ok()?,
+    })
+}

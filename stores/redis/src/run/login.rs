@@ -1,0 +1,34 @@
+//! Gives a replica the login for one attempt to attach. [`crate::facts::account`] says why.
+
+use tenure_agent::driver::DriverError;
+
+use crate::settings::Login;
+
+const SECRET_BYTES: usize = 32;
+
+/// The operator's password for replication, or else a new one.
+pub(super) fn password(shared: &Login) -> Result<String, DriverError> {
+    shared.secret().map_or_else(fresh_secret, Ok)
+}
+
+/// A random password of 256 bits, in hexadecimal.
+fn fresh_secret() -> Result<String, DriverError> {
+    let mut bytes = [0; SECRET_BYTES];
+    getrandom::fill(&mut bytes).map_err(|error| DriverError::Local {
+        what: "cannot generate a password for the replica".to_owned(),
+        why: error.to_string(),
+    })?;
+    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_passwords_are_alike() {
+        let one = fresh_secret().unwrap();
+        assert_eq!(one.len(), 2 * SECRET_BYTES);
+        assert_ne!(one, fresh_secret().unwrap());
+    }
+}

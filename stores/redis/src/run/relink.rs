@@ -1,0 +1,184 @@
+//! Lets a member whose agent is gone reconnect its link.
+//!
+//! A replica forgets its login once its link is up. If it kept the login, it would copy a primary that was rolled back, or
+//! restarted with accounts that `CONFIG REWRITE` had saved. So the primary's agent does what the replica's would: it
+//! compares the histories, and lends a login for one attempt. It never changes whom the replica follows.
+
+use std::time::Duration;
+
+use tenure_agent::driver::DriverError;
+use tenure_agent::driver::store::{MARK, StoreError, endpoint_of, host_and_port};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::login::password;
+use crate::commands::{self, Change, Query, STEPS_NAME};
+use crate::connection::answer::Answers;
+use crate::connection::connections::Connections;
+use crate::facts::account::account_of;
+use crate::facts::info::Replication;
+use crate::facts::members::{Members, clients};
+use crate::read::status;
+use crate::settings::Login;
+
+const TRY_EVERY: Duration = Duration::from_millis(500);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Redis tries to connect once a second.
+const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
+/// A full resync may need the login until its end.
+const LENT_FOR: Duration = Duration::from_secs(60);
+
+/// The latest round of help. Its task outlives a change of role, because it must take the login back.
+#[derive(Debug, Default)]
+pub(crate) struct Relinking {
+    began: Option<Instant>,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl Relinking {
+    /// Whether another round may begin.
+    pub(crate) fn is_due(&self) -> bool {
+        self.tasks.iter().all(JoinHandle::is_finished)
+            && self.began.is_none_or(|at| at.elapsed() >= TRY_EVERY)
+    }
+
+    /// Begins to help each of these members. `run` is the primary's run id.
+    pub(super) fn begin(
+        &mut self,
+        away: &Members,
+        primary: &Connections,
+        run: &str,
+        shared: &Login,
+    ) {
+        self.began = Some(Instant::now());
+        self.tasks.clear();
+        for (host, port) in away {
+            let Some(replica) = endpoint_of(host, *port) else {
+                continue;
+            };
+            let loan = Loan {
+                primary: Connections::new(primary.connector.clone(), primary.within),
+                replica: Connections::new(primary.connector.to(&replica), primary.within),
+                account: account_of(host, *port, run),
+                shared: shared.clone(),
+            };
+            self.tasks.push(tokio::spawn(async move {
+                if let Err(why) = loan.run().await {
+                    tracing::debug!(%replica, %why, "cannot help a replica to reconnect");
+                }
+            }));
+        }
+    }
+}
+
+struct Loan {
+    primary: Connections,
+    replica: Connections,
+    account: String,
+    shared: Login,
+}
+
+async fn query(connections: &mut Connections, query: &Query) -> Result<Answers, DriverError> {
+    let answers = connections.query(query).await;
+    answers.map_err(|error| failed(error, connections))
+}
+
+/// Sends a change on the connection for observations. That for steps belongs to the instance's own agent.
+async fn execute(connections: &mut Connections, change: &Change) -> Result<Answers, DriverError> {
+    let answers = connections
+        .execute_unclaimed(change, connections.within)
+        .await;
+    let answers = answers.map_err(|error| failed(error, connections))?;
+    answers.all_done()?;
+    Ok(answers)
+}
+
+fn failed(error: StoreError, connections: &Connections) -> DriverError {
+    error.about(
+        &connections.connector.endpoint,
+        "reconnecting a replica that has no agent",
+    )
+}
+
+/// Whether the replica has lost its link to this epoch, and has nothing that the primary lacks.
+fn may_reconnect(replica: &Replication, primary: &Replication) -> bool {
+    replica.upstream.as_ref().is_some_and(|it| it.is_down())
+        && primary.upstream.is_none()
+        && replica.track.history == primary.track.history
+        && replica.track.offset <= primary.track.offset
+}
+
+impl Loan {
+    async fn run(mut self) -> Result<(), DriverError> {
+        let asking = commands::info("replication");
+        let theirs = query(&mut self.replica, &asking).await?.replication(0)?;
+        let own = query(&mut self.primary, &asking).await?.replication(0)?;
+        let is_ours = theirs.upstream.is_some() && theirs.track.history == own.track.history;
+        if (is_ours && self.announce().await?) || !may_reconnect(&theirs, &own) {
+            return Ok(());
+        }
+        let list = query(&mut self.replica, &commands::list_clients())
+            .await?
+            .text(0)?;
+        if clients(&list)
+            .iter()
+            .any(|it| [MARK, STEPS_NAME].contains(&it.name.as_str()))
+        {
+            return Ok(());
+        }
+        let lent = self.lend().await;
+        execute(&mut self.replica, &commands::close_replication_login())
+            .await
+            .and(lent)
+    }
+
+    /// Makes a replica that an operator has attached announce its endpoint. Returns whether it had announced another.
+    ///
+    /// Otherwise the primary takes it for a non-member, which reconnects at once after each detach. And its own agent gets
+    /// no role before the primary is rid of non-members.
+    async fn announce(&mut self) -> Result<bool, DriverError> {
+        let (host, port) = host_and_port(&self.replica.connector.endpoint);
+        let wanted = [
+            ("replica-announce-ip", host),
+            ("replica-announce-port", port.to_string()),
+        ];
+        let mut change = Change::default();
+        for (name, value) in &wanted {
+            change.push(commands::get_parameter(name));
+            change.push(commands::set_parameter(name, value));
+        }
+        let answers = execute(&mut self.replica, &change).await?;
+        Ok([answers.parameter(0)?, answers.parameter(2)?] != wanted.map(|it| it.1))
+    }
+
+    async fn lend(&mut self) -> Result<(), DriverError> {
+        let secret = password(&self.shared)?;
+        let user = self.shared.username.clone().unwrap_or(self.account.clone());
+        if self.shared.username.is_none() {
+            execute(
+                &mut self.primary,
+                &commands::set_account_password(&user, &secret),
+            )
+            .await?;
+        }
+        execute(
+            &mut self.replica,
+            &commands::set_replication_login(&user, &secret),
+        )
+        .await?;
+        let began = Instant::now();
+        while began.elapsed() < LENT_FOR {
+            sleep(LOOK_EVERY).await;
+            let now = status::parse(&query(&mut self.replica, &status::query()).await?)?;
+            let is_to_come = now.link == "connect" && began.elapsed() < CONNECTS_WITHIN;
+            if !now.follows()
+                || now.get("masteruser") != user
+                || (now.has_spare_login() && !is_to_come)
+            {
+                break;
+            }
+        }
+        tracing::warn!(replica = %self.replica.connector.endpoint, "gave a temporary login to a replica whose agent is down, so that it can reconnect");
+        Ok(())
+    }
+}

@@ -1,0 +1,245 @@
+//! Reads an instance for `tenure adopt` and `tenure check`. It uses a connection of its own, and changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tenure_agent::driver::store::{Denial, StoreError, endpoint_of};
+use tenure_agent::driver::{Inspection, InspectionFinding};
+use tenure_core::Endpoint;
+
+use crate::commands::{self, RIGHTS_TRIED};
+use crate::connection::Connector;
+use crate::facts::account::PREFIX;
+use crate::facts::info::{Memory, Process, Upstream};
+use crate::read::checks::missing_right;
+use crate::read::report::MEMORY_FULL;
+
+/// The rights of the agent's user, as in `docs/guides/redis.md`. Redis 6.2 does not know those in [`SINCE_7`].
+const RIGHTS: &str = "+info +role +exists +config|get +config|set +replicaof +client|pause \
+    +client|unpause +client|list +client|kill +client|setname +script|kill +psync +set +wait +acl|users +acl|setuser \
+    +acl|deluser +publish +subscribe +pubsub|numsub +multi +exec +config|rewrite";
+const SINCE_7: &str = "+spublish +function|kill";
+/// Redis refuses a pattern for a user that has all keys or channels. So each is a statement of its own.
+const PATTERNS: [&str; 2] = ["~tenure:probe:*", "&tenure:probe:*"];
+const OLDEST: (u32, u32) = (6, 2);
+/// Longer than the agent waits. A busy moment is no reason to call a store unreachable.
+pub(crate) const WITHIN: Duration = Duration::from_secs(2);
+
+pub(crate) async fn inspect(connector: &Connector, user: &str, is_own: bool) -> Inspection {
+    let query = commands::try_rights()
+        .and(commands::whole_info())
+        .and(commands::get_parameter("replica-priority"));
+    let answers = match connector.query_once(&query, WITHIN).await {
+        Ok(answers) => answers,
+        Err(error) => return unreadable(connector.explained(error).await).into(),
+    };
+    if answers.has("NOAUTH") || answers.has("DENIED") {
+        return InspectionFinding::critical(
+            "Redis requires a password. Give the agent its password in a file",
+        )
+        .into();
+    }
+    let info = answers.text(RIGHTS_TRIED).unwrap_or_default();
+    let process = Process::read(&info);
+    let replication = answers.replication(RIGHTS_TRIED).ok();
+    let mut numbers = process.version.split('.').map(|it| it.parse().unwrap_or(0));
+    let release = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    let mut lacks = Vec::new();
+    if let Some(refusal) = missing_right(&answers) {
+        let grants = (refusal.code == "NOPERM").then(|| grants(user, release));
+        lacks.push(without_rights(refusal, grants));
+    } else if let Err(error) = answers.get(RIGHTS_TRIED) {
+        let grants = error.has_code(&["NOPERM"]).then(|| grants(user, release));
+        lacks.push(without_rights(error, grants));
+    }
+    lacks.extend(of_info(&info, &process, release));
+    if answers
+        .parameter(RIGHTS_TRIED + 1)
+        .is_ok_and(|it| it == "0")
+    {
+        let allowing = vec!["CONFIG SET replica-priority 100".to_owned()];
+        lacks.push(
+            InspectionFinding::warning("replica-priority is 0, so this instance is never promoted")
+                .repaired_by(allowing),
+        );
+    }
+    if is_own && !info.is_empty() {
+        lacks.extend(of_file(&process.file));
+    }
+    if is_watched(connector).await {
+        lacks.push(InspectionFinding::warning(
+            "a Sentinel monitors this instance, and its failovers would conflict with Tenure's. Stop the Sentinels \
+             before Tenure gets its first primary (see docs/guides/sentinel.md)",
+        ));
+    }
+    let upstream = replication.as_ref().and_then(|it| it.upstream.as_ref());
+    let follows = upstream.and_then(|it| endpoint_of(&it.host, it.port));
+    if let Some(upstream) = upstream.filter(|_| is_own) {
+        lacks.extend(of_replica(connector, user, upstream, &process).await);
+    }
+    let attached = replication.iter().flat_map(|it| &it.attached);
+    Inspection {
+        version: Some(process.version),
+        follows,
+        replicas: attached
+            .map(|it| format!("{}:{}", it.host, it.port))
+            .collect(),
+        lacks,
+    }
+}
+
+async fn of_replica(
+    connector: &Connector,
+    user: &str,
+    upstream: &Upstream,
+    process: &Process,
+) -> Vec<InspectionFinding> {
+    let mut lacks = Vec::new();
+    if !upstream.read_only {
+        lacks.push(InspectionFinding::critical(
+            "this replica accepts writes, so its keys may differ from the primary's. Set `replica-read-only yes`. If \
+             clients have written to it, force a full resynchronization, which discards those writes",
+        ));
+    }
+    let Some(primary) = endpoint_of(&upstream.host, upstream.port).filter(|_| upstream.linked)
+    else {
+        return lacks;
+    };
+    // The agents log in at each other's instances. Plain replication also works with different passwords.
+    let theirs = Box::pin(inspect(&connector.to(&primary), user, false)).await;
+    if theirs.version.as_ref() == Some(&process.version) {
+        lacks.extend(of_users(connector, &primary).await);
+    }
+    let refused = theirs.lacks.first().filter(|_| theirs.version.is_none());
+    lacks.extend(refused.map(|it| {
+        InspectionFinding::critical(format!(
+            "the agent needs the same login on the primary {primary}, but cannot inspect it ({}). Check that the \
+             primary is reachable and accepts this login",
+            it.what
+        ))
+    }));
+    lacks
+}
+
+/// The statements with which an operator gives the agent its rights.
+fn grants(user: &str, release: (u32, u32)) -> Vec<String> {
+    let more = if release == OLDEST { "" } else { SINCE_7 };
+    let patterns = PATTERNS
+        .iter()
+        .filter(|_| user != "default")
+        .map(|it| (*it).to_owned());
+    let rules = [format!("{RIGHTS} {more}")].into_iter().chain(patterns);
+    rules.map(|it| format!("ACL SETUSER {user} {it}")).collect()
+}
+
+fn without_rights(why: impl std::fmt::Display, grants: Option<Vec<String>>) -> InspectionFinding {
+    InspectionFinding::critical(format!(
+        "the agent would be unable to change this instance's role ({why})"
+    ))
+    .repaired_by(grants.unwrap_or_default())
+}
+
+fn of_info(info: &str, process: &Process, release: (u32, u32)) -> Vec<InspectionFinding> {
+    let mut lacks = Vec::from_iter(
+        Memory::read(info)
+            .is_full()
+            .then(|| InspectionFinding::warning(MEMORY_FULL)),
+    );
+    if !info.is_empty() && release < OLDEST {
+        lacks.push(InspectionFinding::critical(format!(
+            "Redis {} is too old. Upgrade it to 6.2 or newer",
+            process.version
+        )));
+    }
+    if info.contains("cluster_enabled:1") || info.contains("_mode:sentinel") {
+        lacks.push(InspectionFinding::critical(
+            "this is a Sentinel or a node of a Redis Cluster, and Tenure manages only standalone primaries and \
+             replicas",
+        ));
+    }
+    lacks
+}
+
+fn unreadable(error: StoreError) -> InspectionFinding {
+    InspectionFinding::critical(match error {
+        StoreError::Denied(Denial::Login(_)) => error.to_string(),
+        StoreError::Refused
+        | StoreError::Unreachable(_)
+        | StoreError::Timeout(_)
+        | StoreError::Denied(_)
+        | StoreError::Server { .. } => {
+            format!(
+                "cannot connect to Redis ({error}). Check that it is running, and check its `bind` setting and the \
+                 firewall"
+            )
+        }
+    })
+}
+
+/// Whether a fence can be kept over a restart.
+fn of_file(file: &str) -> Option<InspectionFinding> {
+    if file.is_empty() {
+        return Some(InspectionFinding::warning(
+            "Redis runs without a configuration file, so after a restart it takes writes until its agent fences it. \
+             Start it with a configuration file",
+        ));
+    }
+    let text = std::fs::read_to_string(file).unwrap_or_default();
+    let includes = text
+        .lines()
+        .any(|it| it.trim_start().to_lowercase().starts_with("include "));
+    (includes || std::path::Path::new(file).is_symlink()).then(|| {
+        InspectionFinding::warning(format!(
+            "{file} is a symbolic link or uses `include`, and CONFIG REWRITE would flatten it. Allow the agent to \
+             edit the file (see docs/guides/install.md)"
+        ))
+    })
+}
+
+/// Redis does not replicate its users. Only instances of one version print the same rights alike.
+async fn of_users(own: &Connector, primary: &Endpoint) -> Option<InspectionFinding> {
+    let users = async |connector: Connector| {
+        let answers = connector
+            .query_once(&commands::list_user_rules(), WITHIN)
+            .await;
+        let lines: Vec<String> = answers.ok()?.texts(0).ok()?;
+        let user = |line: &String| {
+            let mut words = line.split(' ').skip(1).map(str::to_owned);
+            Some((
+                words.next().filter(|it| !it.starts_with(PREFIX))?,
+                BTreeSet::from_iter(words),
+            ))
+        };
+        Some(BTreeMap::from_iter(lines.iter().filter_map(user)))
+    };
+    let here = users(own.clone()).await?;
+    let there = users(own.to(primary)).await?;
+    let (name, _) = there
+        .iter()
+        .find(|(name, rules)| here.get(*name) != Some(rules))?;
+    Some(InspectionFinding::warning(format!(
+        "the ACL user {name} differs between this replica and its primary, so a failover may lock clients out. \
+         Compare ACL LIST on both"
+    )))
+}
+
+async fn is_watched(connector: &Connector) -> bool {
+    let answers = connector
+        .query_once(&commands::count_sentinels(), WITHIN)
+        .await;
+    answers.is_ok_and(|it| it.parameter(0).is_ok_and(|count| count != "0"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_names_every_right() {
+        let manual = include_str!("../../../../docs/guides/redis.md");
+        for right in [super::RIGHTS, super::SINCE_7]
+            .iter()
+            .flat_map(|it| it.split(' '))
+        {
+            assert!(manual.contains(right), "{right}");
+        }
+    }
+}

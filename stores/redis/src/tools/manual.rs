@@ -1,0 +1,50 @@
+//! The settings of Redis that change who may acknowledge, follow or be promoted, and what the agent does about each.
+
+use tenure_agent::driver::store::Treatment::{self, Honoured, Named, Repaired};
+use tenure_agent::driver::store::{self, StoreSetting};
+
+#[rustfmt::skip]
+const SETTINGS: [(&str, Treatment, &str); 17] = [
+    ("min-replicas-to-write", Repaired, "On the primary it equals `write_acks` under the loss policy `never`. On other instances it is the fence."),
+    ("min-replicas-max-lag", Repaired, "With 0 Redis would ignore the fence."),
+    ("replica-read-only", Repaired, "A replica takes no writes."),
+    ("replica-announce-ip", Repaired, "The primary's agent knows a replica by its endpoint."),
+    ("replica-announce-port", Repaired, "The agent needs it for the same reason as `replica-announce-ip`."),
+    ("masteruser", Repaired, "A replica's login at its primary works only once, so that no replica copies a restarted primary by itself."),
+    ("replicaof", Repaired, "The agent sets it at run time, and also writes a `replicaof` line into `redis.conf`, so that Redis always starts as a read-only replica."),
+    ("replica-ignore-maxmemory", Repaired, "A replica must not evict what it has acknowledged."),
+    ("maxclients", Repaired, "The agent raises it slightly when few connections are free, and warns about that."),
+    ("replica-priority", Honoured, "With 0 the instance is never promoted. For other values, set its `preference` in Tenure."),
+    ("repl-diskless-sync-delay", Honoured, "A replica that waits for its full resynchronization counts as starting, for a minute at most."),
+    ("repl-rdb-channel", Honoured, "With this on, a replica's one-time login stays valid until its resynchronization ends. Valkey calls the setting `dual-channel-replication-enabled`."),
+    ("client-output-buffer-limit", Named, "After three full resynchronizations in a row, the agent warns that this limit may be too low."),
+    ("maxmemory", Named, "A replica at its limit is promoted last. Tenure warns if that limit is below its primary's."),
+    ("databases", Named, "A replica with fewer databases than its primary, or with an older Redis, may reject a replicated command. It is then never promoted."),
+    ("tls-replication", Named, "It must be `yes` if the agent uses TLS."),
+    ("rename-command", Named, "The agent warns about each command that it needs and cannot find. Give it the new names in `renamed`."),
+];
+
+/// The table of these settings in `docs/guides/redis.md`, as Markdown.
+#[must_use]
+pub fn settings_table() -> String {
+    store::settings_table(SETTINGS.map(|(name, treatment, what)| StoreSetting {
+        name,
+        treatment,
+        what,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_documentation_has_the_table() {
+        let (page, table) = (
+            include_str!("../../../../docs/guides/redis.md"),
+            super::settings_table(),
+        );
+        assert!(
+            page.contains(&table),
+            "put this into docs/guides/redis.md:\n{table}"
+        );
+    }
+}
