@@ -271,7 +271,6 @@ impl PeerClient {
         if !answer.status().is_success() {
             return Err(to.failed(read_error(answer).await));
         }
-
         Ok(answer)
     }
 

@@ -57,7 +57,7 @@ impl Shared {
             returned,
             op,
         };
-        let history = self.history.lock();
+        let mut history = self.history.lock();
         history.push((register, operation));
     }
 
@@ -126,7 +126,7 @@ pub async fn set_up(shared: Arc<Shared>, count: usize) -> turmoil::Result {
         attempt += 1;
         made.extend(register(&servers, &service, attempt).await);
     }
-    let registers = shared.registers.lock();
+    let mut registers = shared.registers.lock();
     *registers = Some(made);
     Ok(())
 }
