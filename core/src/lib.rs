@@ -60,6 +60,7 @@ mod session;
 mod settings;
 mod state;
 mod status;
+pub mod store;
 mod stored;
 mod subject;
 mod text;

@@ -12,9 +12,9 @@ impl AgentInput {
     /// The one service that this input concerns. None if it may concern others too.
     pub(super) fn scope(&self) -> Option<&ServiceName> {
         match self {
-            Self::Observed { service, .. }
+            Self::Reported { service, .. }
             | Self::Stored { service, .. }
-            | Self::Acted { service, .. } => Some(service),
+            | Self::LeaseLapsed(service) => Some(service),
             Self::PledgeAsked { request, .. } => Some(&request.service),
             Self::Granted(_) | Self::PledgeAnswered { .. } | Self::Leave | Self::Tick => None,
         }
@@ -129,7 +129,7 @@ impl Agent {
                     .insert(service.clone(), membership_record.clone());
                 changed = true;
             }
-            let may_write = instance.primary_state.writes_in().is_some();
+            let may_write = instance.writes_in.is_some();
             let pledgers = instance.lease.pledgers.as_ref().filter(|_| may_write);
             if self.kept.pledgers.get(service) != pledgers {
                 match pledgers {

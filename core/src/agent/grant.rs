@@ -95,7 +95,7 @@ impl Agent {
         let named: BTreeSet<_> = directives.iter().map(|it| &it.service).collect();
         let instances = self.instances.iter_mut();
         for (service, instance) in instances.filter(|(service, _)| !named.contains(service)) {
-            instance.directive = None;
+            instance.set_directive(None);
             if !instance.orders.is_empty() {
                 instance.orders.clear();
                 let (service, orders) = (service.clone(), Vec::new());
@@ -141,7 +141,7 @@ impl Instance {
         if directive.survey.is_none() {
             self.answers.surveyed = None;
         }
-        self.directive = Some(directive);
+        self.set_directive(Some(directive));
     }
 
     /// The members that could replace this primary, with the addresses of their agents for pledge requests.

@@ -1,6 +1,6 @@
 //! The inputs and the outputs of the agent's state machine.
 
-use super::{Action, ActionError, ActionResult, Observation};
+use crate::store::{AckSettings, Conclusion, StoreReport, StoreRequest};
 use crate::{
     ControlLoss, CopyOrder, Endpoint, Epoch, Grant, Heartbeat, HighWaterMark, Lifecycle, Member,
     MembershipRecord, Millis, Moment, NodeId, PledgeRequest, ServiceName, StorageNodeStatus,
@@ -17,13 +17,14 @@ use std::collections::BTreeMap;
 pub enum AgentInput {
     /// A server sent a grant.
     Granted(Grant),
-    /// A driver observed its instance. After you pass an action's result, never pass an observation from before
-    /// that action ended.
-    Observed {
-        /// The service of the observed instance.
+    /// The reconciler of an instance reports what the instance is. Pass the reports of one instance in their order.
+    Reported {
+        /// The service of the instance.
         service: ServiceName,
-        /// What the driver observed.
-        seen: Observation,
+        /// The report, from the instance's [`Reporter`](crate::store::Reporter).
+        report: StoreReport,
+        /// The request that has just ended. None if the report has a new observation.
+        conclusion: Option<Conclusion>,
     },
     /// A storage node reports on itself and on its orders. The report must contain only the orders
     /// that the storage node has now.
@@ -33,15 +34,9 @@ pub enum AgentInput {
         /// The storage node's report on itself and on its orders.
         storage_node: StorageNodeStatus,
     },
-    /// A driver finished an action.
-    Acted {
-        /// The service of the instance on which the driver acted.
-        service: ServiceName,
-        /// The number of the action in [`AgentOutput::Act`].
-        action: u64,
-        /// The result, or why there is none.
-        result: Result<ActionResult, ActionError>,
-    },
+    /// A store was told that its lease has ended, just before the renewal reached it. The instance must be fenced, because
+    /// it takes no more writes under that lease.
+    LeaseLapsed(ServiceName),
     /// Another agent asks for a pledge.
     PledgeAsked {
         /// Identifies the request in [`AgentOutput::AnswerPledge`].
@@ -69,15 +64,15 @@ pub enum AgentInput {
 pub enum AgentOutput {
     /// Send a heartbeat to every server.
     Heartbeat(Heartbeat),
-    /// Start an action of a driver. It replaces an action for the same instance that has not begun. A
-    /// fence also replaces an action that is running.
-    Act {
-        /// The service of the instance to act on.
+    /// Give a request to the reconciler of an instance. It replaces a request that has not begun. A fence also
+    /// interrupts a running request, and any request interrupts a probe.
+    Request {
+        /// The service of the instance.
         service: ServiceName,
-        /// Identifies the action in [`AgentInput::Acted`].
-        action: u64,
-        /// What the driver must do.
-        what: Action,
+        /// Identifies the request in its [`Conclusion`].
+        id: u64,
+        /// What is asked.
+        request: StoreRequest,
     },
     /// Give a storage node its orders. They replace all earlier ones. Late orders are harmless,
     /// because the log has decided each of them.
@@ -171,8 +166,7 @@ pub struct PersistentService {
     /// primary.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leaseholder: Option<Member>,
-    /// The settings of the last promotion.
-    /// None while unknown.
+    /// How the primary is proven to wait for its replicas. None while that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ack_settings: Option<AckSettings>,
 }
@@ -197,12 +191,4 @@ pub struct Start {
     pub heartbeat: Millis,
     /// The longest lease that this member can have had before the machine booted.
     pub lease: Millis,
-}
-
-/// How a promoted instance waits for its replicas. The fields mean what they mean in [`Action::Promote`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the comment of the type explains its fields")]
-pub struct AckSettings {
-    pub write_acks: u32,
-    pub strict: bool,
 }

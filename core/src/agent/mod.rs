@@ -1,13 +1,11 @@
 //! The node's half of the failover protocol, as a state machine without IO. It holds the node's leases
-//! and gives actions to the drivers. The leader makes all choices but one: the agent itself stops an
+//! and says what each instance should be. The leader makes all choices but one: the agent itself stops an
 //! instance in time.
 //!
 //! Feed it with [`Agent::handle`], and carry out the outputs in order. Call it with [`AgentInput::Tick`] when
 //! [`Agent::next_tick`] is due. After a stall, call it before you do anything else: a lease may have
 //! expired.
 
-mod action;
-mod action_result;
 mod changes;
 mod grant;
 mod instance;
@@ -16,13 +14,10 @@ mod observation;
 mod pledges;
 mod standing;
 
-pub use action::{Action, ActionError, ActionResult, Observation, Observed, Shape};
-pub use io::{
-    AckSettings, AgentInput, AgentOutput, PersistentRules, PersistentService, PersistentState,
-    Start,
-};
+pub use io::{AgentInput, AgentOutput, PersistentRules, PersistentService, PersistentState, Start};
 pub use standing::WriteRight;
 
+use crate::store::{Goal, Reporter};
 use crate::{
     ControlLoss, Epoch, HighWaterMark, InstanceStatus, Lifecycle, Millis, Moment, PledgeRequest,
     ServiceName, lease,
@@ -154,7 +149,7 @@ impl Agent {
             }
             self.take(now, input, &mut done);
             self.ask_pledges(now, scope.as_ref(), &mut done);
-            self.act(now, scope.as_ref(), &mut done);
+            self.request(now, scope.as_ref(), &mut done);
             self.look_for_news(now, scope.as_ref());
             scopes.push(scope);
         }
@@ -178,7 +173,15 @@ impl Agent {
     fn take(&mut self, now: Moment, input: AgentInput, done: &mut Vec<AgentOutput>) {
         match input {
             AgentInput::Granted(grant) => self.granted(now, grant, done),
-            AgentInput::Observed { service, seen } => self.observed(now, &service, seen),
+            AgentInput::Reported {
+                service,
+                report,
+                conclusion,
+            } => {
+                if let Some(instance) = self.instances.get_mut(&service) {
+                    instance.reported(now, report, conclusion, self.sequence);
+                }
+            }
             AgentInput::Stored {
                 service,
                 storage_node,
@@ -187,11 +190,12 @@ impl Agent {
                     instance.storage_node = Some(storage_node);
                 }
             }
-            AgentInput::Acted {
-                service,
-                action,
-                result,
-            } => self.acted(now, &service, action, result),
+            AgentInput::LeaseLapsed(service) => {
+                if let Some(instance) = self.instances.get_mut(&service) {
+                    instance.lease.until = Moment(0);
+                    instance.lease.pledges.end();
+                }
+            }
             AgentInput::PledgeAsked { ask, request } => {
                 let pledged = self.pledge(now, &request);
                 done.push(AgentOutput::AnswerPledge { ask, pledged });
@@ -231,12 +235,17 @@ impl Agent {
         self.rules.lifecycle
     }
 
-    fn observed(&mut self, now: Moment, service: &ServiceName, seen: crate::agent::Observation) {
-        let next = self.sequence;
-        let Some(instance) = self.instances.get_mut(service) else {
-            return;
-        };
-        instance.see(now, seen, next);
+    /// What the instance of a service should be, by the latest grant. None for a peer, and while no leader directs it.
+    #[must_use]
+    pub fn goal_of(&self, service: &ServiceName) -> Option<&Goal> {
+        self.instances.get(service)?.goal.as_ref()
+    }
+
+    /// The reporter with which the reconciler of a service's instance must begin. None if the node has no such instance.
+    #[must_use]
+    pub fn reporter(&self, service: &ServiceName) -> Option<Reporter> {
+        let instance = self.instances.get(service)?;
+        Some(Reporter::new(instance.report.clone(), instance.seen.run))
     }
 
     /// Whether the instance pledges to refuse promotion.
@@ -254,7 +263,7 @@ impl Agent {
             && instance.pledge.leaseholder == Some(request.leaseholder)
             && instance.epoch == request.epoch
             && instance.pledge.refuses < request.epoch
-            && instance.primary_state.writes_in().is_none()
+            && instance.writes_in.is_none()
             && request.lasting <= self.rules.lease.max(self.rules.pledge_max);
         if may {
             let until = lease::granter_until(now, request.lasting, drift);
@@ -312,19 +321,19 @@ impl Agent {
         }
     }
 
-    fn act(&mut self, now: Moment, scope: Option<&ServiceName>, done: &mut Vec<AgentOutput>) {
+    fn request(&mut self, now: Moment, scope: Option<&ServiceName>, done: &mut Vec<AgentOutput>) {
         let in_maintenance = self.rules.lifecycle == Some(Lifecycle::Maintenance);
         for (service, instance) in within(&mut self.instances, scope) {
-            let Some(what) = instance.next(now, in_maintenance) else {
+            let Some(request) = instance.next(now, in_maintenance) else {
                 continue;
             };
-            let action = self.next_id;
+            let id = self.next_id;
             self.next_id = self.next_id.saturating_add(1);
-            instance.began(now, action, what.clone());
-            done.push(AgentOutput::Act {
+            instance.sent(now, id, request.clone());
+            done.push(AgentOutput::Request {
                 service: service.clone(),
-                action,
-                what,
+                id,
+                request,
             });
         }
     }
@@ -337,39 +346,11 @@ impl Agent {
         }
     }
 
-    fn acted(
-        &mut self,
-        now: Moment,
-        service: &ServiceName,
-        action: u64,
-        result: Result<ActionResult, ActionError>,
-    ) {
-        let next = self.sequence;
-        let Some(instance) = self.instances.get_mut(service) else {
-            return;
-        };
-        // A later action has replaced this one. The result says nothing about the instance now.
-        let Some(running) = instance
-            .work
-            .running
-            .take_if(|running| running.id == action)
-        else {
-            return;
-        };
-        if matches!(running.what, Action::Follow { .. }) {
-            instance.observation.is_stale = true;
-        }
-        match result {
-            Ok(done) => instance.did(now, next, running.what, running.survey_id, done),
-            Err(failure) => instance.failed(now, &running.what, &failure),
-        }
-    }
-
     /// The standing of a service's instance now.
     #[must_use]
     pub fn standing(&self, service: &ServiceName, now: Moment) -> WriteRight {
         let instance = self.instances.get(service);
-        let Some(instance) = instance.filter(|it| it.primary_state.writes_in().is_some()) else {
+        let Some(instance) = instance.filter(|it| it.writes_in.is_some()) else {
             return WriteRight::Idle;
         };
         let left = instance.may_write_until().since(now);

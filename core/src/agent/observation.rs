@@ -1,129 +1,131 @@
-//! Handles what a driver observes, and builds the report of an instance for the heartbeat.
+//! Takes in the reports of a store, and builds the status of its instance for the heartbeat.
 
-use super::{Observation, Observed, instance::Instance};
+use super::instance::Instance;
+use crate::store::{Conclusion, Observed, Promotion, StoreReport};
 use crate::{
     Epoch, Health, InstanceFacts, InstanceRole, InstanceStatus, Millis, Moment, Position, Presence,
-    PrimaryState, Report, ServiceName, Surveyed, Writes,
+    Report, ServiceName, Surveyed, Writes,
 };
 
 /// A driver that hangs makes no new observation. So the test write of an older one counts as unknown.
 const WRITES_FRESH: Millis = Millis(2_000);
 
 impl Instance {
-    /// Handles an observation of the driver. `next` is the number of the next heartbeat.
-    pub(super) fn see(&mut self, now: Moment, seen: Observation, next: u64) {
-        let other = seen.run != 0 && self.observation.run != 0 && seen.run != self.observation.run;
-        if seen.run != 0 {
-            self.observation.run = seen.run;
+    /// Takes in a report. Without a conclusion, it has a new observation. `next` is the number of the next heartbeat.
+    pub(super) fn reported(
+        &mut self,
+        now: Moment,
+        report: StoreReport,
+        conclusion: Option<Conclusion>,
+        next: u64,
+    ) {
+        self.report = report;
+        let since = self.seen.partly_fenced_at.unwrap_or(now);
+        self.seen.partly_fenced_at = self.report.is_partly_fenced.then_some(since);
+        match conclusion {
+            Some(conclusion) => self.concluded(now, conclusion, next),
+            None => self.observed(now, next),
+        }
+    }
+
+    fn observed(&mut self, now: Moment, next: u64) {
+        let run = self.report.seen.run;
+        let other = run != 0 && self.seen.run != 0 && run != self.seen.run;
+        if run != 0 {
+            self.seen.run = run;
         }
         if other {
-            self.observation.data_intact = false;
+            self.seen.data_intact = false;
         }
-        if other || seen.presence == Presence::Exited {
+        if other || self.report.seen.presence == Presence::Exited {
             self.let_go(next);
             // The leader gave all earlier grants to the old process. They are void for this one.
             self.lease.idle_since = next;
-            self.effects.link.suspect();
         }
-        if self.is_fallen_back(seen.role) {
-            self.effects.promoted = None;
-        }
-        let is_promoted = self.effects.promoted.is_some()
-            && self.effects.promoted == self.primary_state.writes_in();
-        let has_strayed = is_promoted && matches!(seen.role, Observed::Following { .. });
-        self.observation.strayed_at =
-            has_strayed.then(|| self.observation.strayed_at.unwrap_or(now));
+        let is_following = matches!(self.report.seen.role, Observed::Following { .. });
+        let has_strayed = self.promoted_in().is_some() && is_following;
+        self.seen.strayed_at = has_strayed.then(|| self.seen.strayed_at.unwrap_or(now));
         // A linked replica that is still starting lacks writes that it has lost. A new leader would not know that.
-        let follows = self.effects.link.epoch().is_some();
-        let is_linked = follows && seen.role == Observed::Following { linked: true };
-        if is_linked && seen.health != Health::Starting {
-            self.observation.data_intact = true;
+        if self.is_linked() && self.report.seen.health != Health::Starting {
+            self.seen.data_intact = true;
         }
-        self.observation.is_stale = false;
-        (self.observation.seen, self.observation.at) = (seen, now);
+        self.seen.at = now;
     }
 
-    /// Whether the instance should take writes as primary but refuses them. An earlier agent process may
-    /// have stopped during a promotion or a fence. The agent then promotes the instance again.
-    fn is_fallen_back(&self, role: Observed) -> bool {
-        let writes_in = self.primary_state.writes_in();
-        let done = writes_in.is_some() && self.effects.promoted == writes_in && !self.is_fencing();
-        done && match role {
-            Observed::Fenced => true,
-            Observed::Following { .. } => self.effects.taken_over,
-            Observed::Nothing | Observed::Writable | Observed::Peer => false,
+    /// The epoch in which the instance may take writes, if its promotion is in force.
+    fn promoted_in(&self) -> Option<Epoch> {
+        let primary = self.report.proven.primary_in(self.writes_in?)?;
+        (primary.promotion != Promotion::Undone).then_some(primary.epoch)
+    }
+
+    /// The epoch of the primary that the instance is proven to follow. A promotion ends that from its beginning.
+    fn follows_in(&self) -> Option<Epoch> {
+        self.proven().follows_in()
+    }
+
+    fn is_linked(&self) -> bool {
+        self.follows_in().is_some() && self.report.seen.role == Observed::Following { linked: true }
+    }
+
+    fn role(&self) -> Option<(InstanceRole, Epoch)> {
+        if let Some(epoch) = self.promoted_in() {
+            return Some((InstanceRole::Primary, epoch));
+        }
+        match self.report.seen.shown_role()? {
+            InstanceRole::Replica if self.writes_in.is_none() => {
+                Some((InstanceRole::Replica, self.follows_in()?))
+            }
+            InstanceRole::Peer => Some((InstanceRole::Peer, Epoch(0))),
+            InstanceRole::Primary | InstanceRole::Replica => None,
         }
     }
 
     /// The part of the status that goes into the log.
-    fn report(&self, role: Option<(InstanceRole, Epoch)>) -> Report {
+    fn logged(&self) -> Report {
         Report {
-            health: self.observation.seen.health,
-            role,
+            health: self.report.seen.health,
+            role: self.role(),
             // A primary that somebody has made a replica has another's data. The leader would compare its replicas with those.
-            position: match self.observation.strayed_at {
+            position: match self.seen.strayed_at {
                 Some(_) => Position::Unknown,
-                None => self.observation.seen.position.clone(),
+                None => self.report.seen.position.clone(),
             },
-            note: self.observation.seen.note.clone(),
-            attributes: self.observation.seen.attributes.clone(),
+            note: self.report.seen.note.clone(),
+            attributes: self.report.seen.attributes.clone(),
             facts: InstanceFacts {
                 from_agent: true,
-                ..self.observation.seen.facts.clone()
+                ..self.report.seen.facts.clone()
             },
         }
     }
 
-    /// The report of the instance for the heartbeat.
+    /// The status of the instance for the heartbeat.
     pub(super) fn status(&self, service: &ServiceName, now: Moment) -> InstanceStatus {
-        let follows = self.effects.link.epoch();
-        let role = match (
-            self.observation.seen.shown_role(),
-            self.primary_state,
-            follows,
-        ) {
-            (_, PrimaryState::Primary(epoch) | PrimaryState::Quiesced(epoch), _)
-                if self.effects.promoted == Some(epoch) =>
-            {
-                Some((InstanceRole::Primary, epoch))
-            }
-            (Some(InstanceRole::Replica), PrimaryState::Idle(_), Some(epoch)) => {
-                Some((InstanceRole::Replica, epoch))
-            }
-            (Some(InstanceRole::Peer), _, _) => Some((InstanceRole::Peer, Epoch(0))),
-            (Some(InstanceRole::Primary | InstanceRole::Replica) | None, _, _) => None,
-        };
         let surveyed = self.answers.surveyed.clone().map(|surveyed| Surveyed {
             pledged: now_to(now, self.pledge.until),
             ..surveyed
         });
         InstanceStatus {
             service: service.clone(),
-            report: self.report(role),
+            report: self.logged(),
             presence: if self.has_lost_acked_data() {
                 Presence::Exited
             } else {
-                self.observation.seen.presence
+                self.report.seen.presence
             },
-            data_intact: self.observation.data_intact,
-            primary_state: match self.primary_state {
-                PrimaryState::Idle(_) => PrimaryState::Idle(self.epoch),
-                state @ (PrimaryState::Primary(_) | PrimaryState::Quiesced(_)) => state,
-            },
+            data_intact: self.seen.data_intact,
+            primary_state: self.primary_state(now),
             permits: self.reported_permits(),
-            linked: follows.is_some()
-                && self.observation.seen.role == Observed::Following { linked: true },
+            linked: self.is_linked(),
             // Such a primary may have lost its data, so the agent does not promote it again. The leader replaces it.
             stalled: self
-                .observation
+                .seen
                 .strayed_at
-                .map_or(self.observation.seen.stalled, |at| {
-                    now.since(at).max(Millis(1))
-                }),
-            writes: match self.observation.seen.role {
-                _ if now.since(self.observation.at) >= WRITES_FRESH => Writes::Unknown,
+                .map_or(self.report.seen.stalled, |at| now.since(at).max(Millis(1))),
+            writes: match self.report.seen.role {
+                _ if now.since(self.seen.at) >= WRITES_FRESH => Writes::Unknown,
                 Observed::Fenced | Observed::Following { .. }
-                    if self.observation.seen.presence == Presence::Running =>
+                    if self.report.seen.presence == Presence::Running =>
                 {
                     Writes::Failing
                 }
@@ -131,7 +133,7 @@ impl Instance {
                 | Observed::Writable
                 | Observed::Fenced
                 | Observed::Following { .. }
-                | Observed::Peer => self.observation.seen.writes,
+                | Observed::Peer => self.report.seen.writes,
             },
             sees_primary: self.answers.sees_primary,
             surveyed,

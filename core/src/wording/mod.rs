@@ -28,9 +28,11 @@ mod policy;
 mod receipt;
 mod reject;
 
+mod store;
 mod subject;
 
 pub use grammar::{agreeing, counted, join, listed, size};
+pub use store::role_not_shown;
 
 use grammar::capitalized;
 use minicbor::{Decode, Encode};

@@ -1,0 +1,274 @@
+//! Compares an instance's goal with its latest report, and makes the request that closes the difference.
+
+use super::Instance;
+use crate::store::{
+    AckSettings, Aspect, Conclusion, FenceKind, Goal, Observed, PrimaryGoal, Proof, Proven,
+    StoreRequest,
+};
+use crate::{
+    DesiredRole, Directive, Endpoint, Epoch, Health, Millis, Moment, Presence, Returned, Surveyed,
+};
+
+/// The pause after a request that has failed.
+const AGAIN_AFTER: Millis = Millis(50);
+/// How long a replica may lack a link before the agent attaches it again.
+const RELINK_AFTER: Millis = Millis(500);
+/// How often a replica probes its primary, while the leader asks for it.
+const PROBE_EVERY: Millis = Millis(100);
+/// How long a primary may stay in the fence of a switchover while it waits for its successor.
+const HARDEN_AFTER: Millis = Millis(1_000);
+
+/// A request that has not ended yet.
+#[derive(Debug, Clone)]
+pub(in crate::agent) struct Running {
+    id: u64,
+    pub(in crate::agent) request: StoreRequest,
+    /// The survey that the request answers.
+    survey_id: Option<u64>,
+}
+
+/// What a directive wants of the instance. None for a peer.
+pub(in crate::agent) fn goal_of(directive: &Directive) -> Option<Goal> {
+    match &directive.wanted {
+        DesiredRole::Primary {
+            write_acks,
+            strict,
+            members,
+            detached,
+        } => {
+            let attached = members.iter().filter(|(node, _)| !detached.contains(node));
+            Some(Goal::Primary(PrimaryGoal {
+                epoch: directive.epoch,
+                acks: AckSettings {
+                    write_acks: *write_acks,
+                    strict: *strict,
+                },
+                members: attached
+                    .map(|(node, pledger)| (*node, pledger.instance.clone()))
+                    .collect(),
+                pause: directive.quiesce,
+            }))
+        }
+        DesiredRole::Replica { endpoint, .. } => Some(Goal::Replica {
+            epoch: directive.epoch,
+            primary: endpoint.clone(),
+        }),
+        DesiredRole::Standby => Some(Goal::Idle),
+        DesiredRole::Peer => None,
+    }
+}
+
+impl Instance {
+    /// The next request, if any. A fence does not wait for the running request. Every other request waits, except that
+    /// a survey does not wait for a probe.
+    ///
+    /// In maintenance the agent does not repair a replica's link, because an operator may have stopped it.
+    pub(in crate::agent) fn next(&self, now: Moment, in_maintenance: bool) -> Option<StoreRequest> {
+        if self.must_fence(now) {
+            let kind = if self.is_paused(now) {
+                FenceKind::Switchover
+            } else {
+                FenceKind::Full
+            };
+            let due = !self.is_fencing() && now >= self.work.no_fence_before;
+            return due.then_some(StoreRequest::Fence(kind));
+        }
+        if self.is_occupied() || now < self.work.not_before {
+            return None;
+        }
+        let directive = self.directive.as_ref()?;
+        let goal = self.goal.as_ref()?;
+        let aspect = match goal {
+            Goal::Primary(wanted) => self.as_primary(now, wanted),
+            // The repairs of a stopped store see its goal. Nothing can be proven of it before it runs.
+            _ if self.report.seen.presence != Presence::Running => return None,
+            _ if self.must_harden(now) => return Some(StoreRequest::Fence(FenceKind::Full)),
+            Goal::Replica { epoch, primary } => {
+                let is_relink_due = self.is_unlinked_for_long(now) && !in_maintenance;
+                if is_relink_due || !self.report.proven.follows(*epoch, primary) {
+                    Some(Aspect::Role)
+                } else if self.may_answer_survey(directive) {
+                    Some(Aspect::Position)
+                } else {
+                    return self.probe(now, directive, primary);
+                }
+            }
+            Goal::Idle => self.as_idle(directive),
+        };
+        aspect.map(|aspect| StoreRequest::Reach {
+            goal: goal.clone(),
+            aspect,
+        })
+    }
+
+    /// Whether the instance may be taking writes without permission. An instance that no leader ever named is not
+    /// fenced.
+    fn must_fence(&self, now: Moment) -> bool {
+        if self.writes_in.is_some() {
+            return self.primary_by(now).is_none();
+        }
+        let writable = self.epoch > Epoch(0) && self.report.seen.role == Observed::Writable;
+        // Without a fence in its place, a promotion that the leader no longer wants could still be finished.
+        let is_promoting = self.running().is_some_and(|it| it.promotion().is_some());
+        (writable && !self.is_adopted(now)) || is_promoting
+    }
+
+    /// Whether a full fence is due. Without it, the old replicas would stay attached after a failed switchover.
+    fn must_harden(&self, now: Moment) -> bool {
+        let since = self.seen.partly_fenced_at;
+        since.is_some_and(|at| now.since(at) >= HARDEN_AFTER)
+    }
+
+    fn as_primary(&self, now: Moment, goal: &PrimaryGoal) -> Option<Aspect> {
+        let proven = self.report.proven.primary_in(goal.epoch);
+        let aspect = match proven.filter(|_| self.writes_in == Some(goal.epoch)) {
+            Some(proven) => proven.difference(goal, now)?,
+            None => Aspect::Role,
+        };
+        (aspect != Aspect::Role || self.may_promote(now)).then_some(aspect)
+    }
+
+    /// Promise 1: the agent promotes only with a running lease, a running process, and no open pledge to
+    /// another primary. Promise 3: it does not promote a restarted process that may have lost writes.
+    fn may_promote(&self, now: Moment) -> bool {
+        now < self.lease.until
+            && now >= self.pledge.until
+            && self.report.seen.presence == Presence::Running
+            && self.report.seen.health != Health::Starting
+            && !self.has_lost_acked_data()
+    }
+
+    fn is_unlinked_for_long(&self, now: Moment) -> bool {
+        let linked = self.report.seen.role == Observed::Following { linked: true };
+        !linked && now.since(self.work.followed_at) >= RELINK_AFTER
+    }
+
+    /// Whether a survey is open. A stale report must not answer it, because the answer would count writes that the
+    /// instance may have discarded.
+    fn may_answer_survey(&self, directive: &Directive) -> bool {
+        let answered = self.answers.surveyed.as_ref().map(|it| it.survey_id);
+        directive.survey.is_some() && directive.survey != answered && !self.report.is_stale
+    }
+
+    fn probe(&self, now: Moment, directive: &Directive, at: &Endpoint) -> Option<StoreRequest> {
+        let is_due = directive.probe && now.since(self.work.probed_at) >= PROBE_EVERY;
+        is_due.then(|| StoreRequest::Probe(at.clone()))
+    }
+
+    /// Each survey needs a new proof that the instance receives nothing, with the position after that.
+    fn as_idle(&self, directive: &Directive) -> Option<Aspect> {
+        let differs = match directive.survey {
+            Some(_) => self.may_answer_survey(directive),
+            None => self.may_follow(),
+        };
+        differs.then_some(Aspect::Role)
+    }
+
+    /// Whether a replica may still be attached. It would copy an old primary that returns empty.
+    fn may_follow(&self) -> bool {
+        let Observed::Following { linked } = self.report.seen.role else {
+            return false;
+        };
+        match self.report.proven {
+            // Replication that an operator has set up must go on until the adoption is done.
+            Proven::Unmanaged => false,
+            Proven::Idle => linked,
+            Proven::Unknown | Proven::Primary(_) | Proven::Replica { .. } => true,
+        }
+    }
+
+    pub(in crate::agent) fn running(&self) -> Option<&StoreRequest> {
+        self.work.running.as_ref().map(|running| &running.request)
+    }
+
+    pub(super) fn is_fencing(&self) -> bool {
+        self.running().is_some_and(StoreRequest::is_fence)
+    }
+
+    /// Whether the next request must wait. A probe of a frozen primary lasts until its timeout, and would
+    /// delay the failover. So a survey does not wait for a probe.
+    fn is_occupied(&self) -> bool {
+        let directive = self.directive.as_ref();
+        let surveys = directive.is_some_and(|it| it.survey.is_some() && !it.probe);
+        self.running()
+            .is_some_and(|request| !(surveys && matches!(request, StoreRequest::Probe(_))))
+    }
+
+    /// Notes that a request was sent. It replaces the running one.
+    pub(in crate::agent) fn sent(&mut self, now: Moment, id: u64, request: StoreRequest) {
+        let mut survey_id = None;
+        match &request {
+            StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
+                (Goal::Primary(goal), Aspect::Role) => {
+                    self.writes_in = Some(goal.epoch);
+                    self.wrote_in = Some(goal.epoch);
+                    // From now on, the new primary's data are the reference. So the instance lacks nothing.
+                    self.seen.data_intact = true;
+                }
+                (Goal::Primary(_), _) => {}
+                (Goal::Replica { .. }, Aspect::Role) => self.work.followed_at = now,
+                (Goal::Replica { .. } | Goal::Idle, _) => {
+                    survey_id = self.directive.as_ref().and_then(|it| it.survey);
+                }
+            },
+            StoreRequest::Probe(_) => self.work.probed_at = now,
+            StoreRequest::Fence(_) => {}
+        }
+        self.work.running = Some(Running {
+            id,
+            request,
+            survey_id,
+        });
+    }
+
+    /// Handles the end of a request. `next` is the number of the next heartbeat.
+    pub(in crate::agent) fn concluded(&mut self, now: Moment, conclusion: Conclusion, next: u64) {
+        // The end of a request that a later one has replaced answers nothing.
+        let Some(running) = self.work.running.take_if(|it| it.id == conclusion.id) else {
+            return;
+        };
+        match conclusion.outcome {
+            Ok(proof) => self.take_proof(running, proof, next),
+            Err(_) => self.failed(now, &running.request),
+        }
+    }
+
+    fn take_proof(&mut self, running: Running, proof: Proof, next: u64) {
+        match running.request {
+            StoreRequest::Fence(_) => self.let_go(next),
+            StoreRequest::Probe(_) => self.answers.sees_primary = proof.sees_primary,
+            StoreRequest::Reach { goal, .. } => {
+                if let (Goal::Replica { epoch, .. }, Some((rejoin, tail))) = (&goal, proof.rejoin) {
+                    self.answers.returned = Some(Returned {
+                        epoch: *epoch,
+                        rejoin,
+                        tail,
+                    });
+                }
+                let Some(survey_id) = running.survey_id else {
+                    return;
+                };
+                // A detached instance pledges nothing more to the primary of this epoch.
+                if goal == Goal::Idle {
+                    self.pledge.refuses = self.pledge.refuses.max(self.epoch);
+                }
+                self.answers.surveyed = Some(Surveyed {
+                    survey_id,
+                    position: proof.position,
+                    pledged: Millis(0),
+                });
+            }
+        }
+    }
+
+    /// Delays the next request. Promise 2: only a failed fence delays a fence.
+    fn failed(&mut self, now: Moment, failed: &StoreRequest) {
+        if matches!(failed, StoreRequest::Probe(_)) {
+            self.answers.sees_primary = None;
+        }
+        self.work.not_before = now.after(AGAIN_AFTER);
+        if failed.is_fence() {
+            self.work.no_fence_before = self.work.not_before;
+        }
+    }
+}

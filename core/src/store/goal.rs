@@ -1,0 +1,142 @@
+//! What an instance should be.
+
+use crate::{Endpoint, Epoch, Millis, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What an instance should be.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Goal {
+    /// It takes writes.
+    ///
+    /// The configuration on disk must stay fenced, so that a restarted process takes no writes. A process that has
+    /// restarted since its last observation must not become primary, because it may have lost the writes for which the
+    /// leader chose it.
+    Primary(PrimaryGoal),
+    /// It takes no writes, and replicates from this primary and no other. The link need not be up yet. A former primary
+    /// first compares the histories, and saves the writes that only it has.
+    Replica {
+        /// The epoch of the primary.
+        epoch: Epoch,
+        /// Where the primary is reached.
+        primary: Endpoint,
+    },
+    /// It takes no writes, receives nothing, and keeps its data.
+    Idle,
+}
+
+/// What a primary should be.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PrimaryGoal {
+    /// The epoch in which it takes writes.
+    pub epoch: Epoch,
+    /// How it waits for its replicas.
+    pub acks: AckSettings,
+    /// The only replicas that may be attached and acknowledge writes, with the addresses of their instances.
+    pub members: BTreeMap<NodeId, Endpoint>,
+    /// During a switchover: it holds new writes back for at most this long. Acknowledged writes stay.
+    pub pause: Option<Millis>,
+}
+
+/// How a primary waits for its replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AckSettings {
+    /// How many replicas must have a write before it is acknowledged.
+    pub write_acks: u32,
+    /// Whether the instance must refuse to acknowledge a write that fewer than `write_acks` replicas have.
+    pub strict: bool,
+}
+
+impl AckSettings {
+    /// For how many replicas the store itself must wait.
+    #[must_use]
+    pub fn enforced(self) -> u32 {
+        if self.strict { self.write_acks } else { 0 }
+    }
+}
+
+/// The part of its [`Goal`] that an instance is not proven to have.
+///
+/// The parts are proven one at a time, so that a new primary serves even while an unwanted replica cannot be detached. A
+/// store may apply the whole goal for any of them, but it must not touch its role for another part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Aspect {
+    /// The role with its epoch, and a primary's [`acks`](PrimaryGoal::acks). A promotion ends a fence and any earlier pause.
+    Role,
+    /// A primary's [`pause`](PrimaryGoal::pause).
+    Pause,
+    /// A primary's [`members`](PrimaryGoal::members).
+    Members,
+    /// The instance is what it should be, but the leader needs its present position.
+    Position,
+}
+
+/// What a fence does to the replicas and the clients of a primary. Both kinds make it refuse every write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FenceKind {
+    /// All replicas are disconnected, and new ones are refused. Otherwise a replica that attaches later could acknowledge
+    /// an earlier write, and a waiting client would count that write as done. Clients that wait for an acknowledgement are
+    /// disconnected too.
+    Full,
+    /// The replicas stay attached, because the successor may still lack the last bytes. Clients whose writes are paused
+    /// stay connected, and their writes are never done.
+    Switchover,
+}
+
+/// What the agent's state machine asks of the reconciler of an instance. Every request is safe to repeat.
+///
+/// A step with an unknown outcome may take effect at any later time. So a store must end its abandoned commands before
+/// it reads the facts that prove a goal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StoreRequest {
+    /// Make the instance what it should be.
+    Reach {
+        /// What the instance should be.
+        goal: Goal,
+        /// The part in which the latest report differs from the goal.
+        aspect: Aspect,
+    },
+    /// Make the instance refuse writes at once. This must work in every state of the instance, and interrupts any other
+    /// request.
+    Fence(FenceKind),
+    /// Check whether the primary at this endpoint answers.
+    Probe(Endpoint),
+}
+
+impl StoreRequest {
+    /// Whether this is a fence of either kind.
+    #[must_use]
+    pub fn is_fence(&self) -> bool {
+        matches!(self, Self::Fence(_))
+    }
+
+    /// The goal and the aspect, if the instance should be primary.
+    #[must_use]
+    pub fn of_primary(&self) -> Option<(&PrimaryGoal, Aspect)> {
+        match self {
+            Self::Reach {
+                goal: Goal::Primary(goal),
+                aspect,
+            } => Some((goal, *aspect)),
+            Self::Reach { .. } | Self::Fence(_) | Self::Probe(_) => None,
+        }
+    }
+
+    /// The goal, if the request gives the instance the role of primary.
+    #[must_use]
+    pub fn promotion(&self) -> Option<&PrimaryGoal> {
+        let (goal, aspect) = self.of_primary()?;
+        (aspect == Aspect::Role).then_some(goal)
+    }
+
+    /// Whether the request lets writes in, so that it must not begin without a lease.
+    #[must_use]
+    pub fn needs_lease(&self) -> bool {
+        self.of_primary()
+            .is_some_and(|(goal, aspect)| match aspect {
+                Aspect::Role => true,
+                Aspect::Pause => goal.pause.is_none(),
+                Aspect::Members | Aspect::Position => false,
+            })
+    }
+}

@@ -1,0 +1,29 @@
+//! What passes between an agent and a store: desired state in, typed evidence out. It is the same for every kind of
+//! store.
+//!
+//! 1. The agent's state machine derives a [`Goal`] from the leader's directive, and compares it with the latest
+//!    [`StoreReport`]. If they differ in some [`Aspect`], it sends a [`StoreRequest`].
+//! 2. The reconciler of the instance reads the store's facts, and asks the store's plan what comes [`Next`].
+//! 3. If that is a step, [`Planned::admit`] decides whether it may be taken now. The reconciler takes it, and reads again.
+//! 4. Once the facts prove the goal, the [`Reporter`] puts that into the next report.
+//!
+//! All of this is pure, so the simulation runs the same code as the agent.
+
+mod goal;
+mod intents;
+mod observation;
+mod plan;
+mod precondition;
+mod proven;
+mod report;
+
+pub use goal::{AckSettings, Aspect, FenceKind, Goal, PrimaryGoal, StoreRequest};
+pub use intents::{Intent, Intents, LOST_JOURNAL};
+pub use observation::{Observation, Observed, Shape};
+pub use plan::{
+    Admitted, Attempt, Maintenance, Next, Planned, Proof, Repair, Repairs, StepKind, Upkeep,
+    Withheld, in_one_step,
+};
+pub use precondition::{Precondition, StoreVersion};
+pub use proven::{Attachable, Promotion, Proven, ProvenPrimary, WritePause};
+pub use report::{Conclusion, Reporter, RequestError, StoreReport};
