@@ -4,31 +4,27 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use tenure_client::pledge::{self, PledgeListener};
+use tenure_client::pledge::{self, PledgeListener, PledgeSender};
+use tenure_client::runner::{Control, Runner, RunnerParts};
 use tenure_client::{Client, Credentials, Options, OrderBook, Sessions};
-use tenure_core::agent::{Agent, AgentInput, PersistentState, Start};
+use tenure_core::agent::{PersistentState, Start};
 use tenure_core::{Automation, Endpoint, Incarnation, Member, Millis, ServiceName};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::checks::{self, CheckContext, Joined, Protocol};
-use crate::clock;
 use crate::config::AgentConfig;
-use crate::copies::{CopyWorker, OrderBooks};
-use crate::driver::Driver;
+use crate::copies::CopyWorker;
+use crate::driver::{CopyDriver, Driver, health::ProbeTimes};
 use crate::error::Error;
-use crate::instance::{Instance, InstanceMessage, Slot};
 use crate::join::{self, Membership};
+use crate::link::Servers;
 use crate::proxy::{Counters, Proxies};
-use crate::runner::{Control, EffectRunner, Effects, Runner, RunnerParts, Servers, pace};
-use crate::shared_state::SharedState;
-use crate::state::{Directory, StateFile, StateWriter, boot_id};
+use tenure_client::clock;
+use tenure_client::store::Reconciler;
 
-/// The most messages of instances that may wait for the runner.
-const MESSAGES_MAX: usize = 256;
-/// The most answers of other agents that may wait for the runner.
-const ANSWERS_MAX: usize = 256;
+use crate::state::{Directory, StateFile, StateWriter, boot_id};
 
 /// The longest lease that the settings allow. The agent assumes it if an earlier lease is unknown.
 const LEASE_LONGEST: Millis = Millis(60_000);
@@ -52,7 +48,7 @@ pub(crate) struct Startup {
     pub(crate) config: AgentConfig,
     pub(crate) directory: Directory,
     pub(crate) lasting: Arc<KeptAcrossReloads>,
-    pub(crate) drivers: BTreeMap<ServiceName, Box<dyn Driver>>,
+    pub(crate) drivers: BTreeMap<ServiceName, Driver>,
     pub(crate) controls: mpsc::Receiver<Control>,
     pub(crate) left: watch::Sender<bool>,
     pub(crate) member: watch::Sender<Option<Member>>,
@@ -102,8 +98,8 @@ impl Startup {
             tasks.spawn(checks::serve(listener, Protocol::Line, context.clone()));
         }
         let client = self.client()?;
-        for driver in self.drivers.values_mut() {
-            driver.attach(&client, &self.config.node);
+        for copies in self.drivers.values().filter_map(|it| it.copies.as_ref()) {
+            copies.attach(&client, &self.config.node);
         }
         if self.lasting.started.get().is_none() {
             let proxies = Proxies::start(&self.config, &context.proxies, &client)?;
@@ -162,7 +158,7 @@ impl Startup {
                 control = self.controls.recv() => match control {
                     Some(Control::Leave) => drop(self.left.send_replace(true)),
                     Some(Control::Ping(answer)) => answer.send(()).unwrap_or_default(),
-                    Some(Control::Stop) | None => return Ok(None),
+                    Some(Control::Stop | Control::StopInstances) | None => return Ok(None),
                 },
             }
         }
@@ -183,65 +179,55 @@ impl Startup {
         let advertised = advertised(&self.config, questions.as_ref());
         let session = session()?;
         let pledges = advertised.clone();
-        let mut start = start(&membership, session, advertised, services.clone(), kept);
+        let mut start = start(&membership, session, advertised, services, kept);
         start.before_boot.clone_from(&file.synced);
-        let initial = start.kept.clone().unwrap_or_default();
-        let heartbeat = start.heartbeat;
-        let machine = Agent::new(start, clock::now());
-        let shared = Arc::new(SharedState::new(machine, services.iter().cloned()));
-        let (tell, messages) = mpsc::channel(MESSAGES_MAX);
-        let (set_pace, paced) = watch::channel(pace(heartbeat));
-        let (answer, answers) = mpsc::channel(ANSWERS_MAX);
-        let channels = Channels {
-            tell,
-            paced: paced.clone(),
-            answer: answer.clone(),
-        };
-        let (slots, books) = channels.spawn_instances(self.drivers, &shared, &mut tasks);
-        let link = Sessions::start(&client, member, session, &self.config.cluster);
-        join::watch_stores(&self.config, &client, &mut tasks);
-        let problems = join::register(
-            &self.config,
-            client.clone(),
-            member,
-            link.session_states(),
-            &mut tasks,
-        );
-        let joined = Joined {
-            member,
-            shared: shared.clone(),
-            session_states: link.session_states(),
-            problems,
-            pace: paced,
-        };
-        let twice = |_| Error::System("the agent joined twice".to_owned());
-        context.joined.set(joined).map_err(twice)?;
-        self.member.send_replace(Some(member));
-        let effects = Effects {
-            slots,
-            writer: StateWriter::start(move |kept: &PersistentState| file.write(kept))
-                .map_err(Error::system)?,
-            kept: initial,
-            answer,
-            books,
-            left: self.left,
-        };
-        let runner = Runner::new(RunnerParts {
-            shared,
+        let sessions = Sessions::start(&client, member, session, &self.config.cluster);
+        let session_states = sessions.session_states();
+        let drivers = SplitDrivers::from(self.drivers);
+        let books = drivers.copies.iter();
+        let parts = RunnerParts {
+            start,
             link: Servers {
-                sessions: link,
+                sessions,
                 configured: self.config.configured_facts(),
                 proxies: context.proxies.clone(),
                 pledges,
             },
-            effect_runner: EffectRunner::new(effects).asking_as(client.credentials()),
-            messages,
+            saver: StateWriter::start(move |kept: &PersistentState| file.write(kept))
+                .map_err(Error::system)?,
+            reconcilers: drivers.reconcilers,
+            books: books
+                .map(|(name, (_, book))| (name.clone(), book.clone()))
+                .collect(),
             questions,
-            answers,
+            asker: PledgeSender::with_credentials(client.credentials().cloned()),
             controls: self.controls,
-            pace: set_pace,
-        });
-        let ended = runner.map_err(Error::system)?.run().await;
+            left: self.left,
+        };
+        let runner = Runner::new(parts, &mut tasks).map_err(Error::system)?;
+        for (service, (copy_driver, book)) in drivers.copies {
+            let worker = CopyWorker {
+                service,
+                copy_driver,
+                book,
+                tell: runner.inputs(),
+            };
+            tasks.spawn(worker.run());
+        }
+        join::watch_stores(&self.config, &client, &mut tasks);
+        let states = session_states.clone();
+        let joined = Joined {
+            member,
+            shared: runner.shared(),
+            probes: drivers.probe_times,
+            problems: join::register(&self.config, client, member, states, &mut tasks),
+            session_states,
+            pace: runner.pace(),
+        };
+        let twice = |_| Error::System("the agent joined twice".to_owned());
+        context.joined.set(joined).map_err(twice)?;
+        self.member.send_replace(Some(member));
+        let ended = runner.run().await;
         tasks.shutdown().await;
         ended.map_err(Error::system)
     }
@@ -279,44 +265,28 @@ async fn listen(
     })
 }
 
-/// The channels between the tasks of the instances and the runner.
-struct Channels {
-    tell: mpsc::Sender<InstanceMessage>,
-    paced: watch::Receiver<Millis>,
-    answer: mpsc::Sender<AgentInput>,
+/// The parts of all drivers, by service.
+#[derive(Default)]
+struct SplitDrivers {
+    reconcilers: BTreeMap<ServiceName, Reconciler>,
+    copies: BTreeMap<ServiceName, (Arc<dyn CopyDriver>, Arc<OrderBook>)>,
+    probe_times: BTreeMap<ServiceName, ProbeTimes>,
 }
 
-impl Channels {
-    /// Starts the tasks of each driver.
-    fn spawn_instances(
-        self,
-        drivers: BTreeMap<ServiceName, Box<dyn Driver>>,
-        shared: &SharedState,
-        tasks: &mut JoinSet<()>,
-    ) -> (BTreeMap<ServiceName, Arc<Slot>>, OrderBooks) {
-        let (mut slots, mut books) = (BTreeMap::new(), OrderBooks::new());
-        for (name, mut driver) in drivers {
-            if let Some(copy_driver) = driver.copy_driver() {
+impl From<BTreeMap<ServiceName, Driver>> for SplitDrivers {
+    fn from(drivers: BTreeMap<ServiceName, Driver>) -> Self {
+        let mut split = Self::default();
+        for (name, driver) in drivers {
+            if let Some(copies) = driver.copies {
                 let book = Arc::new(OrderBook::new(0));
-                books.insert(name.clone(), book.clone());
-                let worker = CopyWorker {
-                    service: name.clone(),
-                    copy_driver,
-                    book,
-                    tell: self.answer.clone(),
-                };
-                tasks.spawn(worker.run());
+                split.copies.insert(name.clone(), (copies, book));
             }
-            if let Some(times) = driver.probe_times() {
-                shared.lock().probes.insert(name.clone(), times);
+            if let Some(times) = driver.probe_times {
+                split.probe_times.insert(name.clone(), times);
             }
-            let slot = Arc::new(Slot::default());
-            slots.insert(name.clone(), slot.clone());
-            let (tell, paced) = (self.tell.clone(), self.paced.clone());
-            let instance = Instance::new(name, driver, slot, tell, paced);
-            tasks.spawn(instance.run());
+            split.reconcilers.insert(name, driver.reconciler);
         }
-        (slots, books)
+        split
     }
 }
 

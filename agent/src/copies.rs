@@ -1,6 +1,5 @@
 //! Passes orders for copies of items to a driver, and reports their results to the agent's state machine.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +17,6 @@ const AT_A_TIME: usize = 4;
 
 /// How often the agent asks the driver for the instance's free space and load.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-
-/// The order books of the instances that hold copies.
-pub(crate) type OrderBooks = BTreeMap<ServiceName, Arc<OrderBook>>;
 
 /// The task that runs the copy orders of one instance.
 pub(crate) struct CopyWorker {

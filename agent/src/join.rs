@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::config::AgentConfig;
-use crate::driver::prefetch_addresses;
+use crate::driver::net::prefetch_addresses;
 use crate::error::Error;
 use crate::state::{Directory, Identity};
 

@@ -11,11 +11,12 @@ use tokio::time::timeout;
 
 use crate::agent::{self, KeptAcrossReloads, Startup};
 use crate::config::{AgentConfig, EMBEDDED, OnStop, instance_at};
-use crate::driver::{self, Driver};
+use crate::driver::{self, Driver, OperatorTools};
 use crate::error::Error;
 use crate::proxy::Counters;
-use crate::runner::Control;
 use crate::state::Directory;
+use tenure_client::runner::Control;
+use tenure_client::store::WriteAccess;
 
 /// How long [`run`] waits for other nodes to take over the roles before the agent ends.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
@@ -26,7 +27,7 @@ pub struct Launch {
     drivers: Drivers,
 }
 
-type Drivers = BTreeMap<ServiceName, Box<dyn Driver>>;
+type Drivers = BTreeMap<ServiceName, Driver>;
 
 impl std::fmt::Debug for Launch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -50,7 +51,7 @@ impl Launch {
     /// Adds the driver of a service whose `driver` is [`EMBEDDED`] in the configuration. This is for programs
     /// that embed the agent and serve requests themselves.
     #[must_use]
-    pub fn with_driver(mut self, service: ServiceName, driver: Box<dyn Driver>) -> Self {
+    pub fn with_driver(mut self, service: ServiceName, driver: Driver) -> Self {
         self.drivers.insert(service, driver);
         self
     }
@@ -129,23 +130,47 @@ impl Launch {
         }
     }
 
-    /// Gives this node's instance of a service back to the operator, as [`Driver::release`] says. Starts no agent.
+    /// Gives this node's instance of a service back to the operator, as [`OperatorTools::release`] says. Starts no agent.
     ///
     /// # Errors
     /// [`Error`] if an agent runs in this directory, the service is not configured, or the store refuses. A retry is safe.
-    pub async fn release(mut self, service: &ServiceName) -> Result<Vec<String>, Error> {
+    pub async fn release(self, service: &ServiceName) -> Result<Vec<String>, Error> {
         let failed = |why: String| Error::Driver {
             service: service.clone(),
             why,
         };
-        let driver = self.drivers()?.remove(service);
-        let mut driver = driver
-            .ok_or_else(|| failed("the agent's configuration has no such service".to_owned()))?;
+        if !self.config.services.iter().any(|it| it.name == *service) {
+            let why = "the agent's configuration has no such service";
+            return Err(failed(why.to_owned()));
+        }
         let _locked = Directory::open(self.config.state_dir())?;
-        driver
-            .release()
-            .await
-            .map_err(|why| failed(why.to_string()))
+        let Some(mut tools) = self.tools()?.remove(service) else {
+            return Ok(Vec::new());
+        };
+        let access = WriteAccess::for_operator();
+        let released = tools.release(&access).await;
+        released.map_err(|why| failed(why.to_string()))
+    }
+
+    /// The operator's tools for each service that has any. Making them connects to nothing and changes nothing.
+    ///
+    /// # Errors
+    /// [`Error`] if the settings of a driver are wrong. A retry cannot help.
+    pub fn tools(&self) -> Result<BTreeMap<ServiceName, Box<dyn OperatorTools>>, Error> {
+        let mut all = BTreeMap::new();
+        for service in &self.config.services {
+            let at = instance_at(&self.config.state_dir, service);
+            let tools = driver::tools(
+                &self.config.kinds,
+                &service.driver,
+                at,
+                service.settings.clone(),
+            );
+            if let Some(tools) = tools.map_err(|why| Error::settings(&service.name, &why))? {
+                all.insert(service.name.clone(), tools);
+            }
+        }
+        Ok(all)
     }
 
     /// Refuses a loopback endpoint in a cluster of several machines. Every other agent would take its own store for this

@@ -10,17 +10,17 @@
 
 mod agent;
 mod checks;
-mod clock;
+
 mod config;
 mod copies;
 pub mod driver;
 mod error;
-mod instance;
+
 mod join;
 mod launch;
+mod link;
 mod proxy;
-mod runner;
-mod shared_state;
+
 mod state;
 
 pub use config::{AgentConfig, AgentConfigError, EMBEDDED, OnStop};
@@ -28,4 +28,9 @@ pub use error::Error;
 pub use launch::{Handle, Launch, run};
 pub use state::StateError;
 
-use driver::store::lock;
+/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex
+        .lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+}

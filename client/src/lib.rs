@@ -28,8 +28,7 @@ pub mod clock;
 pub mod copies;
 #[cfg(feature = "tls")]
 mod credentials;
-#[doc(hidden)]
-pub mod describe;
+
 mod discovery;
 mod error;
 mod follow;
@@ -47,10 +46,18 @@ mod options;
 pub mod pledge;
 mod requests;
 mod rpc;
+#[doc(hidden)]
+#[expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "only for the agent"
+)]
+pub mod runner;
 mod servers;
 mod session;
 mod shared;
 mod storage_node;
+pub mod store;
 mod watch;
 
 pub use admin::{
@@ -65,9 +72,10 @@ pub use credentials::Credentials;
 pub use discovery::{Consistency, Discovery, Header, Listed, Resolved};
 pub use error::{Blocked, Error, Refusal, ServerAddress};
 pub use follow::{Primacy, Primary, PrimaryWatcher};
-pub use node::{Facts, Goal, Lease, Mode, Node, NodeBuilder, NodeError, Role, Store, Validity};
+pub use node::{Lease, Node, NodeBuilder, NodeError, Role};
 pub use options::Options;
 pub use storage_node::{Order, StorageNode, StorageNodeError, StorageNodeOptions};
+pub use store::{Store, Validity};
 pub use tenure_core::{
     Endpoint, Epoch, Health, Member, NodeId, NodeName, Note, Rejoin, Revision, ServiceName,
     Severity, Zone,

@@ -10,18 +10,21 @@ use crate::{
 };
 use serde::Deserialize;
 use std::{
+    convert::Infallible,
     net::SocketAddr,
     path::PathBuf,
     sync::{Arc, OnceLock},
 };
 use tenure_agent::driver::{
-    Capacity, CopyDriver, Driver, DriverError, DriverFuture, InstanceAt, PresenceSender,
-    PresenceWatch, SettingsError, settings,
+    Capacity, CopyDriver, Driver, DriverFuture, InstanceAt, SettingsError, settings,
 };
 use tenure_client::Client;
+use tenure_client::store::{
+    Attempt, FenceKind, FenceResult, Goal, Next, Observation, Observed, Purpose, Reconciler, Store,
+    StoreError, StoreRequest, WriteAccess,
+};
 use tenure_core::{
     Attributes, CopyOrder, Health, NodeName, Note, Presence, ServiceName, StoredCopy,
-    agent::{Action, ActionResult, Observation, Observed},
     copies::ItemName,
 };
 use tokio::{
@@ -38,22 +41,24 @@ struct Settings {
     listen: Option<SocketAddr>,
 }
 
-struct StorageNodeDriver {
-    kind: ItemKind,
-    at: InstanceAt,
-    settings: Settings,
+/// The storage node as an instance without a role. Dropping this stops it.
+struct StorageNodeStore {
     run: u64,
-    presence: PresenceSender,
     handle: Arc<ServerHandle>,
-    _stop: Option<DropGuard>,
+    _stop: DropGuard,
 }
 
 /// The agent's access to the storage node.
-#[derive(Default)]
 struct ServerHandle {
+    kind: ItemKind,
+    at: InstanceAt,
+    settings: Settings,
+    stop: CancellationToken,
     /// The storage node and its runtime, or why there is none. Unset while it starts.
-    started: OnceLock<Result<StartedServer, Error>>,
+    started: Arc<Started>,
 }
+
+type Started = OnceLock<Result<StartedServer, Error>>;
 
 struct StartedServer {
     server: Arc<StorageServer>,
@@ -74,7 +79,7 @@ pub(crate) fn make(
     kind: ItemKind,
     at: InstanceAt,
     table: toml::Table,
-) -> Result<Box<dyn Driver>, SettingsError> {
+) -> Result<Driver, SettingsError> {
     let settings: Settings = settings::typed(table)?;
     if !settings.directory.is_absolute() {
         return Err(SettingsError(format!(
@@ -82,20 +87,28 @@ pub(crate) fn make(
             settings.directory.display()
         )));
     }
-    Ok(Box::new(StorageNodeDriver {
+    let handle = Arc::new(ServerHandle {
         kind,
         at,
         settings,
+        stop: CancellationToken::new(),
+        started: Arc::default(),
+    });
+    let store = StorageNodeStore {
         run: random().map_err(|error| SettingsError(error.to_string()))?,
-        presence: PresenceSender::new(),
-        handle: Arc::default(),
-        _stop: None,
-    }))
+        _stop: handle.stop.clone().drop_guard(),
+        handle: handle.clone(),
+    };
+    Ok(Driver {
+        reconciler: Reconciler::new(store),
+        copies: Some(handle),
+        probe_times: None,
+    })
 }
 
 impl ServerThread {
     /// Runs the storage node until `stop` is cancelled. Fails only if it cannot start.
-    fn run(self, handle: &ServerHandle) -> Result<(), Error> {
+    fn run(self, outcome: &Started) -> Result<(), Error> {
         // Linux applies this to the calling thread, and to the threads and programs that it starts.
         #[cfg(target_os = "linux")]
         let _same_priority = rustix::process::nice(5);
@@ -110,7 +123,7 @@ impl ServerThread {
                 server: server.clone(),
                 runtime: Handle::current(),
             };
-            handle.started.get_or_init(|| Ok(started));
+            outcome.get_or_init(|| Ok(started));
             self.stop
                 .run_until_cancelled(server.run(&self.listen))
                 .await;
@@ -121,36 +134,8 @@ impl ServerThread {
     }
 }
 
-impl Driver for StorageNodeDriver {
-    fn attach(&mut self, client: &Client, node: &NodeName) {
-        let stop = CancellationToken::new();
-        self._stop = Some(stop.clone().drop_guard());
-        let listen = match self.settings.listen {
-            Some(address) => address.to_string(),
-            None => self.at.endpoint.to_string(),
-        };
-        let thread = ServerThread {
-            local_store: LocalStore::new(self.kind, self.settings.directory.clone()),
-            client: client.clone(),
-            service: self.at.service.clone(),
-            node: node.clone(),
-            listen,
-            stop,
-        };
-        let handle = self.handle.clone();
-        let builder = std::thread::Builder::new().name("tenure-storage-node".to_owned());
-        let spawned = builder.spawn(move || {
-            if let Err(error) = thread.run(&handle) {
-                handle.started.get_or_init(|| Err(error));
-            }
-        });
-        if let Err(error) = spawned {
-            self.handle.started.get_or_init(|| Err(error.into()));
-        }
-        self.presence.say(Presence::Running);
-    }
-
-    fn observe(&mut self) -> DriverFuture<'_, Observation> {
+impl StorageNodeStore {
+    fn observation(&self) -> Observation {
         let report = match self.handle.started.get() {
             None => HealthReport {
                 health: Health::Starting,
@@ -162,8 +147,11 @@ impl Driver for StorageNodeDriver {
             },
             Some(Ok(started)) => started.server.health(),
         };
-        let attributes = [(ItemKind::ATTRIBUTE.to_owned(), self.kind.word().to_owned())];
-        Box::pin(std::future::ready(Observation {
+        let attributes = [(
+            ItemKind::ATTRIBUTE.to_owned(),
+            self.handle.kind.word().to_owned(),
+        )];
+        Observation {
             presence: Presence::Running,
             run: self.run,
             health: report.health,
@@ -171,22 +159,46 @@ impl Driver for StorageNodeDriver {
             note: Note::truncated(&report.note),
             attributes: Attributes::new(attributes.into()).unwrap_or_default(),
             ..Observation::nothing()
-        }))
+        }
+    }
+}
+
+const NO_ROLE: StoreError = StoreError::Unsupported {
+    driver: "files or git",
+    why: "has no primary, so it works only for a service with kind=copies",
+};
+
+impl Store for StorageNodeStore {
+    type Facts = Observation;
+    type Step = Infallible;
+
+    async fn read(&mut self, _: Purpose<'_>) -> Result<Observation, StoreError> {
+        Ok(self.observation())
     }
 
-    fn act(&mut self, _: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
-        Box::pin(std::future::ready(Err(DriverError::Unsupported {
-            driver: "files or git",
-            why: "has no primary, so it works only for a service with kind=copies",
-        })))
+    fn plan(_: &Observation, _: &Goal, _: &Attempt<Infallible>) -> Next<Infallible> {
+        Next::Blocked(NO_ROLE.to_string())
     }
 
-    fn copy_driver(&mut self) -> Option<Arc<dyn CopyDriver>> {
-        Some(self.handle.clone())
+    async fn run(
+        &mut self,
+        step: &Infallible,
+        _: &Observation,
+        _: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        match *step {}
     }
 
-    fn presence(&mut self) -> PresenceWatch {
-        self.presence.watch()
+    async fn fence(&mut self, _: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
+        Err(NO_ROLE)
+    }
+
+    fn report(&mut self, facts: Observation) -> Observation {
+        facts
+    }
+
+    async fn accept(&mut self, _: &mut StoreRequest) -> Result<(), StoreError> {
+        Err(NO_ROLE)
     }
 }
 
@@ -196,11 +208,11 @@ impl ServerHandle {
         &self,
         what: &str,
         work: impl FnOnce(Arc<StorageServer>) -> F,
-    ) -> Result<T, DriverError>
+    ) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let failed = |why: String| DriverError::Local {
+        let failed = |why: String| StoreError::Local {
             what: what.to_owned(),
             why,
         };
@@ -217,10 +229,35 @@ impl ServerHandle {
 }
 
 impl CopyDriver for ServerHandle {
+    fn attach(&self, client: &Client, node: &NodeName) {
+        let listen = match self.settings.listen {
+            Some(address) => address.to_string(),
+            None => self.at.endpoint.to_string(),
+        };
+        let thread = ServerThread {
+            local_store: LocalStore::new(self.kind, self.settings.directory.clone()),
+            client: client.clone(),
+            service: self.at.service.clone(),
+            node: node.clone(),
+            listen,
+            stop: self.stop.clone(),
+        };
+        let started = self.started.clone();
+        let builder = std::thread::Builder::new().name("tenure-storage-node".to_owned());
+        let spawned = builder.spawn(move || {
+            if let Err(error) = thread.run(&started) {
+                started.get_or_init(|| Err(error));
+            }
+        });
+        if let Err(error) = spawned {
+            self.started.get_or_init(|| Err(error.into()));
+        }
+    }
+
     fn carry_out(
         &self,
         order: CopyOrder,
-    ) -> DriverFuture<'_, Result<Option<StoredCopy>, DriverError>> {
+    ) -> DriverFuture<'_, Result<Option<StoredCopy>, StoreError>> {
         Box::pin(self.run(
             "cannot fetch, verify or delete a copy",
             |server| async move {
@@ -234,7 +271,7 @@ impl CopyDriver for ServerHandle {
         ))
     }
 
-    fn capacity(&self) -> DriverFuture<'_, Result<Capacity, DriverError>> {
+    fn capacity(&self) -> DriverFuture<'_, Result<Capacity, StoreError>> {
         if self.started.get().is_none() {
             return Box::pin(std::future::ready(Ok(Capacity::default())));
         }

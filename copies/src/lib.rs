@@ -35,6 +35,7 @@ use tenure_agent::driver::DriverKind;
 pub const FILES: DriverKind = DriverKind {
     name: "files",
     barriers: None,
+    tools: None,
     needs_agent: false,
     make: |at, table| driver::make(ItemKind::Files, at, table),
 };
@@ -43,6 +44,7 @@ pub const FILES: DriverKind = DriverKind {
 pub const GIT: DriverKind = DriverKind {
     name: "git",
     barriers: None,
+    tools: None,
     needs_agent: false,
     make: |at, table| driver::make(ItemKind::Git, at, table),
 };

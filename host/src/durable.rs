@@ -52,3 +52,15 @@ fn directory(path: &Path) -> &Path {
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
     directory.unwrap_or(Path::new("."))
 }
+
+/// Creates a directory and its missing parents. Only this user may enter them, because they can hold clients' data.
+///
+/// # Errors
+/// The system's error. A retry is safe.
+pub fn create_private_directory(path: &Path) -> io::Result<()> {
+    use std::os::unix::fs::DirBuilderExt as _;
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+}

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use tenure_core::agent::{Observation, Observed};
+use tenure_core::store::{Observation, Observed};
 use tenure_core::{Epoch, Lifecycle, Millis, Moment, Presence, ServiceName};
 
-use crate::shared_state::{Inner, TimedObservation};
+use tenure_client::runner::{RunnerState, TimedObservation};
 
 /// The role that a check asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub(super) fn fresh_for(pace: Millis) -> Duration {
 
 /// Answers a check from what is known now.
 pub(super) fn answer(
-    inner: &Inner,
+    inner: &RunnerState,
     now: Moment,
     pace: Millis,
     check: Check,

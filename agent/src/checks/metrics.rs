@@ -12,9 +12,9 @@ use tenure_core::ServiceName;
 use tenure_core::agent::WriteRight;
 
 use super::CheckContext;
-use crate::clock;
 use crate::proxy::Counters;
-use crate::shared_state::{FENCE_CAUSES, Inner};
+use tenure_client::clock;
+use tenure_client::runner::{FENCE_CAUSES, RunnerState};
 
 pub(super) use prometheus_text::CONTENT_TYPE;
 
@@ -99,6 +99,9 @@ pub(super) async fn scrape(context: &CheckContext) -> Option<String> {
         let services: Vec<ServiceName> = joined.shared.lock().seen.keys().cloned().collect();
         for service in &services {
             page.put_service(&joined.shared.lock(), service);
+            if let Some(times) = joined.probes.get(service) {
+                page.put(PROBE, &[("service", service)], times.clone());
+            }
             tokio::task::yield_now().await;
         }
     }
@@ -136,7 +139,7 @@ impl Page {
         }
     }
 
-    fn put_service(&mut self, inner: &Inner, service: &ServiceName) {
+    fn put_service(&mut self, inner: &RunnerState, service: &ServiceName) {
         let (left, pledged) = match inner.machine.standing(service, clock::now()) {
             WriteRight::Leased(left) => (left.0, false),
             WriteRight::Pledged(left) => (left.0, true),
@@ -148,9 +151,6 @@ impl Page {
         for cause in FENCE_CAUSES {
             let count = *inner.fences.get(&(service.clone(), cause)).unwrap_or(&0);
             self.put(FENCES, &[of, ("cause", &cause)], ConstCounter::new(count));
-        }
-        if let Some(times) = inner.probes.get(service) {
-            self.put(PROBE, &[of], times.clone());
         }
     }
 }

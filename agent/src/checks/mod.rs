@@ -28,12 +28,12 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::clock;
 use crate::config::Page;
 use crate::proxy::Counters;
-use crate::shared_state::SharedState;
 use answer::{Answer, Check};
 use status::{Server, Status};
+use tenure_client::clock;
+use tenure_client::runner::SharedState;
 
 /// The limit of open connections. At the limit, a new connection replaces the oldest.
 const CONNECTIONS_MAX: usize = 256;
@@ -63,6 +63,9 @@ pub(crate) struct CheckContext {
 pub(crate) struct Joined {
     pub(crate) member: Member,
     pub(crate) shared: Arc<SharedState>,
+    /// The times of the test writes, where a driver makes them.
+    pub(crate) probes:
+        std::collections::BTreeMap<tenure_core::ServiceName, crate::driver::health::ProbeTimes>,
     pub(crate) session_states: SessionStates,
     pub(crate) problems: watch::Receiver<Vec<RegistrationProblem>>,
     pub(crate) pace: watch::Receiver<Millis>,

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use tenure_client::SessionState;
-use tenure_core::agent::Observed;
+use tenure_core::store::Observed;
 use tenure_core::{
     Attributes, Health, InstanceFacts, Member, Moment, Position, Presence, ServiceName,
 };
 
 use crate::proxy::Counters;
-use crate::shared_state::Inner;
+use tenure_client::runner::RunnerState;
 
 /// The agent's own view. Fields may be added, but never changed.
 #[derive(Debug, Serialize)]
@@ -69,8 +69,8 @@ pub(super) struct Service {
 }
 
 /// The status of each instance on this node, by service.
-pub(super) fn services(inner: &Inner, now: Moment) -> BTreeMap<ServiceName, Service> {
-    let service = |(name, seen): (&ServiceName, &crate::shared_state::TimedObservation)| {
+pub(super) fn services(inner: &RunnerState, now: Moment) -> BTreeMap<ServiceName, Service> {
+    let service = |(name, seen): (&ServiceName, &tenure_client::runner::TimedObservation)| {
         let observation = &seen.observation;
         let (role, linked) = role(observation.role);
         let service = Service {

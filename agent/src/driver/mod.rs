@@ -1,136 +1,97 @@
-//! The interface between the agent and a kind of store. A store with a primary implements [`reconcile::ReconciledStore`], and
-//! [`reconcile::Reconciler`] makes a driver of it.
+//! The agent's drivers, and what the drivers of stores share.
 //!
-//! A [`Driver`] carries out [`Action`]s and reports what it observes. It decides nothing. Its caller:
+//! Every kind of store implements the one trait [`Store`](tenure_client::Store). A [`Driver`] is such a store with its
+//! [`Reconciler`], as the agent's configuration names it. These modules help to write one:
 //!
-//! * may drop the future of [`Driver::observe`] or [`Driver::act`] at any time, and call either again. So a
-//!   fence can replace an action that hangs;
-//! * needs no timeout, because the driver's settings limit how long each call takes;
-//! * awaits a [`PresenceWatch`] at the same time, which reports an exit of the process at once.
+//! | Module | Helps with |
+//! |---|---|
+//! | [`settings`] | reading the table `settings`, with its passwords and TLS |
+//! | [`net`] | reaching an instance, also while the name server is down |
+//! | [`process`] | starting and stopping the store's process, and proving its exit |
+//! | [`health`] | test writes, and the checks that an instance could take over |
+//! | [`history`] | instances that have lost writes, or have too many |
+//! | [`disk`], [`Journal`], [`LongStep`] | free space, notes that outlive the agent, and steps that take long |
 
 mod barrier;
 mod command;
-mod error;
-mod inspection;
+pub mod disk;
+pub mod health;
+pub mod history;
 mod journal;
+mod long_step;
+pub mod net;
 mod peer;
-pub mod pid;
-mod presence;
-pub mod reconcile;
-pub mod run;
+pub mod process;
 pub mod settings;
-mod start;
-pub mod store;
+mod state_file;
+mod tools;
 
 pub use barrier::{Barrier, Barriers, MakeBarriers, Unconfirmed};
-pub use error::{DriverError, SettingsError, millis};
-pub use inspection::{Inspection, InspectionFinding};
-pub use presence::{PresenceSender, PresenceWatch};
-pub(crate) use store::{connect, prefetch_addresses};
+pub use journal::{Journal, JournalIntents, Notes};
+pub use long_step::{LongStep, LongStepState, StepProgress};
+pub use settings::SettingsError;
+pub use tools::{DESERTED, Inspection, InspectionFinding, OperatorTools};
 
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use tenure_core::agent::{Action, ActionResult, Observation};
-use tenure_core::{CopyOrder, Endpoint, Epoch, ServiceName, StoredCopy};
+use tenure_client::store::{Reconciler, StoreError};
+use tenure_core::{CopyOrder, Endpoint, ServiceName, StoredCopy};
 
-/// The future of a driver's call. After it was dropped, the driver is ready for the next call.
+/// The future of a call that may be dropped at any time.
 pub type DriverFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Controls one instance of a kind of store.
-pub trait Driver: Send {
-    /// Observes the instance. Returns within a bounded time. If the instance does not answer, the observation
-    /// says so.
-    fn observe(&mut self) -> DriverFuture<'_, Observation>;
-
-    /// Carries out an action. Returns within a bounded time. [`ActionResult`] says which result belongs to which
-    /// action.
-    ///
-    /// # Errors
-    /// [`DriverError`]. A retry is always safe. [`DriverError::retry_helps`] says whether it can help.
-    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>>;
-
-    /// Gives the driver the agent's client and the name of its node. The agent calls this once, before it joins.
-    fn attach(&mut self, _client: &tenure_client::Client, _node: &tenure_core::NodeName) {}
-
-    /// Says whether the node is in maintenance. There a driver keeps the fence, and repairs nothing else.
-    fn set_maintenance(&mut self, _in_maintenance: bool) {}
-
-    /// Undoes the agent's settings, and leaves the instance in its present role. No agent runs meanwhile. Returns
-    /// sentences on what was done, and on what is left for the operator.
-    ///
-    /// # Errors
-    /// [`DriverError`]. A retry is safe.
-    fn release(&mut self) -> DriverFuture<'_, Result<Vec<String>, DriverError>> {
-        Box::pin(async { Ok(Vec::new()) })
-    }
-
-    /// Reads this node's instance, or the one at `other` with the same login. It changes nothing, and may run beside an
-    /// agent. Returns within a bounded time. None if the driver knows too little of its store.
-    fn inspect<'a>(
-        &'a mut self,
-        _other: Option<&'a Endpoint>,
-    ) -> DriverFuture<'a, Option<Inspection>> {
-        Box::pin(async { None })
-    }
-
-    /// Makes a test write at any instance of the service, as a client would. Returns whether `acks` replicas have
-    /// confirmed it. It may run beside an agent, and may take any time. None if the driver makes no test writes.
-    fn test_write<'a>(
-        &'a mut self,
-        _at: &'a Endpoint,
-        _epoch: Epoch,
-        _acks: u32,
-    ) -> DriverFuture<'a, Option<bool>> {
-        Box::pin(async { None })
-    }
-
-    /// The longest pause before the next observation, while clients wait for something that only an observation shows.
-    fn look_again_within(&self) -> Option<std::time::Duration> {
-        None
-    }
-
-    /// The interface for copies of items. None if the instance holds no copies. The agent calls this once.
-    fn copy_driver(&mut self) -> Option<Arc<dyn CopyDriver>> {
-        None
-    }
-
-    /// How long the driver's test writes take. None if it makes none. The agent calls this once, within a tokio
-    /// runtime.
-    fn probe_times(&mut self) -> Option<ProbeTimes> {
-        None
-    }
-
-    /// A watch on the instance's process. Await it at the same time as other calls. Must be called within a
-    /// tokio runtime.
-    fn presence(&mut self) -> PresenceWatch;
+/// All that the agent runs for one instance.
+pub struct Driver {
+    /// Brings the store to its goals.
+    pub reconciler: Reconciler,
+    /// The interface for copies of items. None if the instance holds no copies.
+    pub copies: Option<Arc<dyn CopyDriver>>,
+    /// How long the store's test writes take. None if it makes none.
+    pub probe_times: Option<health::ProbeTimes>,
 }
 
-/// The times of a driver's test writes, in seconds. Clones share their counts.
-pub type ProbeTimes = prometheus_client::metrics::histogram::Histogram;
+impl From<Reconciler> for Driver {
+    fn from(reconciler: Reconciler) -> Self {
+        Self {
+            reconciler,
+            copies: None,
+            probe_times: None,
+        }
+    }
+}
+
+impl std::fmt::Debug for Driver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Driver").finish_non_exhaustive()
+    }
+}
 
 /// Fetches, drops and verifies copies of items, at the same time as the driver's other calls.
 ///
 /// A future may be dropped at any time, when its order is no longer wanted. The caller needs no timeout,
 /// because the driver's settings limit how long each call takes.
 pub trait CopyDriver: Send + Sync {
+    /// Gives the driver the agent's client and the name of its node. The agent calls this once, before it joins.
+    fn attach(&self, _client: &tenure_client::Client, _node: &tenure_core::NodeName) {}
+
     /// Carries out an order. Returns what the instance durably has of the item afterwards. None if it has
     /// nothing.
     ///
     /// # Errors
-    /// [`DriverError`]. A retry is safe. The leader repeats the order, maybe with another source.
+    /// [`StoreError`]. A retry is safe. The leader repeats the order, maybe with another source.
     fn carry_out(
         &self,
         order: CopyOrder,
-    ) -> DriverFuture<'_, Result<Option<StoredCopy>, DriverError>>;
+    ) -> DriverFuture<'_, Result<Option<StoredCopy>, StoreError>>;
 
     /// Measures the space for copies, and the load.
     ///
     /// # Errors
-    /// [`DriverError`]. A retry is safe.
-    fn capacity(&self) -> DriverFuture<'_, Result<Capacity, DriverError>>;
+    /// [`StoreError`]. A retry is safe.
+    fn capacity(&self) -> DriverFuture<'_, Result<Capacity, StoreError>>;
 
     /// The items whose copies have seemed bad since the last call. The leader has them verified.
     fn take_suspects(&self) -> Vec<tenure_core::copies::ItemName> {
@@ -167,7 +128,9 @@ pub struct DriverKind {
     pub name: &'static str,
     /// Checks the table `settings`, and makes the driver. It connects to nothing yet. The error names the key, the
     /// value and the right form.
-    pub make: Make,
+    pub make: Make<Driver>,
+    /// The same for the tools of an operator. None if the driver knows too little of its store.
+    pub tools: Option<Make<Box<dyn OperatorTools>>>,
     /// Checks a proxy's table `settings`. None for a store that answers a write only when its replicas have it.
     pub barriers: Option<MakeBarriers>,
     /// Whether only its own agent can stop an instance. The leader then replaces a primary whose agent is silent only if
@@ -175,8 +138,8 @@ pub struct DriverKind {
     pub needs_agent: bool,
 }
 
-/// The type of [`DriverKind::make`].
-pub type Make = fn(InstanceAt, toml::Table) -> Result<Box<dyn Driver>, SettingsError>;
+/// Makes something for an instance from its table `settings`.
+pub type Make<T> = fn(InstanceAt, toml::Table) -> Result<T, SettingsError>;
 
 impl PartialEq for DriverKind {
     fn eq(&self, other: &Self) -> bool {
@@ -190,17 +153,15 @@ pub const BUILT_IN: [DriverKind; 2] = [
         name: "command",
         barriers: None,
         needs_agent: true,
-        make: |at, table| {
-            Ok(Box::new(reconcile::Reconciler::new(
-                command::Command::parse(at, table)?,
-            )))
-        },
+        make: command::make,
+        tools: None,
     },
     DriverKind {
         name: "peer",
         barriers: None,
         needs_agent: false,
-        make: |at, table| Ok(Box::new(peer::Peer::parse(at, table)?)),
+        make: peer::make,
+        tools: None,
     },
 ];
 
@@ -213,7 +174,7 @@ pub fn parse(
     name: &str,
     instance: InstanceAt,
     settings: toml::Table,
-) -> Result<Box<dyn Driver>, SettingsError> {
+) -> Result<Driver, SettingsError> {
     let Some(kind) = kinds.iter().find(|kind| kind.name == name) else {
         let known: Vec<String> = kinds
             .iter()
@@ -225,4 +186,19 @@ pub fn parse(
         )));
     };
     (kind.make)(instance, settings)
+}
+
+/// Makes the tools of the driver that `name` names among `kinds`. None if it has none.
+///
+/// # Errors
+/// As for [`parse`].
+pub fn tools(
+    kinds: &[DriverKind],
+    name: &str,
+    instance: InstanceAt,
+    settings: toml::Table,
+) -> Result<Option<Box<dyn OperatorTools>>, SettingsError> {
+    let kind = kinds.iter().find(|kind| kind.name == name);
+    let make = kind.and_then(|kind| kind.tools);
+    make.map(|make| make(instance, settings)).transpose()
 }

@@ -39,7 +39,7 @@ const NO_BARRIER: &str = "the durable proxy cannot check that writes are replica
 #[derive(Debug, thiserror::Error)]
 enum ConnectError {
     #[error(transparent)]
-    Unreachable(#[from] crate::driver::store::StoreError),
+    Unreachable(#[from] crate::driver::net::ConnectionError),
     #[error("the instance lost its role or its health")]
     Dropped,
     #[error(
@@ -267,7 +267,7 @@ impl Proxy {
             Some(driver) => Some(self.passed_output_commit(target, driver, obstacle).await?),
             None => None,
         };
-        let stream = crate::driver::connect(target, Instant::now() + CONNECT_WITHIN).await?;
+        let stream = crate::driver::net::connect(target, Instant::now() + CONNECT_WITHIN).await?;
         let _works_without = keep_alive(stream.as_fd());
         let target = target.clone();
         Ok(Upstream {

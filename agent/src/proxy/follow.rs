@@ -189,7 +189,7 @@ impl Follower {
 /// Syncs the file, because a power cut must not bring back routes from before the proxy became durable. The reader
 /// ignores a damaged file.
 fn save(file: &Path, routes: &Routes) -> std::io::Result<()> {
-    crate::driver::store::create_private_directory(file.parent().unwrap_or(file))?;
+    tenure_host::durable::create_private_directory(file.parent().unwrap_or(file))?;
     let bytes = serde_json::to_vec(&(VERSION, &routes.groups, &routes.durability))?;
     tenure_host::durable::write(file, &bytes)
 }

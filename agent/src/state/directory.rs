@@ -22,7 +22,7 @@ impl Directory {
     /// # Errors
     /// [`StateError`] if the directory cannot be created, or if another agent uses it.
     pub(crate) fn open(path: &Path) -> Result<Self, StateError> {
-        crate::driver::store::create_private_directory(path)
+        tenure_host::durable::create_private_directory(path)
             .map_err(|why| StateError::disk("create the directory", path, why))?;
         restrict(path)?;
         let lock = path.join("lock");

@@ -6,6 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use tenure_client::runner::StateSaver;
 use tenure_core::agent::PersistentState;
 use tokio::sync::watch;
 
@@ -79,17 +80,17 @@ impl StateWriter {
             thread: Some(thread),
         })
     }
+}
 
-    /// Hands over a state to save, and returns its number. It replaces a state that is not written yet.
-    pub(crate) fn keep(&mut self, kept: PersistentState) -> u64 {
+impl StateSaver for StateWriter {
+    fn keep(&mut self, kept: PersistentState) -> u64 {
         self.handed += 1;
         self.shared.queue().wanted = Some((self.handed, kept));
         self.shared.put.notify_one();
         self.handed
     }
 
-    /// Whether the state with this number, or a later one, is written. Waits at most `within` for it.
-    pub(crate) fn is_kept(&self, number: u64, within: Duration) -> bool {
+    fn is_kept(&self, number: u64, within: Duration) -> bool {
         let queue = self.shared.queue();
         let open = |queue: &mut Queue| queue.written < number && queue.error.is_none();
         let waited = self.shared.done.wait_timeout_while(queue, within, open);
@@ -97,15 +98,13 @@ impl StateWriter {
         queue.written >= number
     }
 
-    /// Waits until another state is written. May be cancelled and called again.
-    pub(crate) async fn progress(&mut self) {
+    async fn progress(&mut self) {
         if self.progress.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Why the latest write failed. None if it succeeded.
-    pub(crate) fn error(&self) -> Option<String> {
+    fn error(&self) -> Option<String> {
         self.shared.queue().error.clone()
     }
 }

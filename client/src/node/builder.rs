@@ -1,10 +1,11 @@
 //! What a program says about itself before it joins.
 
+use super::bounded::{Unstarted, unstarted};
 use super::join::{NodeConfig, Wanted, live};
 use super::program::{Program, RoleSlot};
-use super::{Node, NodeError, Store};
-use crate::Client;
+use super::{Node, NodeError};
 use crate::member::NodeSpec;
+use crate::{Client, Store};
 use std::{collections::BTreeMap, fmt::Display, net::SocketAddr};
 use tenure_core::{Endpoint, NodeName, ServiceName, Zone};
 use tokio::sync::{oneshot, watch};
@@ -21,11 +22,7 @@ pub struct NodeBuilder {
 }
 
 /// An instance as the program has named it: its service, its endpoint, and its store.
-type Named = (
-    String,
-    Option<String>,
-    Option<Box<dyn super::store::AnyStore>>,
-);
+type Named = (String, Option<String>, Option<Unstarted>);
 
 impl std::fmt::Debug for NodeBuilder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -65,7 +62,7 @@ impl NodeBuilder {
         self.instances.push((
             service.to_owned(),
             Some(endpoint.to_owned()),
-            Some(Box::new(store)),
+            Some(unstarted(store)),
         ));
         self
     }
@@ -162,7 +159,7 @@ fn checked(named: Vec<Named>) -> Result<BTreeMap<ServiceName, Wanted>, NodeError
             .transpose()?;
         let slot = store.is_none().then(watch::Sender::<RoleSlot>::default);
         let store =
-            store.unwrap_or_else(|| Box::new(Program::new(slot.clone().unwrap_or_default())));
+            store.unwrap_or_else(|| unstarted(Program::new(slot.clone().unwrap_or_default())));
         instances.insert(
             service,
             Wanted {

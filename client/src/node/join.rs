@@ -1,16 +1,19 @@
 //! The life of a node's thread: it checks the program's config, joins, serves, and leaves.
 
-use super::{NodeError, instance::Instance, program::RoleSlot, run::Runner, store::AnyStore};
+use super::bounded::{Standing, Unstarted};
+use super::run::{Joined, Tasks};
+use super::{NodeError, program::RoleSlot};
 use crate::member::{self, InstanceSpec, NodeSpec, Registrar, RegistrationProblem};
 use crate::pledge::{self, PledgeListener, PledgeSender};
+use crate::store::{FenceKind, Reconciler, StoreRequest};
 use crate::{Client, Consistency, Error, Sessions, clock};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::{collections::BTreeMap, ops::ControlFlow, time::Duration};
 use tenure_core::agent::{PersistentState, Start};
 use tenure_core::{
-    Automation, Endpoint, Filter, Incarnation, Policy, Record, RecordKind, ServiceName,
+    Automation, Endpoint, Filter, Incarnation, Policy, Record, RecordKind, ServiceName, lease,
 };
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 /// The port that discards everything, by RFC 863.
 const NO_PORT: u16 = 9;
@@ -20,7 +23,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// An instance that the program wants to run.
 pub(super) struct Wanted {
     pub endpoint: Option<Endpoint>,
-    pub store: Box<dyn AnyStore>,
+    pub store: Unstarted,
     /// None if the instance has data.
     pub slot: Option<watch::Sender<RoleSlot>>,
 }
@@ -67,7 +70,7 @@ async fn serve(
 ) {
     let stores = config.instances.iter().filter(|(_, it)| it.slot.is_none());
     let stores: Vec<ServiceName> = stores.map(|(name, _)| name.clone()).collect();
-    let (mut runner, registrar) = tokio::select! {
+    let (mut tasks, registrar) = tokio::select! {
         begun = begin(client, config) => match begun {
             Ok(parts) => parts,
             Err(why) => return fail(why),
@@ -87,17 +90,17 @@ async fn serve(
     });
     let why = tokio::select! {
         why = registering => Some(why),
-        why = runner.serve() => Some(why),
+        why = tasks.serve() => Some(why),
         _ = left => None,
     };
     match why {
         Some(why) => fail(why),
-        None => runner.hand_over(&stores).await,
+        None => tasks.hand_over(&stores).await,
     }
-    runner.end().await;
+    tasks.end().await;
 }
 
-async fn begin(client: &Client, config: NodeConfig) -> Result<(Runner, Registrar), NodeError> {
+async fn begin(client: &Client, config: NodeConfig) -> Result<(Tasks, Registrar), NodeError> {
     let client = client.with_own_connections().map_err(NodeError::Refused)?;
     #[cfg(feature = "tls")]
     tokio::spawn(client.access().keep_credentials());
@@ -119,19 +122,24 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Runner, Registrar
     let joined = joined.map_err(|why| NodeError::of_join(why, &name, &services))?;
     tracing::info!(node = %name, incarnation = %joined.member.incarnation, "joined");
 
-    let (tell, messages) = mpsc::unbounded_channel();
-    let (mut instances, mut specs) = (Vec::new(), Vec::new());
+    // Only a node that never ran before is known to have no open pledge.
+    let is_new = joined.member.incarnation == Incarnation(1);
+    let mut ready_at = clock::now();
+    if !is_new {
+        ready_at = ready_at.after(lease::cautious(joined.longest_lease, 100));
+    }
+    let mut reconcilers = BTreeMap::new();
+    let mut specs = Vec::new();
     for ((service, wanted), is_peer) in config.instances.into_iter().zip(are_peers) {
-        wanted
-            .slot
-            .filter(|_| is_peer)
-            .inspect(|it| it.send_modify(RoleSlot::make_peer));
-        let begun = Instance::begin(service.clone(), wanted.store, is_peer, tell.clone()).await;
-        instances.push(begun.map_err(|why| {
-            NodeError::Stopped(format!(
-                "its store of {service} could not be made idle ({why})"
-            ))
-        })?);
+        let mut standing = Standing::Candidate { ready_at };
+        if is_peer {
+            standing = Standing::Peer;
+            wanted
+                .slot
+                .inspect(|it| it.send_modify(RoleSlot::make_peer));
+        }
+        let reconciler = fenced(&service, (wanted.store)(standing)).await?;
+        reconcilers.insert(service.clone(), reconciler);
         let endpoint = wanted
             .endpoint
             .map_or_else(|| endpoint((ip, NO_PORT).into()), Ok)?;
@@ -149,15 +157,18 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Runner, Registrar
             .map(|it| reachable(it.address(), ip))
             .transpose()?,
         services,
-        // Only a node that never ran before is known to have no open pledge.
-        kept: (joined.member.incarnation == Incarnation(1)).then(PersistentState::default),
+        kept: is_new.then(PersistentState::default),
         before_boot: PersistentState::default(),
         heartbeat: Automation::default().fast_heartbeat,
         lease: joined.longest_lease,
     };
-    let sessions = Sessions::start(&client, start.member, start.session, "");
-    let pledges = (questions, PledgeSender::of(&client));
-    let runner = Runner::new(start, sessions, (instances, messages), pledges);
+    let tasks = Tasks::start(Joined {
+        sessions: Sessions::start(&client, start.member, start.session, ""),
+        start,
+        reconcilers,
+        questions,
+        asker: PledgeSender::of(&client),
+    })?;
     let registrar = Registrar {
         client,
         member: joined.member,
@@ -166,7 +177,22 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Runner, Registrar
         session_states: None,
         waits_for_placement: true,
     };
-    Ok((runner, registrar))
+    Ok((tasks, registrar))
+}
+
+/// Promise 2: the leader takes a node's first heartbeat as proof that its earlier process has stopped. A store in another
+/// process would outlive that one, so it is fenced first.
+async fn fenced(
+    service: &ServiceName,
+    mut reconciler: Reconciler,
+) -> Result<Reconciler, NodeError> {
+    let fence = StoreRequest::Fence(FenceKind::Full);
+    match reconciler.carry_out(fence, None).await {
+        Ok(_) => Ok(reconciler),
+        Err(why) => Err(NodeError::Stopped(format!(
+            "its store of {service} could not be made idle ({why})"
+        ))),
+    }
 }
 
 /// Waits for a leader. Fails only if the cluster does not know the caller.

@@ -1,19 +1,16 @@
-//! Makes a program a node. It runs the same state machine as `tenure agent`, on a thread of its own.
+//! Makes a program a node. It has the same runner as `tenure agent`, on a thread of its own.
 
+mod bounded;
 mod builder;
 mod error;
-mod instance;
 mod join;
-mod lease;
 mod program;
 mod run;
-mod store;
 
 pub use builder::NodeBuilder;
 pub use error::NodeError;
-pub use lease::Validity;
+
 pub use program::{Lease, Role};
-pub use store::{Facts, Goal, Mode, Store};
 
 use parking_lot::Mutex;
 use program::RoleSlot;
@@ -61,7 +58,7 @@ impl Node {
     ///
     /// # Errors
     /// The node has ended, as [`ended`](Self::ended) tells. [`NodeError::Invalid`] if the node has no such instance,
-    /// or if that is a [`Store`].
+    /// or if that is a [`Store`](crate::Store).
     pub async fn next_role(&self, service: &str) -> Result<Role, NodeError> {
         let slot = self.slot(service)?;
         tokio::select! {
@@ -88,7 +85,7 @@ impl Node {
         why_it_ended(self.ended.clone()).await
     }
 
-    /// Hands all roles over, and leaves. A [`Store`] that is primary gets up to 5 s for a switchover. A [`Lease`] is lost
+    /// Hands all roles over, and leaves. A [`Store`](crate::Store) that is primary gets up to 5 s for a switchover. A [`Lease`] is lost
     /// at once, and the call waits until it is dropped or has run out.
     ///
     /// The cluster keeps the node's records, and expects it back. An operator removes the instances, and then the node.

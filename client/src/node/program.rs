@@ -1,7 +1,10 @@
 //! An instance without data: the program itself. To the node it is one more [`Store`], whose goals become roles.
 
-use super::{Facts, Goal, Mode, Store, Validity};
-use std::{io, ops::Deref, time::Duration};
+use crate::store::{
+    Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, Purpose, Store,
+    StoreError, Validity, WriteAccess,
+};
+use std::{ops::Deref, time::Duration};
 use tenure_core::Endpoint;
 use tokio::{sync::watch, time::timeout};
 
@@ -175,6 +178,30 @@ impl Program {
         }
     }
 
+    /// Offers the program a role, once it has given up its lease.
+    async fn offer(&mut self, next: Offer) {
+        let is_same = match (&next, &self.slot.borrow().offer) {
+            (Offer::Primary(next), Offer::Primary(now)) => now.epoch() == next.epoch(),
+            (Offer::Replica(next), Offer::Replica(now)) => now == next,
+            (Offer::Idle, Offer::Idle | Offer::Peer) => true,
+            (Offer::Idle | Offer::Primary(_) | Offer::Replica(_) | Offer::Peer, _) => false,
+        };
+        if is_same {
+            return;
+        }
+        self.until_released().await;
+        let is_primary = matches!(next, Offer::Primary(_));
+        self.slot.send_modify(|slot| {
+            self.run += u64::from(matches!(slot.offer, Offer::Primary(_)) && !is_primary);
+            slot.offer = next;
+            slot.is_taken = false;
+            slot.has_resigned &= !is_primary;
+        });
+        if is_primary {
+            drop(timeout(TAKEN_WITHIN, self.changes.wait_for(|it| it.is_taken)).await);
+        }
+    }
+
     /// Promise 1: the leader takes the end of a fence as proof that the program has stopped.
     async fn until_released(&mut self) {
         loop {
@@ -191,7 +218,10 @@ impl Program {
 }
 
 impl Store for Program {
-    async fn read(&mut self) -> io::Result<Facts> {
+    type Facts = Facts;
+    type Step = Goal;
+
+    async fn read(&mut self, _: Purpose<'_>) -> Result<Facts, StoreError> {
         let slot = self.changes.borrow_and_update();
         let mut error = slot.error.as_deref();
         let mode = match (&slot.offer, &slot.lease_state) {
@@ -207,35 +237,38 @@ impl Store for Program {
             (Offer::Replica(_), _) => Mode::Replica { linked: true },
             (Offer::Idle | Offer::Peer, _) => Mode::Idle,
         };
-        let facts = Facts {
-            has_resigned: slot.has_resigned,
-            ..Facts::new(mode).in_run(self.run)
-        };
+        let facts = Facts::new(mode)
+            .in_run(self.run)
+            .resigned(slot.has_resigned);
         Ok(error.into_iter().fold(facts, Facts::failing))
     }
 
-    async fn run(&mut self, goal: &Goal) -> io::Result<()> {
-        let next = match (goal, &self.slot.borrow().offer) {
-            (Goal::Primary { lease, .. }, Offer::Primary(now)) if now.epoch() == lease.epoch() => {
-                return Ok(());
-            }
-            (Goal::Replica { primary, .. }, Offer::Replica(now)) if now == primary => return Ok(()),
-            (Goal::Idle { .. }, Offer::Idle | Offer::Peer) => return Ok(()),
-            (Goal::Primary { lease, .. }, _) => Offer::Primary(lease.clone()),
+    fn plan(facts: &Facts, goal: &Goal, attempt: &Attempt<Goal>) -> Next<Goal> {
+        facts.plan(goal, attempt)
+    }
+
+    async fn run(
+        &mut self,
+        goal: &Goal,
+        _: &Facts,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let next = match (goal, access.lease()) {
+            (Goal::Primary(_), Some(lease)) => Offer::Primary(lease.clone()),
             (Goal::Replica { primary, .. }, _) => Offer::Replica(primary.clone()),
-            (Goal::Idle { .. }, _) => Offer::Idle,
+            (Goal::Primary(_), None) | (Goal::Idle, _) => Offer::Idle,
         };
-        self.until_released().await;
-        let is_primary = matches!(next, Offer::Primary(_));
-        self.slot.send_modify(|slot| {
-            self.run += u64::from(matches!(slot.offer, Offer::Primary(_)) && !is_primary);
-            (slot.offer, slot.is_taken) = (next, false);
-            slot.has_resigned &= !is_primary;
-        });
-        if is_primary {
-            drop(timeout(TAKEN_WITHIN, self.changes.wait_for(|it| it.is_taken)).await);
-        }
+        self.offer(next).await;
         Ok(())
+    }
+
+    async fn fence(&mut self, _: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
+        self.offer(Offer::Idle).await;
+        Ok(FenceResult::ReadBack)
+    }
+
+    fn report(&mut self, facts: Facts) -> Observation {
+        facts.report()
     }
 
     async fn changed(&mut self) {

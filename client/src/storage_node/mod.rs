@@ -10,7 +10,7 @@ pub use order::Order;
 
 use crate::member::{self, InstanceSpec, JoinError, NodeSpec, Registrar, RegistrationProblem};
 use crate::{Client, Error, SessionStates, Sessions};
-use run::Runner;
+use run::Heartbeats;
 use std::{
     ops::ControlFlow,
     sync::Arc,
@@ -142,7 +142,7 @@ impl StorageNode {
         let (end, ended) = watch::channel(None);
         let end = Arc::new(end);
         let mut tasks = JoinSet::new();
-        let run = Runner::new(
+        let run = Heartbeats::new(
             sessions,
             member,
             session,

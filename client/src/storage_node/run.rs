@@ -1,5 +1,5 @@
 //! Runs the agent's state machine for a process that only holds copies. Such a process can never be primary.
-//! So it needs no lease, and no pledge has to be saved to disk.
+//! So it has no store and no lease, and does not need the runner of a node.
 
 use super::book::OrderBook;
 use crate::Sessions;
@@ -9,13 +9,14 @@ use std::{
 };
 use tenure_core::{
     Automation, Health, Member, Millis, Moment, Note, Presence, ServiceName, StorageNodeStatus,
-    agent::{Agent, AgentInput, AgentOutput, Observation, Observed, PersistentState, Start},
+    agent::{Agent, AgentInput, AgentOutput, PersistentState, Start},
+    store::{Observation, Observed},
 };
 
 /// Minimum time between two ticks. An overdue tick could otherwise cause a busy loop.
 const SHORTEST: Duration = Duration::from_millis(1);
 
-pub(super) struct Runner {
+pub(super) struct Heartbeats {
     sessions: Sessions,
     machine: Agent,
     service: ServiceName,
@@ -25,7 +26,7 @@ pub(super) struct Runner {
     run: u64,
 }
 
-impl Runner {
+impl Heartbeats {
     pub(super) fn new(
         sessions: Sessions,
         member: Member,
@@ -83,7 +84,14 @@ impl Runner {
             let service = self.service.clone();
             let (health, note) = self.book.health();
             let seen = self.observation(health, note);
-            self.feed(AgentInput::Observed { service, seen });
+            if let Some(mut reporter) = self.machine.reporter(&service) {
+                reporter.observed(seen);
+                self.feed(AgentInput::Reported {
+                    service,
+                    report: reporter.report().clone(),
+                    conclusion: None,
+                });
+            }
             self.feed(self.stored(storage_node));
         }
     }
@@ -114,7 +122,7 @@ impl Runner {
             match output {
                 AgentOutput::Heartbeat(beat) => self.sessions.heartbeat(beat),
                 AgentOutput::Orders { orders, .. } => self.book.take(orders),
-                AgentOutput::Act { .. }
+                AgentOutput::Request { .. }
                 | AgentOutput::AskPledge { .. }
                 | AgentOutput::AnswerPledge { .. }
                 | AgentOutput::Persist(_)

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::agent::{Observation, Observed};
 use tenure_core::copies::Checksum;
+use tenure_core::store::{Observation, Observed};
 use tenure_core::{
     Ancestor, Attributes, Health, HistoryId, InstanceFacts, Millis, Note, Position, Presence,
     Rejoin, StoredCopy, Writes,
 };
 
-use super::super::{Capacity, DriverError};
+use super::super::Capacity;
+use tenure_client::store::StoreError;
 
 /// The allowed words for one key of an answer, each with its parsed value.
 type Words<T, const N: usize> = [(&'static str, T); N];
@@ -56,7 +57,7 @@ fn known(verb: &str) -> &'static [&'static str] {
 
 impl Answer {
     /// Reads an answer.
-    pub(super) fn read(verb: &'static str, text: &str) -> Result<Self, DriverError> {
+    pub(super) fn read(verb: &'static str, text: &str) -> Result<Self, StoreError> {
         let mut answer = Self {
             verb,
             fields: BTreeMap::new(),
@@ -82,8 +83,8 @@ impl Answer {
         Ok(answer)
     }
 
-    fn unreadable(&self, why: String) -> DriverError {
-        DriverError::Unreadable {
+    fn unreadable(&self, why: String) -> StoreError {
+        StoreError::Unreadable {
             what: format!("the driver script's verb `{}`", self.verb),
             why,
         }
@@ -93,7 +94,7 @@ impl Answer {
         self.fields.get(key).map(String::as_str)
     }
 
-    fn number<T: std::str::FromStr>(&self, key: &str) -> Result<Option<T>, DriverError> {
+    fn number<T: std::str::FromStr>(&self, key: &str) -> Result<Option<T>, StoreError> {
         let Some(text) = self.get(key) else {
             return Ok(None);
         };
@@ -108,7 +109,7 @@ impl Answer {
         &self,
         key: &str,
         words: Words<T, N>,
-    ) -> Result<Option<T>, DriverError> {
+    ) -> Result<Option<T>, StoreError> {
         let Some(text) = self.get(key) else {
             return Ok(None);
         };
@@ -122,11 +123,11 @@ impl Answer {
         })
     }
 
-    fn needed<T>(&self, key: &str, value: Option<T>) -> Result<T, DriverError> {
+    fn needed<T>(&self, key: &str, value: Option<T>) -> Result<T, StoreError> {
         value.ok_or_else(|| self.unreadable(format!("{key} is missing")))
     }
 
-    pub(super) fn position(&self) -> Result<Position, DriverError> {
+    pub(super) fn position(&self) -> Result<Position, StoreError> {
         let is_empty = self.word("empty", [("yes", true), ("no", false)])? == Some(true);
         let parent = self.point("parent", "parent_until")?;
         let parent = parent.map(|(history, until)| Ancestor { history, until });
@@ -142,7 +143,7 @@ impl Answer {
     }
 
     /// A history and an offset in it, by their keys. The answer must have both or neither.
-    fn point(&self, history: &str, offset: &str) -> Result<Option<(HistoryId, u64)>, DriverError> {
+    fn point(&self, history: &str, offset: &str) -> Result<Option<(HistoryId, u64)>, StoreError> {
         match (self.get(history), self.number(offset)?) {
             (None, None) => Ok(None),
             (Some(name), Some(number)) => match HistoryId::new(name) {
@@ -154,7 +155,7 @@ impl Answer {
         }
     }
 
-    pub(super) fn rejoin(&self) -> Result<Option<(Rejoin, Note)>, DriverError> {
+    pub(super) fn rejoin(&self) -> Result<Option<(Rejoin, Note)>, StoreError> {
         let words = [
             Rejoin::Identical,
             Rejoin::Behind,
@@ -175,17 +176,13 @@ impl Answer {
         Ok(rejoin.map(|rejoin| (rejoin, tail)))
     }
 
-    pub(super) fn sees(&self) -> Result<bool, DriverError> {
+    pub(super) fn sees(&self) -> Result<bool, StoreError> {
         let sees = self.word("sees", [("yes", true), ("no", false)])?;
         self.needed("sees", sees)
     }
 
     /// The copy of an item. Version and size are those of the order if the answer does not name them.
-    pub(super) fn stored(
-        &self,
-        version: u64,
-        size: u64,
-    ) -> Result<Option<StoredCopy>, DriverError> {
+    pub(super) fn stored(&self, version: u64, size: u64) -> Result<Option<StoredCopy>, StoreError> {
         let missing = self.word("missing", [("yes", true), ("no", false)])?;
         if missing == Some(true) {
             return Ok(None);
@@ -201,7 +198,7 @@ impl Answer {
         }))
     }
 
-    fn checksum(&self, text: &str) -> Result<Checksum, DriverError> {
+    fn checksum(&self, text: &str) -> Result<Checksum, StoreError> {
         let wrong = || {
             self.unreadable(format!(
                 "checksum={text} is not 1 to 32 bytes in hexadecimal"
@@ -217,7 +214,7 @@ impl Answer {
     }
 
     /// Reads the space for copies and the load. The answer may leave out either.
-    pub(super) fn capacity(&self) -> Result<Capacity, DriverError> {
+    pub(super) fn capacity(&self) -> Result<Capacity, StoreError> {
         let bytes = match (self.number("free")?, self.number("total")?) {
             (Some(free), Some(total)) => Some((free, total)),
             (None, None) => None,
@@ -241,7 +238,7 @@ impl Answer {
     }
 
     /// The observation, and the id of the process to watch.
-    pub(super) fn observation(&self) -> Result<(Observation, Option<i32>), DriverError> {
+    pub(super) fn observation(&self) -> Result<(Observation, Option<i32>), StoreError> {
         let presence = self.word(
             "presence",
             [
@@ -287,7 +284,7 @@ impl Answer {
         Ok((seen, self.number("pid")?))
     }
 
-    fn role(&self, presence: Presence) -> Result<Observed, DriverError> {
+    fn role(&self, presence: Presence) -> Result<Observed, StoreError> {
         let linked = self.word("linked", [("yes", true), ("no", false)])?;
         let linked = linked.unwrap_or(false);
         let role = self.word(
@@ -305,7 +302,7 @@ impl Answer {
         }
     }
 
-    fn attributes(&self) -> Result<Attributes, DriverError> {
+    fn attributes(&self) -> Result<Attributes, StoreError> {
         let pairs = self.fields.iter().filter_map(|(key, value)| {
             let name = key.strip_prefix(ATTRIBUTE)?;
             Some((name.to_owned(), value.clone()))

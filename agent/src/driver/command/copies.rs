@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use tenure_core::{CopyOrder, OrderKind, StoredCopy};
 
-use super::super::{Capacity, CopyDriver, DriverError, DriverFuture};
+use super::super::{Capacity, CopyDriver, DriverFuture};
 use super::Program;
 use super::answer::Answer;
+use tenure_client::store::StoreError;
 
 /// The program, for orders to fetch, drop and verify copies.
 pub(super) struct Copies(pub(super) Arc<Program>);
@@ -35,24 +36,24 @@ fn facts(order: &CopyOrder) -> Vec<(&'static str, String)> {
 }
 
 impl Copies {
-    async fn done(&self, order: CopyOrder) -> Result<Option<StoredCopy>, DriverError> {
+    async fn done(&self, order: CopyOrder) -> Result<Option<StoredCopy>, StoreError> {
         let answer = self.0.ask(verb(order.kind), facts(&order)).await?;
         answer.stored(order.version, order.size)
     }
 
-    async fn look(&self) -> Result<Capacity, DriverError> {
+    async fn look(&self) -> Result<Capacity, StoreError> {
         let answer = self.0.ask("room", Vec::new()).await?;
         capacity(&answer)
     }
 }
 
 /// The space for copies. If the program names only a directory, the agent measures the disk of that directory.
-fn capacity(answer: &Answer) -> Result<Capacity, DriverError> {
+fn capacity(answer: &Answer) -> Result<Capacity, StoreError> {
     let capacity = answer.capacity()?;
     let (Some(directory), None) = (answer.directory(), capacity.bytes) else {
         return Ok(capacity);
     };
-    let disk = rustix::fs::statvfs(Path::new(directory)).map_err(|why| DriverError::Local {
+    let disk = rustix::fs::statvfs(Path::new(directory)).map_err(|why| StoreError::Local {
         what: format!("cannot measure the space on the disk of {directory}"),
         why: why.to_string(),
     })?;
@@ -67,11 +68,11 @@ impl CopyDriver for Copies {
     fn carry_out(
         &self,
         order: CopyOrder,
-    ) -> DriverFuture<'_, Result<Option<StoredCopy>, DriverError>> {
+    ) -> DriverFuture<'_, Result<Option<StoredCopy>, StoreError>> {
         Box::pin(self.done(order))
     }
 
-    fn capacity(&self) -> DriverFuture<'_, Result<Capacity, DriverError>> {
+    fn capacity(&self) -> DriverFuture<'_, Result<Capacity, StoreError>> {
         Box::pin(self.look())
     }
 }

@@ -5,23 +5,25 @@ mod answer;
 mod copies;
 #[cfg(test)]
 mod garbage;
+mod plan;
 mod settings;
 
 use std::sync::Arc;
 
-use tenure_core::agent::{ActionResult, Observation, Observed};
-use tenure_core::{Endpoint, Health, Note, Position, Presence};
+use tenure_client::store::{
+    Aspect, Attempt, FenceKind, FenceResult, Goal, Next, Observation, Observed, PresenceSender,
+    Proof, Purpose, Reconciler, Store, StoreError, WriteAccess,
+};
+use tenure_core::{Endpoint, Health, Note, Presence};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::pid::LocalProcess;
-use super::presence::PresenceSender;
-use super::reconcile::{Attempt, Journal, Next, ReconciledStore, Repair, StoreGoal};
-use super::run::{CommandSpec, run};
-use super::store::RestartRecovery;
-use super::store::Supervisor;
-use super::{CopyDriver, DriverError, InstanceAt, PresenceWatch, SettingsError};
+use super::history::RestartRecovery;
+use super::process::pid::LocalProcess;
+use super::process::program::{CommandSpec, run};
+use super::{CopyDriver, Driver, InstanceAt, Journal, SettingsError};
 use answer::Answer;
+use plan::{Facts, Verb};
 use settings::Settings;
 
 const OUTPUT_MAX: usize = 64 * 1024;
@@ -33,17 +35,16 @@ struct Program {
 }
 
 /// The driver of an instance that an operator's program manages.
-pub(super) struct Command {
+struct Command {
     program: Arc<Program>,
     presence: PresenceSender,
     watched: Option<Watched>,
-    /// The latest observation, and its time. An action clears it.
+    /// The latest observation, and its time. A verb that may change the instance clears it.
     seen: Option<(Instant, Observation)>,
     /// Knows which run the core has heard of. The program itself says when a replica has caught up.
     recovery: RestartRecovery<()>,
     /// The program's answer to the latest verb. The next read takes it.
-    answer: Option<ActionResult>,
-    journal: Journal<()>,
+    answer: Option<Proof>,
 }
 
 /// The process whose exit the driver awaits.
@@ -58,71 +59,13 @@ impl Drop for Watched {
     }
 }
 
-/// What the program has said.
-pub(super) struct Facts {
-    answer: Option<ActionResult>,
-    /// None if the goal has no role that `observe` could show.
-    seen: Option<Observation>,
-}
-
-/// The verb of a goal, and the environment variables that go with the verb.
-fn verb(goal: &StoreGoal) -> (&'static str, Vec<(&'static str, String)>) {
-    match goal {
-        StoreGoal::Primary {
-            epoch,
-            write_acks,
-            strict,
-        } => (
-            "promote",
-            vec![
-                ("TENURE_EPOCH", epoch.to_string()),
-                ("TENURE_WRITE_ACKS", write_acks.to_string()),
-                ("TENURE_STRICT", u8::from(*strict).to_string()),
-            ],
-        ),
-        StoreGoal::Replica { epoch, primary } => (
-            "follow",
-            vec![
-                ("TENURE_EPOCH", epoch.to_string()),
-                ("TENURE_PRIMARY", primary.to_string()),
-            ],
-        ),
-        StoreGoal::Detached => ("detach", Vec::new()),
-        StoreGoal::Paused(lasting) => (
-            "quiesce",
-            vec![("TENURE_LASTING_MS", lasting.0.to_string())],
-        ),
-        StoreGoal::Resumed => ("resume", Vec::new()),
-        StoreGoal::Members(members) => {
-            let members: Vec<String> = members
-                .iter()
-                .map(|(node, endpoint)| format!("{node}={endpoint}"))
-                .collect();
-            ("permit", vec![("TENURE_MEMBERS", members.join(" "))])
-        }
-        StoreGoal::Measured => ("measure", Vec::new()),
-    }
-}
-
-/// Whether an observed role shows that a goal is not reached.
-fn contradicts(role: Observed, goal: &StoreGoal) -> bool {
-    match goal {
-        StoreGoal::Primary { .. } => role != Observed::Writable,
-        StoreGoal::Replica { .. } => !matches!(role, Observed::Following { .. }),
-        StoreGoal::Detached => role == Observed::Following { linked: true },
-        StoreGoal::Members(_) | StoreGoal::Paused(_) | StoreGoal::Resumed | StoreGoal::Measured => {
-            false
-        }
-    }
-}
-
 impl Program {
     /// Runs the program for one verb.
     async fn ask(
         &self,
         verb: &'static str,
         facts: Vec<(&'static str, String)>,
-    ) -> Result<Answer, DriverError> {
+    ) -> Result<Answer, StoreError> {
         let mut environment = vec![
             ("TENURE_SERVICE", self.instance.service.to_string()),
             ("TENURE_ENDPOINT", self.instance.endpoint.to_string()),
@@ -137,7 +80,7 @@ impl Program {
         })
         .await?;
         if !ran.status.success() {
-            return Err(DriverError::Refused {
+            return Err(StoreError::Refused {
                 what: format!("{} {verb}", self.settings.program[0]),
                 answer: format!("{}: {}", ran.status, ran.complaint),
             });
@@ -146,20 +89,32 @@ impl Program {
     }
 }
 
-impl Command {
-    pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
-        let settings = Settings::parse(table)?;
-        Ok(Self {
-            journal: Journal::of(&instance),
-            answer: None,
-            program: Arc::new(Program { instance, settings }),
-            presence: PresenceSender::new(),
-            watched: None,
-            seen: None,
-            recovery: RestartRecovery::after(0),
-        })
-    }
+pub(super) fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {
+    let settings = Settings::parse(table)?;
+    let (_, intents) = Journal::<()>::open(&instance);
+    let program = Arc::new(Program { instance, settings });
+    let copies = || -> Arc<dyn CopyDriver> { Arc::new(copies::Copies(program.clone())) };
+    let copies = program.settings.copies.then(copies);
+    let presence = PresenceSender::new();
+    let watch = presence.watch();
+    let store = Command {
+        program,
+        presence,
+        watched: None,
+        seen: None,
+        recovery: RestartRecovery::after(0),
+        answer: None,
+    };
+    Ok(Driver {
+        reconciler: Reconciler::new(store)
+            .with_log(intents)
+            .with_presence(watch),
+        copies,
+        probe_times: None,
+    })
+}
 
+impl Command {
     async fn observe(&mut self) -> Observation {
         let fresh = self.program.settings.observe_every;
         if let Some((at, seen)) = &self.seen
@@ -199,7 +154,7 @@ impl Command {
 }
 
 /// The observation after a failed program. The failure says nothing about the instance's process.
-fn unanswered(error: &DriverError) -> Observation {
+fn unanswered(error: &StoreError) -> Observation {
     Observation {
         health: Health::Failing,
         note: Note::truncated(&error.to_string()),
@@ -207,97 +162,68 @@ fn unanswered(error: &DriverError) -> Observation {
     }
 }
 
-impl ReconciledStore for Command {
+impl Store for Command {
     type Facts = Facts;
-    /// The program reaches each goal with one verb.
-    type Step = StoreGoal;
-    type Notes = ();
+    type Step = Verb;
 
-    async fn read(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
+    async fn read(&mut self, purpose: Purpose<'_>) -> Result<Facts, StoreError> {
+        let Purpose::Goal(goal, aspect) = purpose else {
+            let seen = Some(self.observe().await);
+            return Ok(Facts { answer: None, seen });
+        };
         let answer = self.answer.take();
-        let has_role = matches!(
-            goal,
-            StoreGoal::Primary { .. } | StoreGoal::Replica { .. } | StoreGoal::Detached
-        );
         // Promise 3: a store that has restarted since the last report may lack writes, and the leader does not know it yet.
         // It must not be promoted, and its position must not get into a proof.
-        let must_be_reported = match goal {
-            StoreGoal::Primary { .. } => true,
-            StoreGoal::Detached | StoreGoal::Measured => answer.is_some(),
-            StoreGoal::Replica { .. }
-            | StoreGoal::Members(_)
-            | StoreGoal::Paused(_)
-            | StoreGoal::Resumed => false,
+        let must_be_reported = match (goal, aspect) {
+            (Goal::Primary(_), Aspect::Role) => true,
+            (Goal::Idle, _) | (_, Aspect::Position) => answer.is_some(),
+            (Goal::Primary(_) | Goal::Replica { .. }, _) => false,
         };
         if must_be_reported {
             self.seen = None;
             let run = self.observe().await.run;
             self.recovery.check_reported(run)?;
         }
-        let seen = match has_role && answer.is_some() {
-            true => Some(self.observe().await),
-            false => None,
-        };
+        let mut seen = None;
+        if aspect == Aspect::Role && answer.is_some() {
+            seen = Some(self.observe().await);
+        }
         Ok(Facts { answer, seen })
     }
 
-    fn next_step(facts: &Facts, goal: &StoreGoal, _: &Attempt<StoreGoal>) -> Next<StoreGoal> {
-        match (&facts.answer, &facts.seen) {
-            (None, _) => Next::Step(goal.clone()),
-            (Some(_), Some(seen)) if contradicts(seen.role, goal) => Next::NotYet(format!(
-                "the driver script's verb `{}` succeeded, but `observe` does not show the new role. If this lasts, \
-                 check both verbs in the script",
-                verb(goal).0
-            )),
-            (Some(answer), _) => Next::Reached(answer.clone()),
-        }
+    fn plan(facts: &Facts, goal: &Goal, attempt: &Attempt<Verb>) -> Next<Verb> {
+        plan::plan(facts, goal, attempt)
     }
 
-    async fn run(&mut self, step: &StoreGoal, _: &Facts) -> Result<(), DriverError> {
+    async fn run(&mut self, verb: &Verb, _: &Facts, _: &WriteAccess) -> Result<(), StoreError> {
         self.seen = None;
-        let (verb, facts) = verb(step);
-        let answer = self.program.ask(verb, facts).await?;
-        self.answer = Some(match step {
-            StoreGoal::Primary { .. } | StoreGoal::Resumed => ActionResult::Done,
-            StoreGoal::Replica { .. } => ActionResult::Follows(answer.rejoin()?),
-            StoreGoal::Detached | StoreGoal::Paused(_) | StoreGoal::Measured => {
-                ActionResult::At(answer.position()?)
-            }
-            StoreGoal::Members(_) => ActionResult::Permits(answer.position()?),
+        let answer = self
+            .program
+            .ask(verb.name, verb.environment.clone())
+            .await?;
+        // Each verb may answer only with its own keys, so the other parts stay unknown.
+        self.answer = Some(Proof {
+            rejoin: answer.rejoin()?,
+            ..Proof::at(answer.position()?)
         });
         Ok(())
     }
 
-    fn ended(&mut self, _: &StoreGoal, _: Result<&Facts, &DriverError>) {}
-
-    async fn fence(&mut self, orderly: bool) -> Result<Position, DriverError> {
+    async fn fence(&mut self, kind: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
         self.seen = None;
-        let facts = vec![("TENURE_ORDERLY", u8::from(orderly).to_string())];
+        let is_orderly = kind == FenceKind::Switchover;
+        let facts = vec![("TENURE_ORDERLY", u8::from(is_orderly).to_string())];
         let position = self.program.ask("fence", facts).await?.position()?;
         if self.observe().await.role == Observed::Writable {
             let what =
                 "the driver script's verb `fence` succeeded, but `observe` still shows role=writable. If this lasts, \
                  stop the instance's writes by hand and fix the script".to_owned();
-            return Err(DriverError::UnderWay { what });
+            return Err(StoreError::UnderWay { what });
         }
-        Ok(position)
+        Ok(FenceResult::At(position))
     }
 
-    async fn sees(&mut self, primary: &Endpoint) -> Result<bool, DriverError> {
-        let facts = vec![("TENURE_PRIMARY", primary.to_string())];
-        self.program.ask("probe", facts).await?.sees()
-    }
-
-    async fn look(&mut self, _: bool) -> Result<Facts, Box<Observation>> {
-        let seen = Some(self.observe().await);
-        Ok(Facts { answer: None, seen })
-    }
-
-    fn repairs(_: &Facts) -> Vec<Repair<StoreGoal>> {
-        Vec::new()
-    }
-
-    async fn report(&mut self, facts: Facts, _: bool) -> Observation {
+    fn report(&mut self, facts: Facts) -> Observation {
         let seen = facts.seen.unwrap_or_else(Observation::nothing);
         if seen.run != 0 {
             self.recovery.report(seen.run);
@@ -305,21 +231,8 @@ impl ReconciledStore for Command {
         seen
     }
 
-    fn journal(&mut self) -> &mut Journal<()> {
-        &mut self.journal
-    }
-
-    fn supervisor(&mut self) -> Option<&mut Supervisor> {
-        None
-    }
-
-    fn copy_driver(&mut self) -> Option<Arc<dyn CopyDriver>> {
-        let program = self.program.clone();
-        let copies = program.settings.copies;
-        copies.then(|| -> Arc<dyn CopyDriver> { Arc::new(copies::Copies(program)) })
-    }
-
-    fn presence(&mut self) -> PresenceWatch {
-        self.presence.watch()
+    async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
+        let facts = vec![("TENURE_PRIMARY", primary.to_string())];
+        self.program.ask("probe", facts).await?.sees().map(Some)
     }
 }

@@ -5,8 +5,8 @@ use tenure_core::{Endpoint, Presence};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::super::DriverError;
-use super::super::run::{CommandSpec, run};
+use super::super::StoreError;
+use super::super::process::program::{CommandSpec, run};
 use super::settings::{Check, Settings};
 
 const OUTPUT_MAX: usize = 64 * 1024;
@@ -118,7 +118,7 @@ async fn command(program: &[String], settings: &Settings) -> Result<Checked, Fai
     });
     let ran = ran
         .await
-        .map_err(|error: DriverError| Failed::new(Presence::Unknown, error))?;
+        .map_err(|error: StoreError| Failed::new(Presence::Unknown, error))?;
     if !ran.status.success() {
         let why = format!("{}: {} {}", program[0], ran.status, ran.complaint);
         return Err(Failed::new(Presence::Unknown, why.trim_end()));

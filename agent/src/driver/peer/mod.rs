@@ -3,12 +3,16 @@
 mod check;
 mod settings;
 
-use tenure_core::agent::{Action, ActionResult, Observation, Observed};
+use std::convert::Infallible;
+
+use tenure_client::store::{
+    Attempt, FenceKind, FenceResult, Goal, Next, Observation, Observed, PresenceSender, Purpose,
+    Reconciler, Store, StoreError, StoreRequest, WriteAccess,
+};
 use tenure_core::{Attributes, Health, InstanceFacts, Millis, Note, Position, Presence};
 use tokio::time::Instant;
 
-use super::presence::PresenceSender;
-use super::{Driver, DriverError, DriverFuture, InstanceAt, PresenceWatch, SettingsError};
+use super::{Driver, InstanceAt, SettingsError};
 use check::{Checked, Failed};
 use settings::Settings;
 
@@ -17,7 +21,7 @@ const LOAD_STEP: u64 = 10;
 const LOAD_MAX: u64 = 1_000;
 
 /// The driver of one peer.
-pub(super) struct Peer {
+struct Peer {
     settings: Settings,
     presence: PresenceSender,
     hysteresis: Hysteresis,
@@ -69,17 +73,19 @@ fn in_steps(load: u64) -> u64 {
     load.min(LOAD_MAX).saturating_add(half) / LOAD_STEP * LOAD_STEP
 }
 
-impl Peer {
-    pub(super) fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
-        Ok(Self {
-            settings: Settings::parse(&instance, table)?,
-            presence: PresenceSender::new(),
-            hysteresis: Hysteresis::default(),
-            due: Instant::now(),
-            latest: LatestCheck::default(),
-        })
-    }
+pub(super) fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {
+    let peer = Peer {
+        settings: Settings::parse(&instance, table)?,
+        presence: PresenceSender::new(),
+        hysteresis: Hysteresis::default(),
+        due: Instant::now(),
+        latest: LatestCheck::default(),
+    };
+    let watch = peer.presence.watch();
+    Ok(Reconciler::new(peer).with_presence(watch).into())
+}
 
+impl Peer {
     async fn look(&mut self) -> Observation {
         if Instant::now() >= self.due {
             let checked = check::check(&self.settings).await;
@@ -133,20 +139,42 @@ impl Peer {
     }
 }
 
-impl Driver for Peer {
-    fn observe(&mut self) -> DriverFuture<'_, Observation> {
-        Box::pin(self.look())
+const NO_ROLE: StoreError = StoreError::Unsupported {
+    driver: "peer",
+    why: "has no role, so it cannot be promoted, fenced or made a replica",
+};
+
+impl Store for Peer {
+    type Facts = Observation;
+    type Step = Infallible;
+
+    async fn read(&mut self, _: Purpose<'_>) -> Result<Observation, StoreError> {
+        Ok(self.look().await)
     }
 
-    fn act(&mut self, _: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
-        Box::pin(std::future::ready(Err(DriverError::Unsupported {
-            driver: "peer",
-            why: "has no role, so it cannot be promoted, fenced or made a replica",
-        })))
+    fn plan(_: &Observation, _: &Goal, _: &Attempt<Infallible>) -> Next<Infallible> {
+        Next::Blocked(NO_ROLE.to_string())
     }
 
-    fn presence(&mut self) -> PresenceWatch {
-        self.presence.watch()
+    async fn run(
+        &mut self,
+        step: &Infallible,
+        _: &Observation,
+        _: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        match *step {}
+    }
+
+    async fn fence(&mut self, _: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
+        Err(NO_ROLE)
+    }
+
+    fn report(&mut self, facts: Observation) -> Observation {
+        facts
+    }
+
+    async fn accept(&mut self, _: &mut StoreRequest) -> Result<(), StoreError> {
+        Err(NO_ROLE)
     }
 }
 

@@ -1,0 +1,125 @@
+//! Connects to the host and port of an instance.
+
+use std::io::{Error, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+
+use rustix::io::Errno;
+use tenure_core::Endpoint;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
+
+use super::{ConnectionError, Denial, dns};
+
+/// The host and the port at which an instance listens.
+#[derive(Debug, Clone)]
+pub struct Address {
+    /// A name or an IP address.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
+}
+
+/// The host (an IPv6 address without its brackets) and the port of an endpoint.
+pub fn host_and_port(endpoint: &Endpoint) -> (String, u16) {
+    let (host, port) = endpoint.as_str().rsplit_once(':').unwrap_or(("", ""));
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    (host.to_owned(), port.parse().unwrap_or(0))
+}
+
+/// The reverse of [`host_and_port`]. None if the host is not valid, or the port is 0.
+#[must_use]
+pub fn endpoint_of(host: &str, port: u16) -> Option<Endpoint> {
+    match host.contains(':') {
+        true => Endpoint::new(&format!("[{host}]:{port}")).ok(),
+        false => Endpoint::new(&format!("{host}:{port}")).ok(),
+    }
+}
+
+impl Address {
+    /// The address of an endpoint.
+    pub fn of(endpoint: &Endpoint) -> Self {
+        let (host, port) = host_and_port(endpoint);
+        Self { host, port }
+    }
+
+    /// The addresses of the host. The one that worked last comes first.
+    pub async fn addresses(&self, until: Instant) -> Result<Vec<IpAddr>, ConnectionError> {
+        let within = until.saturating_duration_since(Instant::now());
+        let found = dns::addresses(&self.host, within).await;
+        found.map_err(|why| ConnectionError::Denied(Denial::Own(why.to_string())))
+    }
+
+    /// Notes that a connection to this address has worked.
+    pub fn works(&self, address: IpAddr) {
+        dns::works(&self.host, address);
+    }
+
+    /// Opens a TCP connection, and sends nothing on it.
+    pub async fn connect(&self, until: Instant) -> Result<TcpStream, ConnectionError> {
+        let began = Instant::now();
+        let addresses = self.addresses(until).await?.into_iter();
+        let addresses: Vec<SocketAddr> = addresses
+            .map(|address| SocketAddr::new(address, self.port))
+            .collect();
+        match timeout_at(until, TcpStream::connect(&addresses[..])).await {
+            Ok(Ok(stream)) => {
+                // Ignore an error: without this option, answers are only slower.
+                let _ = stream.set_nodelay(true);
+                if let Ok(peer) = stream.peer_addr() {
+                    self.works(peer.ip());
+                }
+                Ok(stream)
+            }
+            Ok(Err(error)) => Err(unconnected(&error)),
+            Err(_) => Err(ConnectionError::Timeout(began.elapsed())),
+        }
+    }
+}
+
+/// Opens a TCP connection to an instance, also while the name server is down. The error says why not.
+pub(crate) async fn connect(
+    endpoint: &Endpoint,
+    until: Instant,
+) -> Result<TcpStream, ConnectionError> {
+    Address::of(endpoint).connect(until).await
+}
+
+/// Why the connection failed. If this machine lacks something, the store is not at fault.
+pub fn unconnected(error: &Error) -> ConnectionError {
+    const OWN: [Errno; 5] = [
+        Errno::MFILE,
+        Errno::NFILE,
+        Errno::NOBUFS,
+        Errno::NOMEM,
+        Errno::ADDRNOTAVAIL,
+    ];
+    let own = Errno::from_io_error(error).is_some_and(|error| OWN.contains(&error));
+    if own {
+        return ConnectionError::Denied(Denial::Own(error.to_string()));
+    }
+    if error.kind() == ErrorKind::ConnectionRefused {
+        return ConnectionError::Refused;
+    }
+    ConnectionError::Unreachable(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_local_resource_shortage_is_not_blamed_on_the_store() {
+        let full = Error::from_raw_os_error(Errno::MFILE.raw_os_error());
+        assert!(matches!(
+            unconnected(&full),
+            ConnectionError::Denied(Denial::Own(_))
+        ));
+        let refused = Error::from_raw_os_error(Errno::CONNREFUSED.raw_os_error());
+        assert_eq!(unconnected(&refused), ConnectionError::Refused);
+        let away = Error::from_raw_os_error(Errno::HOSTUNREACH.raw_os_error());
+        assert!(matches!(
+            unconnected(&away),
+            ConnectionError::Unreachable(_)
+        ));
+    }
+}

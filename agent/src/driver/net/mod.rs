@@ -1,0 +1,12 @@
+//! Reaches an instance: its address, its host name, and why a connection has failed.
+
+mod address;
+mod dns;
+mod error;
+mod prefetch;
+
+pub(crate) use address::connect;
+pub use address::{Address, endpoint_of, host_and_port, unconnected};
+pub(super) use dns::by_address;
+pub use error::{ConnectionError, Denial};
+pub(crate) use prefetch::prefetch_addresses;

@@ -1,0 +1,12 @@
+//! The process of an instance: its start, the proof of its exit, and its end when no command can fence it.
+
+mod exit;
+mod last_seen;
+pub mod pid;
+pub mod program;
+mod start;
+mod supervisor;
+
+pub use exit::{Canary, ExitSign};
+pub use start::StartFacts;
+pub use supervisor::{KillOrder, Supervisor};

@@ -1,0 +1,306 @@
+//! Supervises the process of an instance: starts it, watches for its exit, probes its writes, and ends it when
+//! no fence works. Also reports an instance that does not answer.
+
+use std::time::Duration;
+
+use tenure_client::store::{
+    Aspect, Observation, PresenceSender, PresenceWatch, StoreError, StoreRequest, WriteAccess,
+};
+use tenure_core::{Endpoint, Epoch, Health, Millis, Note, Position, Presence};
+use tokio::time::{Instant, sleep};
+
+use super::exit::{Canary, ExitSign, ExitWatch};
+use super::last_seen::LastSeen;
+use super::pid::LocalProcess;
+use super::program::{CommandSpec, run};
+use super::start::{StartFacts, Starter};
+use crate::driver::health::{Probe, ProbeTimes, ProbeWriter, Readiness};
+use crate::driver::net::{Address, ConnectionError, by_address};
+use crate::driver::settings::ProcessSettings;
+use crate::driver::{DriverFuture, InstanceAt};
+
+/// How long a process may take to exit after the agent has stopped or killed it.
+const GONE_WITHIN: Duration = Duration::from_secs(5);
+/// Poll interval for a remote process, whose exit the agent cannot await.
+const POLL_EVERY: Duration = Duration::from_millis(5);
+const STOP_OUTPUT_MAX: usize = 64 * 1024;
+
+/// The tasks that run beside observations and actions.
+struct BackgroundTasks {
+    exit: ExitWatch,
+    probe: Probe,
+}
+
+/// [`Canary::proves_exit`] of any store.
+type ProveExit = Box<dyn Fn(ExitSign) -> DriverFuture<'static, bool> + Send + Sync>;
+
+/// When [`Supervisor::stop`] kills the process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KillOrder {
+    /// Before the stop program runs, because an orderly shutdown would report waiting writes as done.
+    First,
+    /// Only if the stop program does not end it.
+    Last,
+}
+
+/// The part of a driver's state that is the same for every store.
+pub struct Supervisor {
+    /// Where the agent reaches the instance.
+    endpoint: Endpoint,
+    settings: ProcessSettings,
+    presence: PresenceSender,
+    /// The tasks need a tokio runtime, so their first use starts them.
+    tasks: Option<BackgroundTasks>,
+    start_tasks: Box<dyn Fn(PresenceSender) -> BackgroundTasks + Send + Sync>,
+    prove_exit: ProveExit,
+    probe_times: ProbeTimes,
+    starter: Starter,
+    last_seen: LastSeen,
+    /// Whether the agent has ever sent this instance a command. The driver changes no instance before that.
+    pub managed: bool,
+    /// Whether the agent could change the role, and may.
+    pub readiness: Readiness,
+    /// The instance was restarted and is not fenced yet.
+    pub fence_due: bool,
+    /// Until when the instance may hold writes back on purpose.
+    pub quiesced_until: Option<Instant>,
+    /// Whether the instance took writes at the latest observation that it answered.
+    pub writable: bool,
+    /// Its position then.
+    pub position: Position,
+}
+
+impl Supervisor {
+    /// `endpoint` is where the agent reaches the instance. `time_limit` is how long the instance may be silent while its
+    /// process is busy.
+    pub fn new(
+        instance: &InstanceAt,
+        endpoint: Endpoint,
+        settings: ProcessSettings,
+        time_limit: Duration,
+        canary: impl Canary,
+        writer: impl ProbeWriter + Clone + Sync,
+    ) -> Self {
+        let probe_every = settings.probe_every;
+        let times = Probe::times();
+        let prover = canary.clone();
+        Self {
+            endpoint,
+            presence: PresenceSender::new(),
+            tasks: None,
+            probe_times: times.clone(),
+            prove_exit: Box::new(move |sign| {
+                let prover = prover.clone();
+                Box::pin(async move { prover.proves_exit(sign).await })
+            }),
+            start_tasks: Box::new(move |presence| BackgroundTasks {
+                exit: ExitWatch::start(canary.clone(), presence),
+                probe: Probe::start(writer.clone(), probe_every, times.clone()),
+            }),
+            starter: Starter::new(settings.start.clone(), settings.start_within),
+            settings,
+            last_seen: LastSeen::new(&instance.directory, &instance.service, time_limit),
+            managed: false,
+            readiness: Readiness::default(),
+            fence_due: false,
+            quiesced_until: None,
+            writable: false,
+            position: Position::Unknown,
+        }
+    }
+
+    /// The background tasks. The first call starts them.
+    fn tasks(&mut self) -> &BackgroundTasks {
+        let start = || (self.start_tasks)(self.presence.clone());
+        self.tasks.get_or_insert_with(start)
+    }
+
+    /// Sets the process to watch. None if it does not run on this machine.
+    pub fn watch(&mut self, process: Option<LocalProcess>) {
+        self.tasks().exit.is(process);
+    }
+
+    /// The watched process.
+    pub fn process(&mut self) -> Option<LocalProcess> {
+        self.tasks().exit.process()
+    }
+
+    /// The test writes.
+    pub fn probe(&mut self) -> &Probe {
+        &self.tasks().probe
+    }
+
+    /// How long the test writes take.
+    pub fn probe_times(&self) -> ProbeTimes {
+        self.probe_times.clone()
+    }
+
+    /// A watch on the process. It reports nothing before the first use of [`Self::probe`], which each observation must
+    /// begin with.
+    pub fn presence(&self) -> PresenceWatch {
+        self.presence.watch()
+    }
+
+    /// The body of [`Store::accept`](tenure_client::Store::accept).
+    ///
+    /// # Errors
+    /// Another agent manages the instance.
+    pub async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
+        self.readiness.allows()?;
+        self.tasks();
+        self.managed |= match request {
+            StoreRequest::Reach { aspect, .. } => *aspect != Aspect::Position,
+            StoreRequest::Fence(_) => true,
+            StoreRequest::Probe(_) => false,
+        };
+        if !self.settings.needs_host_names {
+            by_address(request, self.settings.connect_within).await;
+        }
+        Ok(())
+    }
+
+    /// Notes that a request was fulfilled. Call this from [`Store::concluded`](tenure_client::Store::concluded).
+    pub fn fulfilled(&mut self, request: &StoreRequest) {
+        self.last_seen.fulfilled(request);
+    }
+
+    /// Records an observation. `process` is the id of a process on this machine. If a long command has just ended, this
+    /// returns how long it kept the instance from answering.
+    pub fn saw(&mut self, seen: &Observation, process: Option<i32>) -> Option<Duration> {
+        self.last_seen.saw(seen, process, self.presence.exits())
+    }
+
+    /// Notes that the instance answers.
+    pub fn note_running(&mut self) {
+        self.presence.say(Presence::Running);
+        self.starter.is_up();
+    }
+
+    /// Notes that nothing listens on the store's port. Returns the facts for a start if the store confirms its exit.
+    pub async fn note_refusal(&mut self) -> Option<StartFacts> {
+        if !(self.prove_exit)(ExitSign::PortRefuses).await {
+            self.presence.say(Presence::Unknown);
+            return None;
+        }
+        self.presence.say(Presence::Exited);
+        self.probe().turn(None);
+        self.writable = false;
+        self.position = Position::Unknown;
+        Some(self.starter.facts())
+    }
+
+    /// The step that begins the start program. The new process must take no writes before a promotion.
+    pub fn start(&mut self, access: &WriteAccess) {
+        self.fence_due |= self.starter.start(access);
+    }
+
+    /// Lets the probe write in this epoch, or stops it. A quiesce does not count as a stall.
+    pub fn keep_probing(&mut self, epoch: Option<Epoch>) {
+        // The probe writes real data, so it writes only to an instance that the agent manages.
+        let epoch = epoch.filter(|_| self.managed);
+        self.quiesced_until
+            .take_if(|until| Instant::now() >= *until);
+        self.probe().turn(epoch);
+        if self.quiesced_until.is_some() {
+            self.probe().reset();
+        }
+    }
+
+    /// Reports an instance whose process is gone.
+    pub fn exited(&mut self) -> Observation {
+        let why = match self.starter.failed() {
+            Some(why) => format!("the store is not running, and its start failed. {why}"),
+            None => format!("nothing listens at {}", self.endpoint),
+        };
+        self.unanswered(0, Presence::Exited, &why)
+    }
+
+    /// Reports an instance after a failed observation. `run` is the last known [`Observation::run`].
+    pub fn unseen(&mut self, run: u64, error: &ConnectionError) -> Observation {
+        if let Some(unseen) = self.last_seen.instead(error, self.presence.exits()) {
+            // The agent cannot tell whether writes work, so this time must not count as a stall.
+            self.probe().reset();
+            return unseen;
+        }
+        let presence = match error.is_answer() {
+            true => Presence::Running,
+            false => self.presence.now(),
+        };
+        self.unanswered(run, presence, &error.to_string())
+    }
+
+    /// Reports an instance that does not answer. The run and the position are the last known ones.
+    pub fn unanswered(&mut self, run: u64, presence: Presence, why: &str) -> Observation {
+        let stalled = match self.writable {
+            true => self.probe().status().stalled,
+            false => Millis(0),
+        };
+        Observation {
+            presence,
+            run: if presence == Presence::Exited { 0 } else { run },
+            health: Health::Failing,
+            position: self.position.clone(),
+            stalled,
+            note: Note::truncated(why),
+            ..Observation::nothing()
+        }
+    }
+
+    /// Fences an instance by stopping or killing its process, as far as the operator's settings allow it.
+    ///
+    /// # Errors
+    /// `failed`, which says why no command could fence it, or why the process still runs. A retry is safe.
+    pub async fn stop(
+        &mut self,
+        failed: StoreError,
+        kill: KillOrder,
+        _: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        if let Some(stop) = self.settings.stop.clone() {
+            let killed = match self.process().filter(|_| kill == KillOrder::First) {
+                Some(process) => process.kill(GONE_WITHIN).await.is_ok(),
+                None => false,
+            };
+            let stopped = run(CommandSpec {
+                argv: &stop,
+                verb: None,
+                environment: &[],
+                within: self.settings.start_within,
+                output_max: STOP_OUTPUT_MAX,
+            });
+            let stopped = stopped.await.is_ok_and(|ran| ran.status.success());
+            if (stopped || killed) && self.is_gone_soon().await {
+                return Ok(());
+            }
+        }
+        if !self.settings.kill_when_stuck {
+            return Err(failed);
+        }
+        let what = format!("cannot kill the instance at {}", self.endpoint);
+        let Some(process) = self.tasks().exit.process() else {
+            let why = format!("its process was not found on this machine ({failed})");
+            return Err(StoreError::Local { what, why });
+        };
+        let why = match process.kill(GONE_WITHIN).await {
+            Ok(()) if (self.prove_exit)(ExitSign::ProcessGone).await => return Ok(()),
+            Ok(()) => "its process is gone, but a part of the store still runs".to_owned(),
+            Err(why) => why.to_string(),
+        };
+        Err(StoreError::Local { what, why })
+    }
+
+    /// Waits until the port refuses connections and the store confirms its exit. False after [`GONE_WITHIN`].
+    async fn is_gone_soon(&self) -> bool {
+        let (place, until) = (Address::of(&self.endpoint), Instant::now() + GONE_WITHIN);
+        while Instant::now() < until {
+            let connecting = place.connect(Instant::now() + self.settings.connect_within);
+            if matches!(connecting.await, Err(ConnectionError::Refused))
+                && (self.prove_exit)(ExitSign::PortRefuses).await
+            {
+                return true;
+            }
+            sleep(POLL_EVERY).await;
+        }
+        false
+    }
+}

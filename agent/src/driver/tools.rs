@@ -1,0 +1,99 @@
+//! What the commands of an operator need of a store: `tenure adopt`, `check`, `rehearse` and `release`. No agent has to run
+//! for them.
+
+use tenure_client::store::{StoreError, WriteAccess};
+use tenure_core::{Endpoint, Epoch, Severity};
+
+use super::DriverFuture;
+
+/// Why a primary without the replicas that its writes need is not released. It would take writes beside its successor.
+pub const DESERTED: &str = "this primary lacks the replicas that its writes need, so another instance may be primary by now. Run the agent \
+     until `tenure status` shows this instance's role, or lower write_acks if it is still the primary";
+
+/// The tools for one instance.
+pub trait OperatorTools: Send {
+    /// Reads this node's instance, or the one at `other` with the same login. It changes nothing, and may run beside an
+    /// agent. Returns within a bounded time.
+    fn inspect<'a>(&'a mut self, other: Option<&'a Endpoint>) -> DriverFuture<'a, Inspection>;
+
+    /// Makes a test write at any instance of the service, as a client would. Returns whether `acks` replicas have
+    /// it. It may run beside an agent, and may take any time.
+    fn test_write<'a>(
+        &'a mut self,
+        at: &'a Endpoint,
+        epoch: Epoch,
+        acks: u32,
+    ) -> DriverFuture<'a, bool>;
+
+    /// Undoes the agent's settings, and leaves the instance in its present role. No agent runs meanwhile. Returns
+    /// sentences on what was done, and on what is left for the operator.
+    ///
+    /// # Errors
+    /// Why the instance is not released. A retry is safe.
+    fn release<'a>(
+        &'a mut self,
+        access: &'a WriteAccess,
+    ) -> DriverFuture<'a, Result<Vec<String>, StoreError>>;
+}
+
+/// What an instance says of itself, and what it lacks. Reading it changes nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Inspection {
+    /// The store's version. None if the driver could not log in.
+    pub version: Option<String>,
+    /// The primary that the instance follows.
+    pub follows: Option<Endpoint>,
+    /// The addresses of the attached replicas.
+    pub replicas: Vec<String>,
+    /// What an operator must or should change.
+    pub lacks: Vec<InspectionFinding>,
+}
+
+/// Something that an operator must change (critical), or should change (a warning).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InspectionFinding {
+    /// How much it matters.
+    pub severity: Severity,
+    /// What is wrong, and what to do.
+    pub what: String,
+    /// The statements for the store's own client that repair it. [`InspectionFinding::PASSWORD`] stands for the agent's password.
+    pub statements: Vec<String>,
+}
+
+impl InspectionFinding {
+    /// Stands for the agent's password in a statement.
+    pub const PASSWORD: &str = "THE-PASSWORD";
+
+    /// Something without which the agent cannot keep its promises.
+    pub fn critical(what: impl ToString) -> Self {
+        Self {
+            severity: Severity::Critical,
+            what: what.to_string(),
+            statements: Vec::new(),
+        }
+    }
+
+    /// Something that works, with a risk.
+    pub fn warning(what: impl ToString) -> Self {
+        Self {
+            severity: Severity::Warning,
+            ..Self::critical(what)
+        }
+    }
+
+    /// The same, with the statements that repair it.
+    #[must_use]
+    pub fn repaired_by(self, statements: Vec<String>) -> Self {
+        Self { statements, ..self }
+    }
+}
+
+impl From<InspectionFinding> for Inspection {
+    /// An instance that could not be read.
+    fn from(lack: InspectionFinding) -> Self {
+        Self {
+            lacks: vec![lack],
+            ..Self::default()
+        }
+    }
+}

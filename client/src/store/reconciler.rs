@@ -1,0 +1,454 @@
+//! The one loop that brings a store to a goal: read the facts, choose one step, take it, and read again.
+//!
+//! The loop pursues a goal only while a request of the agent's state machine runs. Between requests it makes
+//! [`Store::repairs`], and those never let writes in. Otherwise it could promote an instance whose lease has ended.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures::future::BoxFuture;
+use tenure_core::store::{
+    Admitted, Aspect, Attempt, FenceKind, Goal, Intents, LOST_JOURNAL, Maintenance, Next,
+    Observation, Observed, Planned, Proof, Repair, StepKind, StoreRequest, Upkeep, Withheld,
+};
+use tenure_core::{Health, Note, Position, Presence, Timestamp, wording};
+use tokio::time::{Instant, sleep};
+
+use super::{FenceResult, PresenceWatch, Purpose, Store, StoreError, Validity, WriteAccess};
+
+/// How long the instance's remark names a step that affected somebody, so that an operator can see it.
+const NOTICE_FOR: Duration = Duration::from_secs(60);
+/// How long it names a step that has failed or was not tried. A store plans such a step again at least once a second.
+const PROBLEM_FOR: Duration = Duration::from_secs(3);
+
+/// Where a [`Reconciler`] keeps its record of destructive acts, so that it outlives the process.
+pub trait IntentLog: Send {
+    /// The record as it was saved last.
+    fn load(&self) -> Intents;
+
+    /// Replaces the record. It may reach the disk later.
+    fn save(&mut self, intents: Intents);
+
+    /// Waits until the record is on disk.
+    ///
+    /// # Errors
+    /// The disk has failed. A retry is safe.
+    fn flush(&mut self) -> BoxFuture<'_, Result<(), StoreError>>;
+}
+
+/// Drives one [`Store`]. You may drop any of its futures, and call again.
+pub struct Reconciler {
+    store: Box<dyn AnyStore>,
+    state: LoopState,
+    presence: Option<PresenceWatch>,
+}
+
+/// What the loop knows beside the store.
+#[derive(Default)]
+struct LoopState {
+    maintenance: Maintenance,
+    /// What the instance should be, for the repairs.
+    goal: Option<Goal>,
+    intents: Intents,
+    log: Option<Box<dyn IntentLog>>,
+    /// The sentences on recent steps, each with its end.
+    notices: BTreeMap<String, Instant>,
+    /// By problem: why its step has failed or was not tried.
+    problems: BTreeMap<String, Problem>,
+}
+
+struct Problem {
+    sentence: String,
+    at: Instant,
+}
+
+impl std::fmt::Debug for Reconciler {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Reconciler").finish_non_exhaustive()
+    }
+}
+
+impl Reconciler {
+    /// Makes the reconciler of a store. Its record of destructive acts is kept in memory only.
+    pub fn new(store: impl Store) -> Self {
+        Self {
+            store: Box::new(store),
+            state: LoopState::default(),
+            presence: None,
+        }
+    }
+
+    /// Keeps the record of destructive acts in this log.
+    #[must_use]
+    pub fn with_log(mut self, log: impl IntentLog + 'static) -> Self {
+        self.state.intents = log.load();
+        self.state.log = Some(Box::new(log));
+        self
+    }
+
+    /// Adds a watch on the store's process. An exit is then reported at once, even while a call of the store hangs.
+    #[must_use]
+    pub fn with_presence(mut self, presence: PresenceWatch) -> Self {
+        self.presence = Some(presence);
+        self
+    }
+
+    /// The watch on the store's process, if it has one.
+    #[must_use]
+    pub fn presence(&self) -> Option<PresenceWatch> {
+        self.presence.clone()
+    }
+
+    /// Says whether the node is in maintenance. The end of a maintenance means that an operator has looked at the
+    /// instance, so destructive acts that did not help before may be tried again.
+    pub fn set_maintenance(&mut self, maintenance: Maintenance) {
+        let before = std::mem::replace(&mut self.state.maintenance, maintenance);
+        if before == Maintenance::On && maintenance == Maintenance::Off {
+            self.state.change_intents(Intents::reset);
+        }
+    }
+
+    /// Says what the instance should be. The repairs see this, also while the store is stopped.
+    pub fn set_goal(&mut self, goal: Option<Goal>) {
+        self.state.goal = goal;
+    }
+
+    /// Reads the facts, makes the repairs that they demand, and says what the instance is.
+    pub async fn observe(&mut self) -> Observation {
+        let mut seen = self.store.observe(&mut self.state).await;
+        self.state.add_remarks(&mut seen);
+        seen
+    }
+
+    /// Fulfils a request. `lease` is that of a primary.
+    ///
+    /// # Errors
+    /// Why the facts do not prove the request. A retry is always safe, and [`StoreError::retry_helps`] says whether it
+    /// can help.
+    pub async fn carry_out(
+        &mut self,
+        request: StoreRequest,
+        lease: Option<Validity>,
+    ) -> Result<Proof, StoreError> {
+        let is_of_members = matches!(request.of_primary(), Some((_, Aspect::Members)));
+        let state = &mut self.state;
+        let mut proof = self.store.carry_out(state, request, lease).await?;
+        // The data of a primary are the reference, whatever the journal has said.
+        if is_of_members {
+            state.change_intents(Intents::accept_loss);
+        }
+        if state.intents.is_lost() {
+            proof.position = Position::Unknown;
+        }
+        Ok(proof)
+    }
+
+    /// As [`Store::changed`].
+    pub async fn changed(&mut self) {
+        self.store.changed().await;
+    }
+}
+
+/// A [`Store`] of any type, with the loop.
+trait AnyStore: Send {
+    fn observe<'a>(&'a mut self, state: &'a mut LoopState) -> BoxFuture<'a, Observation>;
+
+    fn carry_out<'a>(
+        &'a mut self,
+        state: &'a mut LoopState,
+        request: StoreRequest,
+        lease: Option<Validity>,
+    ) -> BoxFuture<'a, Result<Proof, StoreError>>;
+
+    fn changed(&mut self) -> BoxFuture<'_, ()>;
+}
+
+impl<S: Store> AnyStore for S {
+    fn observe<'a>(&'a mut self, state: &'a mut LoopState) -> BoxFuture<'a, Observation> {
+        Box::pin(async {
+            let observed = observe_and_repair(self, state).await;
+            observed.unwrap_or_else(|error| unreadable(&error))
+        })
+    }
+
+    fn carry_out<'a>(
+        &'a mut self,
+        state: &'a mut LoopState,
+        request: StoreRequest,
+        lease: Option<Validity>,
+    ) -> BoxFuture<'a, Result<Proof, StoreError>> {
+        Box::pin(carry_out(self, state, request, WriteAccess { lease }))
+    }
+
+    fn changed(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(Store::changed(self))
+    }
+}
+
+async fn carry_out<S: Store>(
+    store: &mut S,
+    state: &mut LoopState,
+    mut request: StoreRequest,
+    access: WriteAccess,
+) -> Result<Proof, StoreError> {
+    store.accept(&mut request).await?;
+    let outcome = match &request {
+        StoreRequest::Reach { goal, aspect } => {
+            let mut attempt = Attempt::new(*aspect);
+            match reach(store, state, goal, &mut attempt, &access).await {
+                Ok((proof, facts)) => Ok((proof, Some(facts))),
+                Err(error) if attempt.taken.is_empty() => Err(error),
+                Err(error) => Err(error.after_a_step()),
+            }
+        }
+        StoreRequest::Fence(kind) => match fence(store, *kind, &access).await {
+            Ok(position) => Ok((Proof::at(position), None)),
+            Err(error) => Err(error.after_a_step()),
+        },
+        StoreRequest::Probe(primary) => store.answers(primary).await.map(|sees_primary| {
+            let proof = Proof {
+                sees_primary,
+                ..Proof::at(Position::Unknown)
+            };
+            (proof, None)
+        }),
+    };
+    store.concluded(&request, outcome.as_ref().map(|(_, facts)| facts.as_ref()));
+    outcome.map(|(proof, _)| proof)
+}
+
+/// Returns the proof of the goal, and the facts that gave it.
+async fn reach<S: Store>(
+    store: &mut S,
+    state: &mut LoopState,
+    goal: &Goal,
+    attempt: &mut Attempt<S::Step>,
+    access: &WriteAccess,
+) -> Result<(Proof, S::Facts), StoreError> {
+    let began = Instant::now();
+    let mut stepped = began;
+    loop {
+        let facts = store.read(Purpose::Goal(goal, attempt.aspect)).await?;
+        attempt.waited = began.elapsed();
+        attempt.since_step = stepped.elapsed();
+        attempt.open_intent = state.intents.open().cloned();
+        let planned = match S::plan(&facts, goal, attempt) {
+            Next::Take(planned) => planned,
+            Next::Reached(proof) => return Ok((proof, facts)),
+            Next::NotYet(what) => return Err(StoreError::UnderWay { what }),
+            Next::Blocked(why) => return Err(StoreError::Blocked(why)),
+            Next::CloseIntent => {
+                state.change_intents(Intents::close);
+                continue;
+            }
+            Next::Wait(pause) => {
+                if !pause.is_zero() {
+                    sleep(pause).await;
+                }
+                continue;
+            }
+        };
+        if attempt.taken.len() == Attempt::<S::Step>::STEPS_MAX {
+            let what = format!("{} has had no effect so far", planned.step);
+            return Err(StoreError::UnderWay { what });
+        }
+        let maintenance = state.maintenance;
+        let admitted = state.change_intents(|it| planned.admit(maintenance, it, wall_clock()));
+        if let Err(unmet @ Withheld::Unmet { what, .. }) = &admitted {
+            state.note_problem(what.clone(), unmet.to_string());
+        }
+        let admitted = admitted?;
+        tracing::debug!(step = ?planned.step, after_us = attempt.waited.as_micros(), "step");
+        let ran = take(store, state, &planned, admitted, &facts, access).await;
+        attempt.taken.push(planned.step);
+        ran?;
+        stepped = Instant::now();
+    }
+}
+
+/// Takes a step that was admitted. This is the only caller of [`Store::run`].
+async fn take<S: Store>(
+    store: &mut S,
+    state: &mut LoopState,
+    planned: &Planned<S::Step>,
+    admitted: Admitted,
+    facts: &S::Facts,
+    access: &WriteAccess,
+) -> Result<(), StoreError> {
+    if let Some(log) = state
+        .log
+        .as_mut()
+        .filter(|_| admitted != Admitted::Harmless)
+    {
+        log.flush().await?;
+    }
+    let ran = store.run(&planned.step, facts, access).await;
+    if let (Admitted::Begins, StepKind::Destructive(intent)) = (admitted, &planned.kind) {
+        if matches!(ran, Err(StoreError::Blocked(_))) {
+            state.change_intents(Intents::withdraw);
+        } else {
+            state.notice(format!(
+                "the agent began {}, because {}",
+                intent.what, intent.why
+            ));
+        }
+    }
+    ran?;
+    for notice in &planned.notices {
+        state.notice(notice.clone());
+    }
+    Ok(())
+}
+
+async fn fence<S: Store>(
+    store: &mut S,
+    kind: FenceKind,
+    access: &WriteAccess,
+) -> Result<Position, StoreError> {
+    let fenced = store.fence(kind, access).await?;
+    if let FenceResult::At(position) = fenced {
+        return Ok(position);
+    }
+    let facts = store.read(Purpose::Observation).await?;
+    let seen = store.report(facts);
+    if seen.presence == Presence::Exited || matches!(seen.role, Observed::Fenced | Observed::Peer) {
+        return Ok(seen.position);
+    }
+    let what = match seen.role {
+        Observed::Nothing => seen.note.to_string(),
+        Observed::Writable | Observed::Fenced | Observed::Following { .. } | Observed::Peer => {
+            wording::role_not_shown(seen.role)
+        }
+    };
+    Err(StoreError::UnderWay { what })
+}
+
+async fn observe_and_repair<S: Store>(
+    store: &mut S,
+    state: &mut LoopState,
+) -> Result<Observation, StoreError> {
+    let mut facts = store.read(Purpose::Observation).await?;
+    let upkeep = Upkeep {
+        goal: state.goal.as_ref(),
+        open_intent: state.intents.open(),
+    };
+    let repairs = S::repairs(&facts, upkeep);
+    if repairs.closes_intent {
+        state.change_intents(Intents::close);
+    }
+    let mut has_run = false;
+    for repair in repairs.steps {
+        let maintenance = state.maintenance;
+        let ran = match state.change_intents(|it| repair.admit(maintenance, it, wall_clock())) {
+            Ok(admitted) => {
+                has_run = true;
+                let access = WriteAccess { lease: None };
+                take(store, state, &repair.planned, admitted, &facts, &access).await
+            }
+            Err(Withheld::Maintenance { .. }) => continue,
+            Err(withheld) => Err(withheld.into()),
+        };
+        let is_silent = matches!(ran, Err(StoreError::TimedOut { .. }));
+        state.note_repair(repair, ran);
+        // Each further repair would wait as long, and delay the next request.
+        if is_silent {
+            break;
+        }
+    }
+    if has_run {
+        facts = store.read(Purpose::Observation).await?;
+    }
+    Ok(store.report(facts))
+}
+
+/// The observation of an instance whose facts cannot be read. That says nothing about its process.
+fn unreadable(error: &StoreError) -> Observation {
+    Observation {
+        health: Health::Failing,
+        note: Note::truncated(&error.to_string()),
+        ..Observation::nothing()
+    }
+}
+
+impl LoopState {
+    fn change_intents<T>(&mut self, change: impl FnOnce(&mut Intents) -> T) -> T {
+        let before = self.intents.clone();
+        let result = change(&mut self.intents);
+        if let Some(log) = self.log.as_mut().filter(|_| self.intents != before) {
+            log.save(self.intents.clone());
+        }
+        result
+    }
+
+    fn notice(&mut self, sentence: String) {
+        let until = Instant::now() + NOTICE_FOR;
+        if self.notices.insert(sentence.clone(), until).is_none() {
+            tracing::warn!("{sentence}");
+        }
+    }
+
+    fn note_repair<Step>(&mut self, repair: Repair<Step>, ran: Result<(), StoreError>) {
+        let Err(error) = ran else {
+            self.problems.remove(&repair.problem);
+            return;
+        };
+        let sentence = format!("{}: {error}", repair.problem);
+        if !self.problems.contains_key(&repair.problem) {
+            tracing::warn!("{sentence}");
+        }
+        self.note_problem(repair.problem, sentence);
+    }
+
+    fn note_problem(&mut self, problem: String, sentence: String) {
+        let at = Instant::now();
+        self.problems.insert(problem, Problem { sentence, at });
+    }
+
+    /// Adds to an observation what only the loop knows.
+    fn add_remarks(&mut self, seen: &mut Observation) {
+        self.problems.retain(|_, it| it.at.elapsed() < PROBLEM_FOR);
+        for problem in self.problems.values() {
+            warn(seen, Some(problem.sentence.clone()));
+        }
+        self.notices.retain(|_, until| Instant::now() < *until);
+        if !self.notices.is_empty() {
+            let own = Some(seen.note.as_str()).filter(|it| !it.is_empty());
+            let all = own
+                .into_iter()
+                .chain(self.notices.keys().map(String::as_str));
+            seen.note = Note::truncated(&Vec::from_iter(all).join("; "));
+        }
+        seen.facts.destroyed = self.intents.recent(wall_clock()).map(|(intent, at)| {
+            Note::truncated(&format!(
+                "the agent began {} at {at}, because {}",
+                intent.what, intent.why
+            ))
+        });
+        if self.intents.is_lost() {
+            seen.position = Position::Unknown;
+            seen.facts.never_primary = true;
+            warn(seen, Some(LOST_JOURNAL.to_owned()));
+        }
+    }
+}
+
+/// Puts a warning in front of an observation's remark. A healthy instance becomes degraded.
+pub fn warn(seen: &mut Observation, warning: Option<String>) {
+    let Some(warning) = warning else {
+        return;
+    };
+    let said = [warning.as_str(), seen.note.as_str()];
+    let said: Vec<&str> = said.into_iter().filter(|it| !it.is_empty()).collect();
+    seen.note = Note::truncated(&said.join("; "));
+    if seen.health == Health::Healthy {
+        seen.health = Health::Degraded;
+    }
+}
+
+fn wall_clock() -> Timestamp {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    Timestamp(u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX))
+}
