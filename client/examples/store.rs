@@ -3,67 +3,87 @@
 //! A client connects, and sends one line: `ADD WORD` or `LIST`. A word is safe once the answer is `OK`.
 
 use std::{io, sync::Arc, time::Duration};
-use tenure_client::{Client, Endpoint, Epoch, Facts, Goal, Mode, Store};
+use tenure_client::store::{
+    Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, Purpose, Store,
+    StoreError, Validity, WriteAccess,
+};
+use tenure_client::{Client, Endpoint, Epoch};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long a primary waits for a replica.
 const WITHIN: Duration = Duration::from_millis(100);
+/// How often a primary sends its words, also without a new one.
+const SEND_EVERY: Duration = Duration::from_millis(50);
+
+#[derive(Default)]
+enum Role {
+    #[default]
+    Idle,
+    Primary {
+        lease: Validity,
+        write_acks: usize,
+        /// It refuses writes until then.
+        paused_until: Instant,
+    },
+    Replica {
+        epoch: Epoch,
+        /// When the primary last sent its words.
+        copied: Option<Instant>,
+    },
+}
 
 #[derive(Default)]
 struct State {
-    goal: Option<Goal>,
+    role: Role,
+    /// The only instances that may receive the words, and confirm them.
+    replicas: Vec<Endpoint>,
+    /// How many of them confirmed the words last time.
+    acks: usize,
     /// The epoch of the primary whose words these are.
     history: u64,
     words: Vec<String>,
-    /// When the primary of the present goal last sent its words.
-    copied: Option<Instant>,
 }
 
 impl State {
-    /// Sends all words to the permitted replicas. Returns how many have them.
-    async fn replicate(&self) -> usize {
-        let Some(Goal::Primary { replicas, .. } | Goal::Idle { replicas, .. }) = &self.goal else {
-            return 0;
-        };
-        let (line, mut acks) = (
-            format!("COPY {} {}\n", self.history, self.words.join(" ")),
-            0,
-        );
-        for replica in replicas {
+    /// Sends all words to the replicas.
+    async fn replicate(&mut self) {
+        let line = format!("COPY {} {}\n", self.history, self.words.join(" "));
+        self.acks = 0;
+        for replica in &self.replicas {
             let answer = timeout(WITHIN, ask(replica, &line)).await;
-            acks += usize::from(matches!(answer, Ok(Ok(it)) if it == "OK\n"));
+            self.acks += usize::from(matches!(answer, Ok(Ok(it)) if it == "OK\n"));
         }
-        acks
     }
 
     async fn answer(&mut self, line: &str) -> String {
         let request: Vec<&str> = line.split_whitespace().collect();
-        match (request.as_slice(), self.goal.clone()) {
+        match (request.as_slice(), &mut self.role) {
             (["LIST"], _) => self.words.join(" "),
             (
                 ["ADD", word],
-                Some(Goal::Primary {
+                Role::Primary {
                     lease,
                     write_acks,
-                    paused: false,
-                    ..
-                }),
-            ) if lease.is_valid() => {
+                    paused_until,
+                },
+            ) if lease.is_valid() && *paused_until <= Instant::now() => {
+                let needed = *write_acks;
                 self.words.push((*word).to_owned());
-                let is_safe = self.replicate().await >= write_acks;
-                if is_safe { "OK" } else { "UNKNOWN" }.to_owned()
+                self.replicate().await;
+                if self.acks >= needed { "OK" } else { "UNKNOWN" }.to_owned()
             }
-            (["COPY", from, words @ ..], Some(Goal::Replica { epoch, .. }))
+            (["COPY", from, words @ ..], Role::Replica { epoch, copied })
                 if *from == epoch.to_string() =>
             {
                 // A copy that comes late must not take words away.
                 if self.history != epoch.0 || words.len() > self.words.len() {
                     self.words = words.iter().map(|it| (*it).to_owned()).collect();
                 }
-                (self.history, self.copied) = (epoch.0, Some(Instant::now()));
+                self.history = epoch.0;
+                *copied = Some(Instant::now());
                 "OK".to_owned()
             }
             _ => "REFUSED".to_owned(),
@@ -71,21 +91,24 @@ impl State {
     }
 }
 
+/// A write holds this lock. So none is under way when the role changes.
 #[derive(Clone, Default)]
 struct Words(Arc<Mutex<State>>);
 
 impl Store for Words {
-    async fn read(&mut self) -> io::Result<Facts> {
+    type Facts = Facts;
+    type Step = Goal;
+
+    async fn read(&mut self, _: Purpose<'_>) -> Result<Facts, StoreError> {
         let state = self.0.lock().await;
-        // This is the test write, and it brings new replicas up to date.
-        let acks = state.replicate().await;
-        let linked = state.copied.is_some_and(|at| at.elapsed() < 5 * WITHIN);
-        let mode = match &state.goal {
-            Some(Goal::Primary { write_acks, .. }) => Mode::Primary {
-                confirms: acks >= *write_acks,
+        let mode = match state.role {
+            Role::Primary { write_acks, .. } => Mode::Primary {
+                confirms: state.acks >= write_acks,
             },
-            Some(Goal::Replica { .. }) => Mode::Replica { linked },
-            _ => Mode::Idle,
+            Role::Replica { copied, .. } => Mode::Replica {
+                linked: copied.is_some_and(|at| at.elapsed() < 5 * WITHIN),
+            },
+            Role::Idle => Mode::Idle,
         };
         Ok(match state.history {
             0 => Facts::new(mode).empty(),
@@ -93,14 +116,59 @@ impl Store for Words {
         })
     }
 
-    async fn run(&mut self, goal: &Goal) -> io::Result<()> {
-        // A write holds this lock. So none is under way when the goal changes.
+    fn plan(facts: &Facts, goal: &Goal, attempt: &Attempt<Goal>) -> Next<Goal> {
+        facts.plan(goal, attempt)
+    }
+
+    async fn run(
+        &mut self,
+        goal: &Goal,
+        _: &Facts,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let mut state = self.0.lock().await;
-        if let Goal::Primary { lease, .. } = goal {
-            state.history = lease.epoch().0;
-        }
-        (state.goal, state.copied) = (Some(goal.clone()), None);
+        state.replicas.clear();
+        state.role = match (goal, access.lease()) {
+            (Goal::Primary(goal), Some(lease)) => {
+                state.history = goal.epoch.0;
+                state.replicas.extend(goal.members.values().cloned());
+                let pause = Duration::from_millis(goal.pause.map_or(0, |it| it.0));
+                Role::Primary {
+                    lease: lease.clone(),
+                    write_acks: goal.acks.enforced() as usize,
+                    paused_until: Instant::now() + pause,
+                }
+            }
+            (Goal::Replica { epoch, .. }, _) => Role::Replica {
+                epoch: *epoch,
+                copied: None,
+            },
+            (Goal::Primary(_), None) | (Goal::Idle, _) => Role::Idle,
+        };
+        state.replicate().await;
         Ok(())
+    }
+
+    async fn fence(&mut self, kind: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
+        let mut state = self.0.lock().await;
+        state.role = Role::Idle;
+        // In a switchover, the successor may still lack the last words.
+        if kind == FenceKind::Full {
+            state.replicas.clear();
+        }
+        Ok(FenceResult::ReadBack)
+    }
+
+    fn report(&mut self, facts: Facts) -> Observation {
+        facts.report()
+    }
+}
+
+/// This is the test write, and it brings new replicas up to date.
+async fn keep_replicating(words: Words) {
+    loop {
+        words.0.lock().await.replicate().await;
+        sleep(SEND_EVERY).await;
     }
 }
 
@@ -113,7 +181,8 @@ async fn ask(to: &Endpoint, line: &str) -> io::Result<String> {
 }
 
 async fn serve(stream: TcpStream, words: Words) -> io::Result<()> {
-    let (mut stream, mut line) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut line = String::new();
     stream.read_line(&mut line).await?;
     let answer = words.0.lock().await.answer(&line).await + "\n";
     stream.write_all(answer.as_bytes()).await
@@ -125,7 +194,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let [_, name, address] = args.as_slice() else {
         return Err("usage: store NODE HOST:PORT".into());
     };
-    let (listener, words) = (TcpListener::bind(address).await?, Words::default());
+    let listener = TcpListener::bind(address).await?;
+    let words = Words::default();
+    tokio::spawn(keep_replicating(words.clone()));
     let node = Client::from_env().await?.node(name);
     let node = node.store("words", address, words.clone()).join().await?;
     loop {

@@ -17,7 +17,7 @@ use std::{
 };
 use tenure_agent::{
     AgentConfig, Launch,
-    driver::{self, Inspection, InspectionFinding, InstanceAt, pid},
+    driver::{self, Inspection, InspectionFinding, InstanceAt, OperatorTools, process::pid},
 };
 use tenure_core::{Endpoint, ServiceName, Severity};
 
@@ -216,7 +216,7 @@ impl Adoption {
         let file = self.home.config.join(format!("{service}.password"));
         let (found, password) = if listed.is_some() {
             let own = Launch::new(config.clone())
-                .drivers()
+                .tools()
                 .map_err(CommandError::invalid)?
                 .remove(&service);
             (inspect(own).await, None)
@@ -307,9 +307,8 @@ impl Adoption {
                 .iter()
                 .map(|it| ("password".to_owned(), it.as_str().into()))
                 .collect();
-            let found =
-                inspect(driver::parse(&crate::agent::STORES, kind, at.clone(), settings).ok())
-                    .await;
+            let tools = driver::tools(&crate::agent::STORES, kind, at.clone(), settings);
+            let found = inspect(tools.ok().flatten()).await;
             if found.version.is_some() {
                 return (found, password);
             }
@@ -349,14 +348,14 @@ impl Adoption {
     }
 }
 
-async fn inspect(driver: Option<Box<dyn driver::Driver>>) -> Inspection {
-    let found = async { driver?.inspect(None).await }.await;
-    found.unwrap_or_else(|| {
-        InspectionFinding::critical(
+async fn inspect(tools: Option<Box<dyn OperatorTools>>) -> Inspection {
+    match tools {
+        Some(mut tools) => tools.inspect(None).await,
+        None => InspectionFinding::critical(
             "the agent's driver cannot inspect this database. Check its entry in agent.toml",
         )
-        .into()
-    })
+        .into(),
+    }
 }
 
 /// The commands that make this node's instance the first primary.

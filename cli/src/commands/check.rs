@@ -153,23 +153,20 @@ async fn stores(config: tenure_agent::AgentConfig, state: &State) -> Vec<Checked
              to an address of this machine in agent.toml";
         found.push(Checked::new(Severity::Warning, "pledge.listen", what));
     }
-    let drivers = match Launch::new(config).drivers() {
-        Ok(drivers) => drivers,
+    let mut launch = Launch::new(config);
+    // Not every driver has tools, so only making the drivers checks all settings.
+    let all_tools = match launch.drivers().and_then(|_| launch.tools()) {
+        Ok(all_tools) => all_tools,
         Err(why) => return vec![Checked::new(Severity::Critical, "services", why)],
     };
-    for (name, mut driver) in drivers {
-        let Some(here) = driver.inspect(None).await else {
-            continue;
-        };
+    for (name, mut tools) in all_tools {
+        let here = tools.inspect(None).await;
         found.extend(Checked::of_instance(name.as_str(), here));
         for other in state
             .instances(&name)
             .filter(|it| state.named(it.node) != (&own).into())
         {
-            let mut there = driver
-                .inspect(Some(&other.endpoint))
-                .await
-                .unwrap_or_default();
+            let mut there = tools.inspect(Some(&other.endpoint)).await;
             // The check on that machine names the rest.
             there.lacks.retain(|_| there.version.is_none());
             found.extend(Checked::of_instance(

@@ -8,16 +8,13 @@ use crate::{
 };
 use clap::Args;
 use std::time::Duration;
-use tenure_agent::{
-    Launch,
-    driver::{Driver, millis},
-};
+use tenure_agent::{Launch, driver::OperatorTools};
 use tenure_client::ops::RehearsalKind;
 use tenure_client::{
     PrimaryWatcher,
     ops::{Ops, OpsErrorKind, find_service},
 };
-use tenure_core::{Epoch, Policy, ServiceName};
+use tenure_core::{Epoch, Millis, Policy, ServiceName};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -61,7 +58,7 @@ struct Confirmed {
 }
 
 struct Prober {
-    driver: Box<dyn Driver>,
+    tools: Box<dyn OperatorTools>,
     primary: PrimaryWatcher,
     acks: u32,
 }
@@ -97,7 +94,7 @@ pub(super) async fn run(args: RehearseArgs, context: &Context) -> Result<Exit, C
                     written
                         .ok()
                         .and_then(Result::ok)
-                        .map(|it| millis(it.longest_gap)),
+                        .map(|it| Millis::from(it.longest_gap)),
                 );
                 Ok::<_, CommandError>(view)
             };
@@ -121,12 +118,12 @@ impl Prober {
         service: &ServiceName,
     ) -> Result<Option<(Self, Confirmed)>, CommandError> {
         let config = crate::agent::load(&Home::find().agent()).ok();
-        let driver = config.and_then(|it| Launch::new(it).drivers().ok()?.remove(service));
+        let tools = config.and_then(|it| Launch::new(it).tools().ok()?.remove(service));
         let state = ops.service_state(service).await?;
         let primary = ops.client().follow(service.clone()).await?;
         // Without a primary the rehearsal is refused anyway, with a better reason.
-        let (Some(mut driver), Policy::Primary(policy), Some(now)) = (
-            driver,
+        let (Some(mut tools), Policy::Primary(policy), Some(now)) = (
+            tools,
             find_service(&state, service)?.policy,
             primary.current(),
         ) else {
@@ -135,26 +132,25 @@ impl Prober {
         let acks = policy.write_acks;
         match timeout(
             WRITE_WITHIN,
-            driver.test_write(&now.endpoint, now.epoch, acks),
+            tools.test_write(&now.endpoint, now.epoch, acks),
         )
         .await
         {
-            Ok(None) => Ok(None),
-            Ok(Some(true)) => {
+            Ok(true) => {
                 let first = Confirmed {
                     latest: (now.epoch, Instant::now()),
                     longest_gap: Duration::ZERO,
                 };
                 Ok(Some((
                     Self {
-                        driver,
+                        tools,
                         primary,
                         acks,
                     },
                     first,
                 )))
             }
-            Ok(Some(false)) | Err(_) => Err(CommandError::new(
+            Ok(false) | Err(_) => Err(CommandError::new(
                 OpsErrorKind::Refused,
                 format!(
                     "the rehearsal did not start, because a test write to the primary at {} was not \
@@ -173,7 +169,7 @@ impl Prober {
                 continue;
             };
             let is_confirmed = tokio::select! {
-                written = self.driver.test_write(&now.endpoint, now.epoch, self.acks) => written == Some(true),
+                written = self.tools.test_write(&now.endpoint, now.epoch, self.acks) => written,
                 // A paused primary may never answer.
                 Ok(()) = self.primary.changed() => false,
             };

@@ -93,8 +93,9 @@ impl Connection {
     }
 
     async fn set(&mut self, key: &str, value: &str) -> Result<String, String> {
-        until(&self.shared, Duration::from_millis(WAIT_MAX), |state| {
-            !state.is_paused
+        let paused_for = self.shared.borrow().paused_for();
+        until(&self.shared, paused_for, |state| {
+            state.paused_for().is_zero()
         })
         .await;
         let mut outcome = Ok(0);

@@ -43,7 +43,7 @@ async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
     let mut client = StoreConnection::connect(&first).await.unwrap();
     assert!(said(&mut client, "SET k 1").await.contains("READONLY"));
 
-    said(&mut one, &format!("PROMOTE 1 1 false {second}")).await;
+    said(&mut one, &format!("PROMOTE 1 1 0 {second}")).await;
     assert!(said(&mut client, "SET k 1").await.contains("NOREPLICAS"));
     said(&mut two, &format!("FOLLOW {first}")).await;
     becomes(&mut two, "linked").await;
@@ -51,7 +51,7 @@ async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
     assert_eq!(said(&mut client, "WAIT 1 60000").await, "1");
 
     // A paused write fails with READONLY when the role moves. It had no effect.
-    said(&mut one, &format!("PROMOTE 1 1 true {second}")).await;
+    said(&mut one, &format!("PROMOTE 1 1 3600000 {second}")).await;
     client.send(&["SET k 2"]).await.unwrap();
     assert!(
         said(&mut one, &format!("FENCE {second}"))
@@ -62,7 +62,7 @@ async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
     assert!(matches!(refused, Answer::Refused(why) if why.contains("READONLY")));
 
     said(&mut two, "FENCE").await;
-    said(&mut two, &format!("PROMOTE 2 0 false {first}")).await;
+    said(&mut two, &format!("PROMOTE 2 0 0 {first}")).await;
     let reply = said(&mut one, &format!("FOLLOW {second}")).await;
     assert!(reply.ends_with(" identical"), "{reply}");
     let mut client = StoreConnection::connect(&second).await.unwrap();
@@ -76,7 +76,7 @@ async fn a_replica_acknowledges_takes_over_and_the_old_primary_follows() {
 async fn a_write_that_waits_during_a_fence_is_not_acknowledged() {
     let first = instance().await;
     let mut one = StoreConnection::connect(&first).await.unwrap();
-    said(&mut one, "PROMOTE 1 0 false").await;
+    said(&mut one, "PROMOTE 1 0 0").await;
     let mut client = StoreConnection::connect(&first).await.unwrap();
     assert_eq!(said(&mut client, "SET k 1").await, "OK");
     client.send(&["WAIT 1 60000"]).await.unwrap();

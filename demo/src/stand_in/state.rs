@@ -1,6 +1,7 @@
 //! The role and the data of an instance, and the commands of its node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 /// Maximum number of keys. It is small because a replica receives all of them after each change.
 const KEYS_MAX: usize = 64;
@@ -41,8 +42,8 @@ pub struct StandInState {
     permits: BTreeSet<String>,
     /// The primary rejects writes with fewer attached replicas.
     least: usize,
-    /// Whether writes wait.
-    pub is_paused: bool,
+    /// When the latest pause of the writes began, and how long it lasts.
+    pause: Option<(Instant, Duration)>,
     epoch: u64,
     /// Whether the instance was primary and has not followed another one since.
     pub was_primary: bool,
@@ -66,10 +67,17 @@ impl StandInState {
         Ok(())
     }
 
+    /// How much longer writes wait. A pause ends by itself, because the node may die during it.
+    pub fn paused_for(&self) -> Duration {
+        self.pause.map_or(Duration::ZERO, |(began, lasting)| {
+            lasting.saturating_sub(began.elapsed())
+        })
+    }
+
     /// A write of a client. The error is the answer to the client.
     pub fn set(&mut self, key: &str, value: &str) -> Result<u64, &'static str> {
         self.admit()?;
-        if self.is_paused {
+        if !self.paused_for().is_zero() {
             return Err("PAUSED the role is about to move");
         }
         if self.values.len() >= KEYS_MAX && !self.values.contains_key(key) {
@@ -108,8 +116,10 @@ impl StandInState {
     pub fn obey(&mut self, words: &[&str]) -> Result<(), String> {
         match words {
             ["STATE"] => {}
-            ["PROMOTE", epoch, least, paused, replicas @ ..] => {
-                let (epoch, least) = (number(epoch)?, number(least)?);
+            ["PROMOTE", epoch, least, pause_ms, replicas @ ..] => {
+                let epoch = number(epoch)?;
+                let least = number(least)?;
+                let pause = Duration::from_millis(number(pause_ms)?);
                 if self.role != StandInRole::Primary || self.epoch != epoch {
                     self.turn_to(StandInRole::Primary);
                     let history = format!("{epoch}.{}", std::process::id());
@@ -118,7 +128,7 @@ impl StandInState {
                 }
                 self.epoch = epoch;
                 self.least = usize::try_from(least).unwrap_or(usize::MAX);
-                self.is_paused = *paused == "true";
+                self.pause = Some((Instant::now(), pause));
                 self.was_primary = true;
                 self.permit(replicas);
             }
@@ -133,7 +143,8 @@ impl StandInState {
                 if !replicas.is_empty()
                     && matches!(self.role, StandInRole::Primary | StandInRole::HandsOver) =>
             {
-                (self.role, self.is_paused) = (StandInRole::HandsOver, false);
+                self.role = StandInRole::HandsOver;
+                self.pause = None;
                 self.permit(replicas);
             }
             ["FENCE", ..] => self.turn_to(StandInRole::Fenced),
@@ -156,7 +167,7 @@ impl StandInState {
         self.role = role;
         self.turn += 1;
         self.linked = false;
-        self.is_paused = false;
+        self.pause = None;
         self.attached.clear();
     }
 
@@ -204,12 +215,12 @@ mod tests {
     #[test]
     fn histories_are_compared_with_what_they_came_from() {
         let mut primary = StandInState::default();
-        primary.obey(&["PROMOTE", "1", "0", "false"]).unwrap();
+        primary.obey(&["PROMOTE", "1", "0", "0"]).unwrap();
         let first = primary.at.history.clone();
         for _ in 0..5 {
             primary.set("k", "v").unwrap();
         }
-        primary.obey(&["PROMOTE", "2", "0", "false"]).unwrap();
+        primary.obey(&["PROMOTE", "2", "0", "0"]).unwrap();
         let at = |history: &str, offset| Track {
             history: history.to_owned(),
             offset,
@@ -226,14 +237,24 @@ mod tests {
     }
 
     #[test]
+    fn a_pause_ends_by_itself() {
+        let mut state = StandInState::default();
+        state.obey(&["PROMOTE", "1", "0", "3600000"]).unwrap();
+        assert!(state.set("k", "v").unwrap_err().starts_with("PAUSED"));
+        state.obey(&["PROMOTE", "1", "0", "1"]).unwrap();
+        std::thread::sleep(state.paused_for());
+        assert_eq!(state.set("k", "v"), Ok(1));
+    }
+
+    #[test]
     fn only_a_primary_with_enough_replicas_takes_writes() {
         let mut state = StandInState::default();
         assert!(state.set("k", "v").unwrap_err().starts_with("READONLY"));
-        state.obey(&["PROMOTE", "1", "1", "false", "h:1"]).unwrap();
+        state.obey(&["PROMOTE", "1", "1", "0", "h:1"]).unwrap();
         assert!(state.set("k", "v").unwrap_err().starts_with("NOREPLICAS"));
         state.attached.insert("h:1".to_owned(), (0, 7));
         assert_eq!(state.set("k", "v"), Ok(1));
-        state.obey(&["PROMOTE", "1", "1", "false", "h:2"]).unwrap();
+        state.obey(&["PROMOTE", "1", "1", "0", "h:2"]).unwrap();
         assert!(!state.may_attach("h:1") && state.attached.is_empty());
         state.obey(&["FENCE"]).unwrap();
         assert!(state.set("k", "v").is_err() && !state.may_attach("h:2"));

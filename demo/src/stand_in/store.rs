@@ -2,7 +2,11 @@
 
 use crate::line::{Answer, StoreConnection};
 use std::{future::pending, io, time::Duration};
-use tenure_client::{Endpoint, Epoch, Facts, Goal, Mode, Rejoin, Store};
+use tenure_client::store::{
+    Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Observation, Purpose, Store,
+    StoreError, WriteAccess,
+};
+use tenure_client::{Endpoint, Epoch, Rejoin};
 
 /// Timeout of an answer.
 const ANSWER_WITHIN: Duration = Duration::from_millis(400);
@@ -13,6 +17,8 @@ pub struct StandIn {
     line: Option<StoreConnection>,
     /// The instance never writes to this connection. It closes when the process ends.
     canary: Option<StoreConnection>,
+    /// The replicas of the latest goal, as words. They stay attached during a switchover.
+    replicas: String,
 }
 
 impl StandIn {
@@ -22,6 +28,7 @@ impl StandIn {
             address,
             line: None,
             canary: None,
+            replicas: String::new(),
         }
     }
 
@@ -45,7 +52,10 @@ impl StandIn {
 }
 
 impl Store for StandIn {
-    async fn read(&mut self) -> io::Result<Facts> {
+    type Facts = Facts;
+    type Step = Goal;
+
+    async fn read(&mut self, _: Purpose<'_>) -> Result<Facts, StoreError> {
         let mut reply = self.ask("STATE").await;
         // Only a new connection tells whether the process is gone.
         if reply
@@ -63,39 +73,48 @@ impl Store for StandIn {
         if self.canary.is_none() {
             self.canary = StoreConnection::connect(&self.address).await.ok();
         }
-        facts(&reply).ok_or_else(|| io::Error::other(format!("no state: {reply:?}")))
+        let facts = facts(&reply).ok_or_else(|| io::Error::other(format!("no state: {reply:?}")));
+        Ok(facts?)
     }
 
-    async fn run(&mut self, goal: &Goal) -> io::Result<()> {
-        let list = |all: &[Endpoint]| {
-            all.iter()
-                .map(Endpoint::as_str)
-                .collect::<Vec<_>>()
-                .join(" ")
-        };
+    fn plan(facts: &Facts, goal: &Goal, attempt: &Attempt<Goal>) -> Next<Goal> {
+        facts.plan(goal, attempt)
+    }
+
+    async fn run(&mut self, goal: &Goal, _: &Facts, _: &WriteAccess) -> Result<(), StoreError> {
+        self.replicas.clear();
         let command = match goal {
-            Goal::Primary {
-                lease,
-                write_acks,
-                replicas,
-                paused,
-                ..
-            } => {
+            Goal::Primary(goal) => {
+                self.replicas =
+                    Vec::from_iter(goal.members.values().map(Endpoint::as_str)).join(" ");
+                let write_acks = goal.acks.enforced();
+                let pause_ms = goal.pause.map_or(0, |it| it.0);
                 format!(
-                    "PROMOTE {} {write_acks} {paused} {}",
-                    lease.epoch(),
-                    list(replicas)
+                    "PROMOTE {} {write_acks} {pause_ms} {}",
+                    goal.epoch, self.replicas
                 )
             }
             Goal::Replica { primary, .. } => format!("FOLLOW {primary}"),
-            Goal::Idle { replicas, .. } => format!("FENCE {}", list(replicas)),
-            _ => return Err(io::ErrorKind::Unsupported.into()),
+            Goal::Idle => "FENCE".to_owned(),
         };
         // The receipt needs the comparison of the histories, which comes with the link.
-        match self.ask(&command).await?.starts_with("replica") {
-            true => Err(io::Error::other("the link to the primary is not up yet")),
-            false => Ok(()),
+        if self.ask(&command).await?.starts_with("replica") {
+            let what = "the link to the primary is not up yet".to_owned();
+            return Err(StoreError::UnderWay { what });
         }
+        Ok(())
+    }
+
+    async fn fence(&mut self, kind: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
+        if kind == FenceKind::Full {
+            self.replicas.clear();
+        }
+        self.ask(&format!("FENCE {}", self.replicas)).await?;
+        Ok(FenceResult::ReadBack)
+    }
+
+    fn report(&mut self, facts: Facts) -> Observation {
+        facts.report()
     }
 
     async fn changed(&mut self) {
@@ -106,8 +125,9 @@ impl Store for StandIn {
         (self.line, self.canary) = (None, None);
     }
 
-    async fn answers(&mut self, primary: &Endpoint) -> Option<bool> {
-        Some(Self::new(primary.to_string()).ask("STATE").await.is_ok())
+    async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
+        let reply = Self::new(primary.to_string()).ask("STATE").await;
+        Ok(Some(reply.is_ok()))
     }
 }
 

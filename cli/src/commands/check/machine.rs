@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
     time::Instant,
 };
-use tenure_agent::driver::{millis, pid};
+use tenure_agent::driver::process::pid;
 use tenure_client::Credentials;
 use tenure_core::{
     DiskUsage, Millis, Problem, ServerId,
@@ -204,7 +204,7 @@ fn measure(directory: &Path) -> io::Result<DiskUsage> {
         let began = Instant::now();
         file.write_all(&[0; 4096])?;
         file.sync_data()?;
-        sync = sync.min(millis(began.elapsed()));
+        sync = sync.min(began.elapsed().into());
     }
     let [free, total] =
         [space.f_bavail, space.f_blocks].map(|it| it.saturating_mul(space.f_frsize));
