@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt::Display};
 use tenure_core::{
     Attributes, Command, ControlLoss, Digest, Endpoint, Filter, Health, InstanceRole, Key, Millis,
     NodeId, NodeName, Note, Phase, Record, RecordKind, Revision, Scope, ServerStatus, ServiceName,
-    State, Zone, agent::Observed,
+    State, Zone, store::Observed,
 };
 
 /// The display text of each thing. Checks that all differ.

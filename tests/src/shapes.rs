@@ -4,10 +4,10 @@
 use crate::Error;
 
 /// The `--log` filter with which an agent logs each change of shape.
-pub const LOG_FILTER: &str = "info,tenure_agent::instance=debug";
+pub const LOG_FILTER: &str = "info,tenure_client::runner::instance=debug";
 
 /// The shapes that the simulation must produce, one on each line.
-const SIMULATED: &str = include_str!("../../core/tests/failover/shapes.txt");
+const SIMULATED: &str = include_str!("../world/shapes.txt");
 
 /// Checks the shapes in an agent's log.
 ///
@@ -25,7 +25,7 @@ pub fn check_log(log: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Refused(format!(
-        "a real store has given observations that the simulation lacks. Make core/tests/failover/store.rs give them, and add \
+        "a real store has given observations that the simulation lacks. Make tests/world/src/store.rs give them, and add \
          them to shapes.txt beside it:\n{}",
         unknown.join("\n")
     )))

@@ -1,15 +1,26 @@
 //! Simulates the core under random faults: more seeds than the full tier tries, or one seed step by step.
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use crate::stage::{Cargo, Failure, new_seed, timed};
 
 /// The default number of seeds.
 const SEEDS: u64 = 10_000;
 
+/// A store whose real plan runs in the simulation.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Store {
+    Redis,
+    Mysql,
+}
+
 /// Simulate controllers and agents in the model world, under random faults.
 #[derive(Debug, Args)]
 pub struct Simulate {
+    /// Run this store's real plan against its model. Only the seeds whose worlds imitate that store are run: a half of them
+    /// for Redis, and a third for MySQL.
+    #[arg(long, conflicts_with = "exhaustive")]
+    store: Option<Store>,
     /// Try this many seeds, one per core at a time. The default is 10,000, or 1 with `--seed`.
     #[arg(long)]
     seeds: Option<u64>,
@@ -54,7 +65,12 @@ impl Simulate {
         if let Some(length) = self.exhaustive {
             return test("failover::exhaustive").env("TENURE_EXHAUSTIVE", length.to_string());
         }
-        let mut command = test("failover::faults::random_faults").env("TENURE_FAULTS_SHRINK", "1");
+        let command = match self.store {
+            None => test("failover::faults::random_faults"),
+            Some(Store::Redis) => with_real_plan("tenure-redis"),
+            Some(Store::Mysql) => with_real_plan("tenure-mysql"),
+        };
+        let mut command = command.env("TENURE_FAULTS_SHRINK", "1");
         let usual = if self.seed.is_some() { 1 } else { SEEDS };
         let seeds = self.seeds.unwrap_or(usual);
         let numbers = [
@@ -83,6 +99,15 @@ impl Simulate {
         }
         command
     }
+}
+
+/// The test of random faults in the crate of a store, built to run fast.
+fn with_real_plan(package: &str) -> Cargo {
+    Cargo::new(&["test", "--locked", "--profile", "simulate", "--lib"])
+        .arg("--package")
+        .arg(package)
+        .only("model::simulation::random_faults")
+        .arg("--nocapture")
 }
 
 /// Tests of the core, built to run fast.

@@ -10,7 +10,7 @@ use xtask::{ci, source};
 /// Each directory, and the directories that it may depend on, also for builds and tests. A test that needs
 /// more belongs in `tests`.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
-    ("core", &[]),
+    ("core", &[WORLD]),
     ("host", &[]),
     ("identity", &["core", "host", GARBLE]),
     ("proto", &["core", "identity", GARBLE]),
@@ -51,6 +51,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("tests", EVERYTHING),
     ("tests/recorder", &[]),
     ("tests/system", EVERYTHING),
+    (WORLD, &["core"]),
     (GARBLE, &[]),
     (PORTS, &[]),
     ("benches", EVERYTHING),
@@ -59,6 +60,8 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
 
 /// Garbled bytes for the tests of decoders.
 const GARBLE: &str = "tests/garble";
+/// The model world, for the simulations of the core and of the stores.
+const WORLD: &str = "tests/world";
 /// Ports for tests that start servers.
 const PORTS: &str = "tests/free-ports";
 
@@ -81,6 +84,7 @@ const EVERYTHING: &[&str] = &[
     "tests",
     "tests/recorder",
     "tests/system",
+    WORLD,
     GARBLE,
     PORTS,
     "benches",
@@ -103,7 +107,7 @@ const OWNED: &[(&str, &[&str])] = &[
 
 /// The only crates that the core may depend on. Its tests may also use [`CORE_IN_TESTS`].
 const CORE: &[&str] = &["humantime", "minicbor", "schemars", "serde"];
-const CORE_IN_TESTS: &[&str] = &["proptest", "serde_json"];
+const CORE_IN_TESTS: &[&str] = &["proptest", "serde_json", "tenure-world"];
 
 /// What `core/src/lib.rs` must deny; `core/clippy.toml` says what is disallowed.
 const CORE_DENIES: &[&str] = &[

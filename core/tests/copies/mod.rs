@@ -24,7 +24,6 @@ mod walk;
 mod words;
 mod writes;
 
-use crate::walk::dice;
 use tenure_core::copies::{Catalog, Checksum, Reported};
 use tenure_core::copies::{ItemName, TooFew};
 use tenure_core::{CopiesPolicy, NodeId, Zone};

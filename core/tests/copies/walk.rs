@@ -1,7 +1,6 @@
 //! Random sequences of actions on copies, checked against model disks. After the faults, every item
 //! must regain its wanted copies.
 
-use super::dice::Dice;
 use super::{catalog, name, number, sum};
 use std::collections::BTreeMap;
 use tenure_core::copies::repair::{Limits, NodeCondition, Transfer};
@@ -9,6 +8,7 @@ use tenure_core::copies::{
     Attempts, Catalog, CopyState, ItemName, Stage, check, check_step, rebalance,
 };
 use tenure_core::{Millis, Moment, NodeId};
+use tenure_world::dice::Dice;
 
 const ITEMS: u64 = 24;
 pub const NODES_MIN: usize = 5;

@@ -6,17 +6,17 @@
 //! through `TENURE_EXHAUSTIVE`. That command also tries more worlds and pauses, and prints the
 //! number of states reached.
 
-use super::{
-    faults::{at_once, keep_quiet, number, words},
-    store::Process,
-    world::{Place, Setup, World, policy},
-};
 use std::{
     collections::BTreeSet,
     hash::{DefaultHasher, Hash, Hasher},
     panic::{AssertUnwindSafe, catch_unwind},
 };
 use tenure_core::{ControlLoss, LossPolicy, Millis};
+use tenure_world::{
+    faults::{at_once, keep_quiet, number, words},
+    store::Process,
+    world::{Place, Setup, World, policy},
+};
 
 /// A named fault, aimed at the node or server where it does most harm.
 type Letter = (&'static str, fn(&mut World));

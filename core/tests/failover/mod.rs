@@ -5,6 +5,7 @@ mod exhaustive;
 mod faults;
 mod machines;
 mod scenarios;
-mod store;
+
 mod transcripts;
-mod world;
+
+use tenure_world::{store, world};

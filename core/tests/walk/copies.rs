@@ -1,6 +1,5 @@
 //! Random commands on copies. Most match the current state; some are stale or invalid.
 
-use super::dice::Dice;
 use super::generate::Generator;
 use crate::fixture::{member, service};
 use std::collections::BTreeSet;
@@ -9,6 +8,7 @@ use tenure_core::copies::{
     Reported, Stage,
 };
 use tenure_core::{Command, NodeId, ServiceName};
+use tenure_world::dice::Dice;
 
 const ITEMS: u64 = 6;
 

@@ -1,6 +1,5 @@
 //! Random commands. Most match the current state; some are stale or invalid.
 
-use super::dice::Dice;
 use crate::fixture::*;
 use std::collections::BTreeSet;
 use tenure_core::{
@@ -8,6 +7,7 @@ use tenure_core::{
     Lifecycle, LossPolicy, NodeId, NodeRef, PeersPolicy, PinKind, Policy, PrimaryPolicy, Record,
     Report, Revision, ServerId, ServiceKind, ServiceName, State, Timestamp, limits,
 };
+use tenure_world::dice::Dice;
 
 const NODES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 const SERVICES: [&str; 4] = ["p", "q", "r", "w"];

@@ -6,20 +6,19 @@ pub mod claims;
 mod copies;
 mod counts;
 mod decisions;
-pub mod dice;
 mod generate;
 mod names;
 mod wish;
 
 use crate::fixture::*;
 use counts::Counts;
-use dice::Dice;
 use generate::Generator;
 use std::collections::BTreeMap;
 use tenure_core::{
     Applied, ClientId, Command, Key, Outcome, Record, RejectCode, RequestId, State, invariants,
     limits::CLIENT_WINDOW_MAX, topology,
 };
+use tenure_world::dice::Dice;
 
 /// The number of entries per seed. The state remembers removed nodes, so a longer walk would only get slower.
 const STEPS_PER_SEED: u64 = 1_500;

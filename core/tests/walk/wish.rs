@@ -1,11 +1,11 @@
 //! Random topologies.
 
-use super::dice::Dice;
 use crate::fixture::*;
 use tenure_core::{
     Attributes, NodeName, Policy, ServiceKind, ServiceName, Topology, TopologyInstance,
     TopologyNode, TopologyService,
 };
+use tenure_world::dice::Dice;
 
 pub fn topology(dice: &mut Dice) -> Topology {
     let mut wanted = Topology::default();

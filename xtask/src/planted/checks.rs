@@ -64,7 +64,7 @@ impl Checks {
     /// # Errors
     /// When the build fails, for example because a bug does not compile.
     pub fn build(directory: &Path) -> Result<Self, String> {
-        let said = cargo(directory, &["test", "--no-run"])?;
+        let said = cargo(directory, &["test", "--no-run", "--package", "tenure-core"])?;
         let directory = &directory
             .canonicalize()
             .map_err(|error| error.to_string())?;

@@ -9,8 +9,11 @@ use crate::source;
 /// The environment variable that selects the active bug. Without it, no bug is active.
 pub const VARIABLE: &str = "TENURE_PLANTED";
 
-/// The crate roots of the core that the switch is written into.
-const ROOTS: &[&str] = &["src/lib.rs", "tests/main.rs"];
+/// The model world, relative to the core's directory. The core's tests need it, and some bugs are planted in it.
+const WORLD: &str = "../tests/world";
+
+/// The crate roots that the switch is written into.
+const ROOTS: &[&str] = &["src/lib.rs", "../tests/world/src/lib.rs"];
 
 /// Puts every bug into the text of one file.
 ///
@@ -62,8 +65,7 @@ fn switch(number: usize, old: &str, new: &str) -> String {
 /// # Errors
 /// The errors of [`weave`], and those of reading and writing, with the path.
 pub fn copy(root: &Path, directory: &Path, bugs: &[Bug]) -> Result<(), String> {
-    let core = root.join("core");
-    let files = source::files(&core).map_err(|error| format!("{}: {error}", core.display()))?;
+    let files = files(root)?;
     for bug in bugs {
         let known = |file: &str| files.iter().any(|known| known.path == file);
         if let Some(hunk) = bug.hunks.iter().find(|hunk| !known(&hunk.file)) {
@@ -82,8 +84,7 @@ pub fn copy_with(
     directory: &Path,
     woven: impl Fn(&source::SourceFile) -> Result<String, String>,
 ) -> Result<(), String> {
-    let core = root.join("core");
-    for file in source::files(&core).map_err(|error| format!("{}: {error}", core.display()))? {
+    for file in files(root)? {
         let mut text = woven(&file)?;
         if ROOTS.contains(&file.path.as_str()) {
             text.push_str(&module());
@@ -99,6 +100,20 @@ pub fn copy_with(
     write(&directory.join("Cargo.toml"), &alone(&manifest))?;
     let lock = read(&root.join("Cargo.lock"))?;
     write(&directory.join("Cargo.lock"), &lock)
+}
+
+/// The files of the core and of the model world, with paths relative to the core's directory.
+fn files(root: &Path) -> Result<Vec<source::SourceFile>, String> {
+    let read = |directory: &Path| {
+        source::files(directory).map_err(|error| format!("{}: {error}", directory.display()))
+    };
+    let core = root.join("core");
+    let mut files = read(&core)?;
+    for mut file in read(&core.join(WORLD))? {
+        file.path = format!("{WORLD}/{}", file.path);
+        files.push(file);
+    }
+    Ok(files)
 }
 
 fn module() -> String {

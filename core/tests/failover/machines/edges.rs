@@ -1,9 +1,12 @@
 //! The agent at the edges of its rules: exact moments, and orders that arrive in the middle of others.
 
-use super::member::{Bench, acts, one, other, primary, replica, running, standby, surveyed};
+use super::member::{
+    Bench, one, other, pause_of, primary, proof, replica, requests, running, standby, surveyed,
+};
 use tenure_core::{
     DesiredRole, Directive, Epoch, Grant, InstanceRole, Millis, Presence,
-    agent::{Action, ActionResult, AgentInput, AgentOutput, Observation, Observed},
+    agent::{AgentInput, AgentOutput},
+    store::{Observation, Observed},
 };
 
 fn serving() -> Bench {
@@ -68,7 +71,7 @@ fn the_longest_pledge_is_the_latest_lease_above_zero() {
 fn a_detached_replica_refuses_pledges_while_any_survey_is_open() {
     let mut bench = Bench::new();
     let (detach, _) = one(&direct(&mut bench, surveyed(1, 9)));
-    bench.acted(detach, Ok(ActionResult::At(tenure_core::Position::Unknown)));
+    bench.conclude(detach, Ok(proof()));
     let mut measured = replica(1);
     measured.survey = Some(10);
     direct(&mut bench, measured);
@@ -81,7 +84,7 @@ fn a_grant_that_arrives_at_the_end_of_its_lease_promotes_nothing() {
         let mut bench = Bench::new();
         let answers = bench.beats();
         bench.now = bench.now.after(Millis(late));
-        assert_eq!(acts(&bench.granted(answers, primary(2))).len(), actions);
+        assert_eq!(requests(&bench.granted(answers, primary(2))).len(), actions);
     }
 }
 
@@ -94,18 +97,15 @@ fn new_ack_settings_wait_during_a_switchover() {
     if let DesiredRole::Primary { write_acks, .. } = &mut held.wanted {
         *write_acks = 2;
     }
-    let (action, what) = one(&direct(&mut bench, held));
-    assert_eq!(what, Action::Quiesce { lasting });
-    assert_eq!(
-        acts(&bench.acted(action, Ok(ActionResult::At(tenure_core::Position::Unknown)))),
-        []
-    );
+    let (id, what) = one(&direct(&mut bench, held));
+    assert_eq!(pause_of(&what), Some(lasting));
+    assert_eq!(requests(&bench.conclude(id, Ok(proof()))), []);
 }
 
 #[test]
 fn a_primary_that_refuses_writes_is_promoted_again() {
     let out = serving().see(running(1, Observed::Fenced));
-    assert!(matches!(one(&out).1, Action::Promote { .. }));
+    assert!(one(&out).1.promotion().is_some());
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_primary_reports_its_role_until_the_driver_confirms_the_fence() {
         bench.status().report.role,
         Some((InstanceRole::Primary, Epoch(1)))
     );
-    bench.acted(fence, Ok(ActionResult::At(tenure_core::Position::Unknown)));
+    bench.conclude(fence, Ok(proof()));
     assert_eq!(bench.status().report.role, None);
 }
 
@@ -139,7 +139,7 @@ fn a_primary_leaves_once_it_has_a_successor_or_has_exited() {
         let mut bench = serving();
         bench.tell(AgentInput::Leave);
         let (fence, _) = one(&direct(&mut bench, standby(1)));
-        bench.acted(fence, Ok(ActionResult::At(tenure_core::Position::Unknown)));
+        bench.conclude(fence, Ok(proof()));
         assert!(!bench.out.contains(&AgentOutput::Left));
         let out = if exits {
             bench.see(Observation {

@@ -1,10 +1,15 @@
 //! What a grant allows a member, and what voids it.
 
-use super::member::{Bench, acts, directive, one, primary, replica, running, standby};
+use super::member::{
+    Bench, FULL_FENCE, directive, followed_by, one, pause_of, primary, proof, replica, requests,
+    running, standby,
+};
+use crate::failover::world::service;
 use tenure_core::{
     CopyOrder, DesiredRole, Directive, Epoch, Millis, OrderKind, PrimaryState,
-    agent::{Action, ActionResult, AgentInput, AgentOutput, Observed},
+    agent::{AgentInput, AgentOutput},
     copies::ItemName,
+    store::Observed,
 };
 
 #[test]
@@ -14,14 +19,14 @@ fn a_lease_counts_from_when_the_heartbeat_was_sent() {
     let sent = bench.now;
     bench.pass(60);
     let begun = bench.granted(answers, primary(1));
-    let (action, _) = one(&begun);
-    bench.acted(action, Ok(ActionResult::Done));
+    let (id, _) = one(&begun);
+    bench.conclude(id, Ok(proof()));
     bench.now = sent.after(Millis(999));
     assert_eq!(bench.believes(), Some(1));
     bench.now = sent.after(Millis(1_000));
     assert_eq!(bench.believes(), None);
     let fenced = bench.pass(1);
-    assert!(matches!(one(&fenced).1, Action::Fence { orderly: false }));
+    assert_eq!(one(&fenced).1, FULL_FENCE);
 }
 
 #[test]
@@ -43,7 +48,7 @@ fn a_grant_for_an_unsent_heartbeat_is_void() {
     let answers = bench.beats();
     for unknown in [answers + 1, answers + 1_000] {
         let out = bench.granted(unknown, primary(1));
-        assert_eq!(acts(&out), []);
+        assert_eq!(requests(&out), []);
     }
     assert_eq!(bench.believes(), None);
 }
@@ -58,7 +63,7 @@ fn a_grant_to_another_incarnation_or_session_is_void() {
     of_life.member.incarnation.0 += 1;
     for grant in [of_session, of_life] {
         let out = bench.tell(tenure_core::agent::AgentInput::Granted(grant));
-        assert_eq!(acts(&out), []);
+        assert_eq!(requests(&out), []);
     }
 }
 
@@ -70,16 +75,16 @@ fn a_grant_of_an_earlier_term_or_number_is_void() {
     let earlier = bench.grant(answers, primary(1));
     bench.granted(answers, standby(1));
     let out = bench.tell(tenure_core::agent::AgentInput::Granted(earlier));
-    assert_eq!(acts(&out), [], "an earlier number");
+    assert_eq!(requests(&out), [], "an earlier number");
     bench.term = 2;
     bench.granted(answers, standby(1));
     let answers = bench.beat().sequence;
     bench.term = 1;
     let out = bench.granted(answers, primary(1));
-    assert_eq!(acts(&out), [], "an earlier term, with a later number");
+    assert_eq!(requests(&out), [], "an earlier term, with a later number");
     bench.term = 2;
     let out = bench.granted(answers, primary(1));
-    assert!(matches!(one(&out).1, Action::Promote { .. }));
+    assert!(one(&out).1.promotion().is_some());
 }
 
 #[test]
@@ -90,20 +95,11 @@ fn a_directive_of_an_earlier_epoch_is_void() {
     let answers = bench.beats();
     for epoch in [1, 2] {
         let out = bench.granted(answers, primary(epoch));
-        assert_eq!(acts(&out), [], "{epoch}");
+        assert_eq!(requests(&out), [], "{epoch}");
     }
     let out = bench.granted(answers, primary(3));
     let (_, what) = one(&out);
-    assert!(
-        matches!(
-            what,
-            Action::Promote {
-                epoch: Epoch(3),
-                ..
-            }
-        ),
-        "{what:?}"
-    );
+    assert_eq!(what.promotion().map(|goal| goal.epoch), Some(Epoch(3)));
 }
 
 /// The leader may have seen the idle report already, and chosen another primary.
@@ -113,22 +109,22 @@ fn a_grant_from_before_an_idle_report_is_void() {
     bench.promoted(1);
     let holding = bench.beats();
     let fenced = bench.granted(holding, standby(1));
-    let (action, what) = one(&fenced);
-    assert!(matches!(what, Action::Fence { .. }), "{what:?}");
+    let (id, what) = one(&fenced);
+    assert!(what.is_fence(), "{what:?}");
     let late = bench.grant(holding, primary(1));
-    bench.acted(action, Ok(ActionResult::At(tenure_core::Position::Unknown)));
+    bench.conclude(id, Ok(proof()));
     bench.see(running(1, Observed::Fenced));
     assert!(matches!(
         bench.status().primary_state,
         PrimaryState::Idle(_)
     ));
     let out = bench.tell(tenure_core::agent::AgentInput::Granted(late));
-    assert_eq!(acts(&out), []);
+    assert_eq!(requests(&out), []);
     assert_eq!(bench.believes(), None);
     let idle = bench.beats();
     let out = bench.granted(idle, primary(1));
     assert!(
-        matches!(one(&out).1, Action::Promote { .. }),
+        one(&out).1.promotion().is_some(),
         "in answer to a later one"
     );
 }
@@ -140,15 +136,19 @@ fn an_unused_lease_ends_with_the_next_idle_heartbeat() {
     let answers = bench.beats();
     let follow = bench.granted(answers, replica(1));
     let (follows, what) = one(&follow);
-    assert!(matches!(what, Action::Follow { .. }), "{what:?}");
+    assert!(followed_by(&what).is_some(), "{what:?}");
     let answers = bench.beats();
     let out = bench.granted(answers, primary(2));
-    assert_eq!(acts(&out), [], "it still follows");
+    assert_eq!(requests(&out), [], "it still follows");
     let idle = bench.beats();
-    let out = bench.acted(follows, Ok(ActionResult::Follows(None)));
-    assert_eq!(acts(&out), [], "the leader may have heard that it is idle");
+    let out = bench.conclude(follows, Ok(proof()));
+    assert_eq!(
+        requests(&out),
+        [],
+        "the leader may have heard that it is idle"
+    );
     let out = bench.granted(idle, primary(2));
-    assert!(matches!(one(&out).1, Action::Promote { .. }));
+    assert!(one(&out).1.promotion().is_some());
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn the_primary_role_is_saved_before_the_promotion() {
     let out = bench.granted(answers, primary(4));
     let place = |which: fn(&AgentOutput) -> bool| out.iter().position(which);
     let kept = place(|it| matches!(it, AgentOutput::Persist(_)));
-    let acted = place(|it| matches!(it, AgentOutput::Act { .. }));
+    let acted = place(|it| matches!(it, AgentOutput::Request { .. }));
     assert!(kept < acted && kept.is_some(), "{out:?}");
     let kept = bench.kept().services.into_values().next().unwrap();
     assert_eq!(
@@ -216,14 +216,14 @@ fn a_replica_that_a_grant_leaves_out_does_not_follow_again() {
         let mut bench = Bench::new();
         let answers = bench.beats();
         let begun = bench.granted(answers, replica(1));
-        bench.acted(one(&begun).0, Ok(ActionResult::Follows(None)));
+        bench.conclude(one(&begun).0, Ok(proof()));
         bench.see(running(1, Observed::Following { linked: true }));
         leave_out(&mut bench, lease);
         let mut out = bench.see(running(1, Observed::Following { linked: false }));
         out.extend(bench.pass(1_000));
-        let follows = acts(&out)
+        let follows = requests(&out)
             .iter()
-            .any(|(_, what)| matches!(what, Action::Follow { .. }));
+            .any(|(_, what)| followed_by(what).is_some());
         assert_eq!(follows, follows_again, "lease {lease}");
     }
 }
@@ -239,12 +239,12 @@ fn a_primary_that_a_grant_leaves_out_does_not_hold_its_writes_back_again() {
         ..primary(1)
     };
     let held = bench.granted(answers, quiesce);
-    let (action, what) = one(&held);
-    assert!(matches!(what, Action::Quiesce { .. }), "{what:?}");
-    bench.acted(action, Ok(ActionResult::At(tenure_core::Position::Unknown)));
+    let (id, what) = one(&held);
+    assert!(pause_of(&what).is_some(), "{what:?}");
+    bench.conclude(id, Ok(proof()));
     leave_out(&mut bench, Millis(1_000));
     let out = bench.pass(500);
-    assert_eq!(acts(&out), []);
+    assert_eq!(requests(&out), []);
     assert_eq!(bench.believes(), Some(1));
     bench.beats();
     assert_eq!(
@@ -288,4 +288,14 @@ fn a_storage_node_that_a_grant_leaves_out_has_no_orders_any_more() {
         let out = leave_out(&mut bench, Millis(1_000));
         assert_eq!(orders(&out), [Vec::<CopyOrder>::new()]);
     }
+}
+
+/// The store has seen its lease end, so it takes no more writes although a renewal has reached the agent.
+#[test]
+fn a_lease_that_has_lapsed_for_the_store_causes_a_fence() {
+    let mut bench = Bench::new();
+    bench.promoted(1);
+    let out = bench.tell(AgentInput::LeaseLapsed(service()));
+    assert_eq!(one(&out).1, FULL_FENCE);
+    assert_eq!(bench.believes(), None);
 }

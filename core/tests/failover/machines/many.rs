@@ -1,11 +1,12 @@
 //! An agent with several instances checks only the instance that changed, and still misses nothing.
 
-use super::member::{SESSION, member, running};
+use super::member::{FULL_FENCE, SESSION, member, proof, requests, running};
 use std::collections::BTreeMap;
 use tenure_core::{
     ControlLoss, DesiredRole, Directive, Endpoint, Epoch, Grant, Health, Incarnation, Millis,
     Moment, NodeId, Pledger, ServerId, ServiceName,
-    agent::{Action, ActionResult, Agent, AgentInput, AgentOutput, Observed, Start},
+    agent::{Agent, AgentInput, AgentOutput, Start},
+    store::{Conclusion, Observation, Observed, Reporter},
 };
 
 fn service(at: usize) -> ServiceName {
@@ -24,6 +25,42 @@ fn agent(services: usize, now: Moment) -> Agent {
         lease: Millis(1_000),
     };
     Agent::new(start, now)
+}
+
+/// The reporters of an agent's instances.
+struct Reporters(BTreeMap<ServiceName, Reporter>);
+
+impl Reporters {
+    fn new(agent: &Agent, services: usize) -> Self {
+        let reporter = |name: ServiceName| {
+            let reporter = agent.reporter(&name).expect("the agent has the instance");
+            (name, reporter)
+        };
+        Self((0..services).map(service).map(reporter).collect())
+    }
+
+    fn of(&mut self, service: &ServiceName) -> &mut Reporter {
+        self.0.get_mut(service).expect("the agent has the instance")
+    }
+
+    fn observed(&mut self, service: ServiceName, seen: Observation) -> AgentInput {
+        self.of(&service).observed(seen);
+        self.report(service, None)
+    }
+
+    fn fulfilled(&mut self, service: ServiceName, id: u64) -> AgentInput {
+        let outcome = Ok(proof());
+        self.of(&service).conclude(&outcome);
+        self.report(service, Some(Conclusion { id, outcome }))
+    }
+
+    fn report(&mut self, service: ServiceName, conclusion: Option<Conclusion>) -> AgentInput {
+        AgentInput::Reported {
+            report: self.of(&service).report().clone(),
+            service,
+            conclusion,
+        }
+    }
 }
 
 /// A grant that makes the node primary of the first half of the services, and replica of the rest.
@@ -85,7 +122,9 @@ fn checking_one_instance_gives_the_same_result_as_checking_all() {
     const SERVICES: usize = 4;
     let mut now = Moment(1_000_000);
     let mut agent = agent(SERVICES, now);
-    let (mut beaten, mut acts) = (0, Vec::new());
+    let mut reporters = Reporters::new(&agent, SERVICES);
+    let mut beaten = 0;
+    let mut pending = Vec::new();
     let roles = [
         Observed::Fenced,
         Observed::Following { linked: false },
@@ -96,36 +135,33 @@ fn checking_one_instance_gives_the_same_result_as_checking_all() {
     // Stop before an unlinked replica would try to follow again.
     for step in 0..450_usize {
         now = now.after(Millis(1));
-        let done_now = matches!(step % 7, 1 | 4).then(|| acts.pop()).flatten();
+        let done_now = matches!(step % 7, 1 | 4).then(|| pending.pop()).flatten();
         let input = match (step % 7, done_now) {
             (0, _) => AgentInput::Granted(grant(SERVICES, step as u64 + 1, beaten)),
-            (_, Some((service, action))) => {
+            (_, Some((service, id))) => {
                 done += 1;
-                AgentInput::Acted {
-                    service,
-                    action,
-                    result: Ok(ActionResult::Done),
-                }
+                reporters.fulfilled(service, id)
             }
             _ => {
                 let mut seen = running(1 + step as u64 / 200, roles[step / 5 % 4]);
                 if step % 11 == 0 {
                     seen.health = Health::Failing;
                 }
-                AgentInput::Observed {
-                    service: service(step / 3 % SERVICES),
-                    seen,
-                }
+                reporters.observed(service(step / 3 % SERVICES), seen)
             }
         };
         let mut out = Vec::new();
         agent.handle(now, input, &mut out);
         for output in out {
-            if let AgentOutput::Act {
-                service, action, ..
+            if let AgentOutput::Request {
+                service,
+                id,
+                request,
             } = output
             {
-                acts.push((service, action));
+                reporters.of(&service).begin(now, request);
+                pending.retain(|(replaced, _)| *replaced != service);
+                pending.push((service, id));
             } else if let AgentOutput::Heartbeat(beat) = output {
                 beaten = beat.sequence;
             }
@@ -136,7 +172,7 @@ fn checking_one_instance_gives_the_same_result_as_checking_all() {
     }
     assert!(
         done > 20 && beaten > 20,
-        "{done} actions, {beaten} heartbeats"
+        "{done} requests, {beaten} heartbeats"
     );
 }
 
@@ -148,10 +184,9 @@ fn simultaneous_changes_of_many_instances_share_one_heartbeat() {
     let mut out = Vec::new();
     agent.handle(now, AgentInput::Tick, &mut out);
     out.clear();
-    let seen = (0..SERVICES).map(|at| AgentInput::Observed {
-        service: service(at),
-        seen: running(1, Observed::Following { linked: false }),
-    });
+    let mut reporters = Reporters::new(&agent, SERVICES);
+    let unlinked = running(1, Observed::Following { linked: false });
+    let seen = (0..SERVICES).map(|at| reporters.observed(service(at), unlinked.clone()));
     agent.handle_all(now, seen, &mut out);
     let beats = out.iter().filter_map(|output| {
         if let AgentOutput::Heartbeat(beat) = output {
@@ -168,17 +203,16 @@ fn simultaneous_changes_of_many_instances_share_one_heartbeat() {
 fn an_input_for_one_instance_fences_another_whose_lease_has_expired() {
     for late in [1_000, 1_001] {
         let now = Moment(1_000_000);
-        let (mut agent, mut out) = (agent(2, now), Vec::new());
-        let seen = |at| AgentInput::Observed {
-            service: service(at),
-            seen: running(1, Observed::Fenced),
-        };
+        let mut agent = agent(2, now);
+        let mut reporters = Reporters::new(&agent, 2);
+        let mut out = Vec::new();
+        let mut seen = |at| reporters.observed(service(at), running(1, Observed::Fenced));
         agent.handle(now, seen(0), &mut out);
         agent.handle(now, AgentInput::Granted(grant(2, 1, 1)), &mut out);
         agent.handle(now.after(Millis(999)), AgentInput::Tick, &mut out);
         out.clear();
         agent.handle(now.after(Millis(late)), seen(1), &mut out);
-        let first = super::member::acts(&out).remove(0).1;
-        assert_eq!(first, Action::Fence { orderly: false });
+        let first = requests(&out).remove(0).1;
+        assert_eq!(first, FULL_FENCE);
     }
 }

@@ -1,16 +1,24 @@
 //! A test bench for one agent. Tests supply every input and set the clock.
 
 use crate::failover::world::service;
+use std::collections::BTreeMap;
 use tenure_core::{
     ControlLoss, DesiredRole, Directive, Endpoint, Epoch, Grant, Health, Heartbeat, Incarnation,
-    InstanceStatus, Member, Millis, Moment, NodeId, PledgeRequest, Pledger, Presence, ServerId,
-    agent::{
-        Action, ActionError, ActionResult, Agent, AgentInput, AgentOutput, Observation, Observed,
-        PersistentState, Start,
+    InstanceStatus, Member, Millis, Moment, NodeId, PledgeRequest, Pledger, Position, Presence,
+    ServerId,
+    agent::{Agent, AgentInput, AgentOutput, PersistentState, Start},
+    store::{
+        Aspect, Conclusion, FenceKind, Goal, Observation, Observed, Proof, Reporter, RequestError,
+        StoreRequest,
     },
 };
 
 pub const SESSION: u64 = 7;
+pub const DETACH: StoreRequest = StoreRequest::Reach {
+    goal: Goal::Idle,
+    aspect: Aspect::Role,
+};
+pub const FULL_FENCE: StoreRequest = StoreRequest::Fence(FenceKind::Full);
 
 pub fn member() -> Member {
     Member {
@@ -39,6 +47,9 @@ pub struct Bench {
     pub beaten_at: Moment,
     pub term: u64,
     number: u64,
+    reporter: Reporter,
+    /// The request that began last.
+    latest_request: u64,
 }
 
 impl Bench {
@@ -67,8 +78,13 @@ impl Bench {
             lease: Millis(1_000),
         };
         let now = Moment(1_000_000);
+        let agent = Agent::new(start, now);
         Self {
-            agent: Agent::new(start, now),
+            reporter: agent
+                .reporter(&service())
+                .expect("the agent has the instance"),
+            latest_request: 0,
+            agent,
             now,
             out: Vec::new(),
             beaten_at: now,
@@ -82,6 +98,10 @@ impl Bench {
         let mut out = Vec::new();
         self.agent.handle(self.now, input, &mut out);
         self.out.extend(out.iter().cloned());
+        for (id, request) in requests(&out) {
+            self.reporter.begin(self.now, request);
+            self.latest_request = id;
+        }
         if out
             .iter()
             .any(|output| matches!(output, AgentOutput::Heartbeat(_)))
@@ -102,8 +122,16 @@ impl Bench {
     }
 
     pub fn see(&mut self, seen: Observation) -> Vec<AgentOutput> {
-        let service = service();
-        self.tell(AgentInput::Observed { service, seen })
+        self.reporter.observed(seen);
+        self.report(None)
+    }
+
+    fn report(&mut self, conclusion: Option<Conclusion>) -> Vec<AgentOutput> {
+        self.tell(AgentInput::Reported {
+            service: service(),
+            report: self.reporter.report().clone(),
+            conclusion,
+        })
     }
 
     /// The latest heartbeat.
@@ -163,34 +191,26 @@ impl Bench {
         self.tell(AgentInput::Granted(grant))
     }
 
-    pub fn acted(
-        &mut self,
-        action: u64,
-        result: Result<ActionResult, ActionError>,
-    ) -> Vec<AgentOutput> {
-        let service = service();
-        self.tell(AgentInput::Acted {
-            service,
-            action,
-            result,
-        })
+    /// Ends a request. The reporter has given up a request that a later one has replaced, so only the agent hears of its end.
+    pub fn conclude(&mut self, id: u64, outcome: Result<Proof, RequestError>) -> Vec<AgentOutput> {
+        if id == self.latest_request {
+            self.reporter.conclude(&outcome);
+        }
+        self.report(Some(Conclusion { id, outcome }))
     }
 
     /// Makes the instance primary in `epoch`, with a lease that starts now.
     pub fn promoted(&mut self, epoch: u64) {
         let answers = self.beats();
         let begun = self.granted(answers, primary(epoch));
-        let (action, what) = one(&begun);
-        assert!(matches!(what, Action::Promote { .. }), "{what:?}");
-        let next = self.acted(action, Ok(ActionResult::Done));
+        let (id, what) = one(&begun);
+        assert!(what.promotion().is_some(), "{what:?}");
+        let next = self.conclude(id, Ok(proof()));
         assert_eq!(self.believes(), Some(epoch));
         self.see(running(1, Observed::Writable));
-        if let Some((action, Action::Permit { .. })) = acts(&next).pop() {
-            self.acted(
-                action,
-                Ok(ActionResult::Permits(tenure_core::Position::Unknown)),
-            );
-        }
+        let (id, request) = one(&next);
+        assert!(members_of(&request).is_some(), "{request:?}");
+        self.conclude(id, Ok(proof()));
     }
 
     pub fn believes(&self) -> Option<u64> {
@@ -245,27 +265,61 @@ pub fn running(run: u64, role: Observed) -> Observation {
     }
 }
 
-pub fn unknown(why: &str) -> ActionError {
-    ActionError::Unknown(tenure_core::Note::truncated(why))
+pub fn unknown(why: &str) -> RequestError {
+    RequestError::Unknown(tenure_core::Note::truncated(why))
 }
 
-/// The actions among the outputs.
-pub fn acts(out: &[AgentOutput]) -> Vec<(u64, Action)> {
-    let actions = out.iter().filter_map(|output| {
-        if let AgentOutput::Act { action, what, .. } = output {
-            Some((*action, what.clone()))
+/// The proof of a store that cannot tell its position.
+pub fn proof() -> Proof {
+    Proof::at(Position::Unknown)
+}
+
+/// The requests among the outputs, with their numbers.
+pub fn requests(out: &[AgentOutput]) -> Vec<(u64, StoreRequest)> {
+    let requests = out.iter().filter_map(|output| {
+        if let AgentOutput::Request { id, request, .. } = output {
+            Some((*id, request.clone()))
         } else {
             None
         }
     });
-    actions.collect()
+    requests.collect()
 }
 
-/// The only action.
-pub fn one(out: &[AgentOutput]) -> (u64, Action) {
-    let all = acts(out);
+/// The only request.
+pub fn one(out: &[AgentOutput]) -> (u64, StoreRequest) {
+    let all = requests(out);
     assert_eq!(all.len(), 1, "{out:?}");
-    all.into_iter().next().expect("there is one action")
+    all.into_iter().next().expect("there is one request")
+}
+
+/// The primary to which a request attaches the instance.
+pub fn followed_by(request: &StoreRequest) -> Option<&Endpoint> {
+    if let StoreRequest::Reach {
+        goal: Goal::Replica { primary, .. },
+        aspect: Aspect::Role,
+    } = request
+    {
+        Some(primary)
+    } else {
+        None
+    }
+}
+
+/// The members, if a request is for them.
+pub fn members_of(request: &StoreRequest) -> Option<&BTreeMap<NodeId, Endpoint>> {
+    let (goal, aspect) = request.of_primary()?;
+    (aspect == Aspect::Members).then_some(&goal.members)
+}
+
+/// How long a request pauses writes.
+pub fn pause_of(request: &StoreRequest) -> Option<Millis> {
+    let (goal, aspect) = request.of_primary()?;
+    goal.pause.filter(|_| aspect == Aspect::Pause)
+}
+
+pub fn is_resume(request: &StoreRequest) -> bool {
+    matches!(request.of_primary(), Some((goal, Aspect::Pause)) if goal.pause.is_none())
 }
 
 pub fn directive(epoch: u64, wanted: DesiredRole) -> Directive {

@@ -1,5 +1,6 @@
 //! Each half of the protocol by itself, message by message.
 
+mod admission;
 mod adoption;
 mod assessments;
 mod controller;

@@ -1,35 +1,40 @@
-//! An action with an unknown outcome may have taken effect. A refused one has not.
+//! A request with an unknown outcome may have taken effect. A refused one has not.
 
-use super::member::{Bench, acts, one, primary, replica, running, standby, surveyed, unknown};
+use super::member::{
+    Bench, DETACH, FULL_FENCE, followed_by, is_resume, one, primary, proof, replica, requests,
+    running, standby, surveyed, unknown,
+};
+use std::collections::BTreeSet;
 use tenure_core::{
-    Directive, Lifecycle, Millis, Note,
-    agent::{Action, ActionError, ActionResult, AgentInput, Observed},
+    DesiredRole, Directive, Epoch, Lifecycle, Millis, NodeId, Note, PrimaryState,
+    agent::AgentInput,
+    store::{Aspect, Observed, Proof, RequestError, StoreRequest},
 };
 
 const DOWN: Observed = Observed::Following { linked: false };
 
 impl Bench {
-    /// Ends the only action that a directive causes.
-    fn ends(&mut self, directive: Directive, result: Result<ActionResult, ActionError>) -> Action {
+    /// Ends the only request that a directive causes.
+    fn ends(&mut self, directive: Directive, result: Result<Proof, RequestError>) -> StoreRequest {
         let answers = self.beats();
-        let (action, what) = one(&self.granted(answers, directive));
-        self.acted(action, result);
+        let (id, what) = one(&self.granted(answers, directive));
+        self.conclude(id, result);
         what
     }
 
-    /// The first action after the directive has changed, at once.
-    fn then(&mut self, directive: Directive) -> Option<Action> {
+    /// The first request after the directive has changed, at once.
+    fn then(&mut self, directive: Directive) -> Option<StoreRequest> {
         let answers = self.beat().sequence;
-        let mut all = acts(&self.granted(answers, directive));
-        all.extend(acts(&self.pass(60)));
+        let mut all = requests(&self.granted(answers, directive));
+        all.extend(requests(&self.pass(60)));
         all.into_iter().next().map(|(_, what)| what)
     }
 }
 
-fn failures() -> [(ActionError, bool); 2] {
+fn failures() -> [(RequestError, bool); 2] {
     [
         (unknown("no answer"), true),
-        (ActionError::Refused(Note::default()), false),
+        (RequestError::Refused(Note::default()), false),
     ]
 }
 
@@ -46,7 +51,7 @@ fn a_replica_that_may_follow_is_detached() {
         let mut bench = Bench::new();
         bench.ends(replica(1), Err(failure));
         bench.see(running(1, DOWN));
-        assert_eq!(bench.then(standby(1)), may_have.then_some(Action::Detach));
+        assert_eq!(bench.then(standby(1)), may_have.then_some(DETACH));
     }
 }
 
@@ -54,11 +59,13 @@ fn a_replica_that_may_follow_is_detached() {
 fn a_replica_that_may_be_detached_follows_again() {
     for (failure, may_have) in failures() {
         let mut bench = Bench::new();
-        bench.ends(replica(1), Ok(ActionResult::Follows(None)));
+        bench.ends(replica(1), Ok(proof()));
         bench.see(running(1, Observed::Following { linked: true }));
         bench.ends(surveyed(1, 1), Err(failure));
         assert_eq!(
-            matches!(bench.then(replica(1)), Some(Action::Follow { .. })),
+            bench
+                .then(replica(1))
+                .is_some_and(|it| followed_by(&it).is_some()),
             may_have
         );
     }
@@ -70,7 +77,8 @@ fn a_primary_that_may_hold_writes_back_is_resumed() {
         let mut bench = Bench::new();
         bench.promoted(1);
         bench.ends(quiesced(), Err(failure));
-        assert_eq!(bench.then(primary(1)), may_have.then_some(Action::Resume));
+        let next = bench.then(primary(1));
+        assert_eq!(next.as_ref().map(is_resume), may_have.then_some(true));
     }
 }
 
@@ -81,12 +89,12 @@ fn a_pause_that_a_refused_fence_has_replaced_is_ended() {
     let answers = bench.beats();
     let _never_answered = one(&bench.granted(answers, quiesced()));
     let (fence, what) = one(&bench.pass(1_100));
-    assert!(matches!(what, Action::Fence { .. }), "{what:?}");
+    assert!(what.is_fence(), "{what:?}");
     let answers = bench.beats();
-    bench.acted(fence, Err(ActionError::Refused(Note::default())));
+    bench.conclude(fence, Err(RequestError::Refused(Note::default())));
     let mut out = bench.granted(answers, primary(1));
     out.extend(bench.pass(300));
-    assert_eq!(one(&out).1, Action::Resume);
+    assert!(is_resume(&one(&out).1), "{out:?}");
 }
 
 #[test]
@@ -96,22 +104,90 @@ fn a_failed_action_does_not_delay_a_fence() {
     bench.ends(quiesced(), Err(unknown("no answer")));
     let answers = bench.beat().sequence;
     let (_, what) = one(&bench.granted(answers, standby(1)));
-    assert_eq!(what, Action::Fence { orderly: false });
+    assert_eq!(what, FULL_FENCE);
 }
 
 #[test]
 fn in_maintenance_a_stopped_replica_stays_stopped() {
     let mut bench = Bench::new();
-    bench.ends(replica(1), Ok(ActionResult::Follows(None)));
+    bench.ends(replica(1), Ok(proof()));
     bench.see(running(1, DOWN));
     let answers = bench.beats();
     let mut grant = bench.grant(answers, replica(1));
     grant.lifecycle = Lifecycle::Maintenance;
     bench.tell(AgentInput::Granted(grant));
     bench.now = bench.now.after(Millis(2_000));
-    assert_eq!(acts(&bench.tell(AgentInput::Tick)), []);
-    assert!(matches!(
-        bench.then(replica(1)),
-        Some(Action::Follow { .. })
-    ));
+    assert_eq!(requests(&bench.tell(AgentInput::Tick)), []);
+    assert!(
+        bench
+            .then(replica(1))
+            .is_some_and(|it| followed_by(&it).is_some())
+    );
+}
+
+/// The agent knows only the earliest end of a pause, because the store's own timer began later.
+#[test]
+fn an_expired_pause_is_followed_by_a_resume() {
+    let mut bench = Bench::new();
+    bench.promoted(1);
+    let short = Directive {
+        quiesce: Some(Millis(200)),
+        ..primary(1)
+    };
+    bench.ends(short, Ok(proof()));
+    assert_eq!(
+        bench.status().primary_state,
+        PrimaryState::Quiesced(Epoch(1))
+    );
+    let grant = bench.grant(bench.beat().sequence, primary(1));
+    bench.now = bench.now.after(Millis(200));
+    let (id, request) = one(&bench.tell(AgentInput::Granted(grant)));
+    assert!(is_resume(&request), "{request:?}");
+    assert_eq!(
+        bench.status().primary_state,
+        PrimaryState::Primary(Epoch(1))
+    );
+    assert_eq!(requests(&bench.conclude(id, Ok(proof()))), []);
+}
+
+/// A store may apply the whole goal when it is asked for the pause. The policy and the members then change back.
+#[test]
+fn a_pause_puts_the_other_parts_in_doubt_if_they_differ() {
+    type Change = fn(&mut u32, &mut BTreeSet<NodeId>);
+    let rows: [(Change, &[Aspect]); 3] = [
+        (|_, _| {}, &[Aspect::Pause]),
+        (
+            |_, detached| detached.extend([NodeId(3)]),
+            &[Aspect::Pause, Aspect::Members],
+        ),
+        (
+            |write_acks, _| *write_acks = 2,
+            &[Aspect::Pause, Aspect::Role, Aspect::Members],
+        ),
+    ];
+    for (change, expected) in rows {
+        let mut bench = Bench::new();
+        bench.promoted(1);
+        let mut paused = quiesced();
+        if let DesiredRole::Primary {
+            write_acks,
+            detached,
+            ..
+        } = &mut paused.wanted
+        {
+            change(write_acks, detached);
+        }
+        bench.ends(paused, Ok(proof()));
+        let answers = bench.beats();
+        let mut out = bench.granted(answers, primary(1));
+        let mut asked = Vec::new();
+        while let Some((id, request)) = requests(&out)
+            .pop()
+            .filter(|_| asked.len() <= expected.len())
+        {
+            asked.push(request.of_primary().expect("it stays primary").1);
+            out = bench.conclude(id, Ok(proof()));
+        }
+        assert_eq!(asked, expected);
+    }
 }

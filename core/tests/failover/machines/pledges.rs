@@ -1,13 +1,13 @@
 //! Pledges: when a primary outlives its lease, and when a member refuses to be promoted.
 
 use super::member::{
-    Bench, acts, one, other, primary, replica, running, standby, surveyed, unknown,
+    Bench, DETACH, one, other, primary, proof, replica, requests, running, standby, surveyed,
+    unknown,
 };
 use tenure_core::{
     ControlLoss, DesiredRole, Incarnation, Member, Millis, NodeId,
-    agent::{
-        Action, ActionResult, AgentInput, AgentOutput, Observed, PersistentRules, PersistentState,
-    },
+    agent::{AgentInput, AgentOutput, PersistentRules, PersistentState},
+    store::Observed,
 };
 
 /// The pledge requests among the outputs: request id and node.
@@ -133,15 +133,15 @@ fn a_surveyed_member_pledges_nothing_more() {
     let mut bench = Bench::new();
     let answers = bench.beats();
     bench.granted(answers, replica(1));
-    let (action, _) = acts(&bench.out).pop().unwrap();
-    bench.acted(action, Ok(ActionResult::Follows(None)));
+    let (id, _) = requests(&bench.out).pop().unwrap();
+    bench.conclude(id, Ok(proof()));
     bench.see(running(1, Observed::Following { linked: true }));
     assert!(bench.pledges(1));
     let answers = bench.beats();
     let out = bench.granted(answers, surveyed(1, 9));
-    let (action, what) = one(&out);
-    assert_eq!(what, Action::Detach);
-    bench.acted(action, Ok(ActionResult::At(tenure_core::Position::Unknown)));
+    let (id, what) = one(&out);
+    assert_eq!(what, DETACH);
+    bench.conclude(id, Ok(proof()));
     assert!(!bench.pledges(1), "it has reported its position");
     let said = bench.status().surveyed.clone().unwrap();
     assert_eq!(said.survey_id, 9);
@@ -155,18 +155,18 @@ fn a_surveyed_member_pledges_nothing_more() {
 /// To attach the instance, the driver may discard data. Only the next observation shows that.
 #[test]
 fn an_instance_answers_no_survey_before_its_next_observation() {
-    for attached in [Ok(ActionResult::Follows(None)), Err(unknown("not yet"))] {
+    for attached in [Ok(proof()), Err(unknown("not yet"))] {
         let mut bench = Bench::new();
         let answers = bench.beats();
         let begun = bench.granted(answers, replica(1));
         let answers = bench.beats();
-        bench.acted(one(&begun).0, attached);
+        bench.conclude(one(&begun).0, attached);
         let mut out = bench.granted(answers, surveyed(1, 9));
         out.extend(bench.pass(300));
-        assert_eq!(acts(&out), []);
+        assert_eq!(requests(&out), []);
         let mut looked = bench.see(running(2, Observed::Following { linked: true }));
         looked.extend(bench.pass(1_000));
-        assert_eq!(one(&looked).1, Action::Detach);
+        assert_eq!(one(&looked).1, DETACH);
         bench.beats();
         assert!(!bench.status().data_intact, "it is another store");
     }
@@ -179,9 +179,9 @@ fn each_survey_needs_its_own_answer() {
     for survey_id in [9, 11] {
         let answers = bench.beats();
         let out = bench.granted(answers, surveyed(1, survey_id));
-        let (action, what) = one(&out);
-        assert_eq!(what, Action::Detach);
-        bench.acted(action, Ok(ActionResult::At(tenure_core::Position::Unknown)));
+        let (id, what) = one(&out);
+        assert_eq!(what, DETACH);
+        bench.conclude(id, Ok(proof()));
         assert_eq!(
             bench.status().surveyed.as_ref().unwrap().survey_id,
             survey_id
@@ -197,8 +197,8 @@ fn a_pledge_is_kept_for_longer_than_it_was_asked_for() {
     assert!(bench.pledges(1));
     let pledged = bench.now;
     let promotes = |bench: &Bench| {
-        let mut begun = acts(&bench.out).into_iter();
-        begun.any(|(_, what)| matches!(what, Action::Promote { .. }))
+        let mut begun = requests(&bench.out).into_iter();
+        begun.any(|(_, what)| what.promotion().is_some())
     };
     let answers = bench.beats();
     bench.granted(answers, primary(2));
@@ -221,8 +221,8 @@ fn a_pledge_is_kept_for_longer_than_it_was_asked_for() {
 fn an_agent_pledges_only_to_the_primary_of_the_latest_directive() {
     let mut bench = Bench::new();
     let answers = bench.beats();
-    let (action, _) = one(&bench.granted(answers, replica(4)));
-    bench.acted(action, Ok(ActionResult::Follows(None)));
+    let (id, _) = one(&bench.granted(answers, replica(4)));
+    bench.conclude(id, Ok(proof()));
     let non_member = Member {
         node: NodeId(999),
         incarnation: Incarnation(1),
@@ -245,7 +245,7 @@ fn an_agent_pledges_only_to_the_primary_of_the_latest_directive() {
     }
     let answers = bench.beats();
     let out = bench.granted(answers, primary(5));
-    assert!(matches!(one(&out).1, Action::Promote { .. }), "it is free");
+    assert!(one(&out).1.promotion().is_some(), "it is free");
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn a_pledge_outlives_the_agent() {
     next.now = bench.now;
     let answers = next.beats();
     let out = next.granted(answers, primary(2));
-    assert_eq!(acts(&out), []);
+    assert_eq!(requests(&out), []);
 }
 
 /// The restarted agent asks the saved members, under the saved rules.
@@ -357,12 +357,12 @@ fn after_a_boot_the_agent_refuses_promotion_while_a_pledge_may_last() {
     for _ in 0..10 {
         let answers = bench.beats();
         let out = bench.granted(answers, primary(2));
-        assert_eq!(acts(&out), []);
+        assert_eq!(requests(&out), []);
     }
     bench.pass(150);
     let answers = bench.beats();
     let out = bench.granted(answers, primary(2));
-    assert!(matches!(one(&out).1, Action::Promote { .. }));
+    assert!(one(&out).1.promotion().is_some());
 }
 
 #[test]

@@ -1,9 +1,12 @@
 //! Processes that exit, restart, or are found in an unexpected state.
 
-use super::member::{Bench, acts, one, primary, replica, running, standby, unknown};
+use super::member::{
+    Bench, FULL_FENCE, followed_by, one, primary, proof, replica, requests, running, standby,
+    unknown,
+};
 use tenure_core::{
     DesiredRole, Directive, Health, InstanceRole, Millis, Position, Presence, PrimaryState,
-    agent::{Action, ActionResult, Observation, Observed},
+    store::{Observation, Observed},
 };
 
 fn gone() -> Observation {
@@ -35,7 +38,7 @@ fn a_restarted_primary_does_not_resume() {
     assert_eq!(bench.status().presence, Presence::Exited);
     let answers = bench.beats();
     let out = bench.granted(answers, primary(1));
-    assert_eq!(acts(&out), []);
+    assert_eq!(requests(&out), []);
     assert_eq!(bench.believes(), None);
 }
 
@@ -47,9 +50,9 @@ fn a_restarted_instance_counts_again_once_it_is_linked_and_has_caught_up() {
     assert!(!bench.status().data_intact);
     let answers = bench.beats();
     let out = bench.granted(answers, replica(2));
-    let (action, what) = one(&out);
-    assert!(matches!(what, Action::Follow { .. }), "{what:?}");
-    bench.acted(action, Ok(ActionResult::Follows(None)));
+    let (id, what) = one(&out);
+    assert!(followed_by(&what).is_some(), "{what:?}");
+    bench.conclude(id, Ok(proof()));
     bench.see(Observation {
         health: Health::Starting,
         ..running(2, Observed::Following { linked: true })
@@ -71,7 +74,7 @@ fn a_grant_from_before_a_restart_is_void() {
     let late = bench.grant(answers, primary(2));
     bench.see(running(2, Observed::Following { linked: false }));
     let out = bench.tell(tenure_core::agent::AgentInput::Granted(late));
-    assert_eq!(acts(&out), []);
+    assert_eq!(requests(&out), []);
 }
 
 /// The driver may still run the promotion that was meant for the old process.
@@ -83,9 +86,9 @@ fn an_abandoned_promotion_is_followed_by_a_fence() {
     let (promotes, _) = one(&out);
     let out = bench.see(running(2, Observed::Following { linked: false }));
     let (_, what) = one(&out);
-    assert!(matches!(what, Action::Fence { orderly: false }), "{what:?}");
-    let out = bench.acted(promotes, Ok(ActionResult::Done));
-    assert_eq!(acts(&out), []);
+    assert_eq!(what, FULL_FENCE);
+    let out = bench.conclude(promotes, Ok(proof()));
+    assert_eq!(requests(&out), []);
     assert!(
         !bench.status().data_intact,
         "the intact data belonged to the old process"
@@ -99,10 +102,8 @@ fn a_fence_does_not_wait_for_a_running_action() {
     let answers = bench.beats();
     bench.granted(answers, primary(1));
     let out = bench.pass(1_000);
-    let fences = acts(&out);
-    let fence = fences
-        .iter()
-        .find(|(_, what)| matches!(what, Action::Fence { .. }));
+    let fences = requests(&out);
+    let fence = fences.iter().find(|(_, what)| what.is_fence());
     assert!(fence.is_some(), "{fences:?}");
 }
 
@@ -113,10 +114,10 @@ fn a_failed_fence_is_retried_until_it_succeeds() {
     let mut tries = 0;
     for _ in 0..1_500 {
         let out = bench.pass(1);
-        for (action, what) in acts(&out) {
-            assert!(matches!(what, Action::Fence { .. }), "{what:?}");
+        for (id, what) in requests(&out) {
+            assert!(what.is_fence(), "{what:?}");
             tries += 1;
-            bench.acted(action, Err(unknown("no answer")));
+            bench.conclude(id, Err(unknown("no answer")));
         }
     }
     assert!((5..20).contains(&tries), "{tries}");
@@ -142,7 +143,7 @@ fn a_restarted_agent_repeats_an_unfinished_promotion() {
         next.granted(answers, primary(1));
         next.see(running(1, role));
         let (_, what) = one(&next.out);
-        let promotes = matches!(what, Action::Promote { .. });
+        let promotes = what.promotion().is_some();
         assert!(promotes, "{role:?}: {what:?}");
     }
 }
@@ -167,18 +168,9 @@ fn by_other_ack_settings() -> Directive {
 /// Grants `directive`. Returns the id and `write_acks` of the resulting promotion, if any.
 fn promotes(bench: &mut Bench, directive: Directive) -> Option<(u64, u32)> {
     let answers = bench.beats();
-    let acts = acts(&bench.granted(answers, directive));
-    acts.into_iter().find_map(|(action, what)| match what {
-        Action::Promote { write_acks, .. } => Some((action, write_acks)),
-        Action::Follow { .. }
-        | Action::Fence { .. }
-        | Action::Detach
-        | Action::Measure
-        | Action::Quiesce { .. }
-        | Action::Resume
-        | Action::Permit { .. }
-        | Action::Probe { .. } => None,
-    })
+    let all = requests(&bench.granted(answers, directive));
+    all.into_iter()
+        .find_map(|(id, request)| Some((id, request.promotion()?.acks.write_acks)))
 }
 
 #[test]
@@ -194,11 +186,11 @@ fn a_restarted_agent_gives_the_primary_changed_ack_settings() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let mut next = taken_over(&bench);
-    let (action, write_acks) =
+    let (id, write_acks) =
         promotes(&mut next, by_other_ack_settings()).expect("the agent promotes");
     assert_eq!(write_acks, 2);
     assert_eq!(next.believes(), Some(1), "it serves meanwhile");
-    next.acted(action, Ok(ActionResult::Done));
+    next.conclude(id, Ok(proof()));
     assert_eq!(promotes(&mut next, by_other_ack_settings()), None);
 }
 
@@ -207,19 +199,16 @@ fn a_restarted_agent_gives_the_primary_changed_ack_settings() {
 fn reverted_ack_settings_are_applied_again_after_an_unconfirmed_change() {
     let mut bench = Bench::new();
     bench.promoted(1);
-    let (action, _) = promotes(&mut bench, by_other_ack_settings()).expect("the agent promotes");
+    let (id, _) = promotes(&mut bench, by_other_ack_settings()).expect("the agent promotes");
     let again = promotes(&mut taken_over(&bench), primary(1));
     assert_eq!(again.map(|(_, write_acks)| write_acks), Some(1));
     let answers = bench.beat().sequence;
-    bench.acted(action, Err(unknown("it may have been done")));
+    bench.conclude(id, Err(unknown("it may have been done")));
     let out = bench.granted(answers, primary(1));
-    assert_eq!(acts(&out), [], "not at once");
+    assert_eq!(requests(&out), [], "not at once");
     bench.now = bench.now.after(Millis(100));
     let (_, what) = one(&bench.tell(tenure_core::agent::AgentInput::Tick));
-    assert!(
-        matches!(what, Action::Promote { write_acks: 1, .. }),
-        "{what:?}"
-    );
+    assert_eq!(what.promotion().map(|goal| goal.acks.write_acks), Some(1));
 }
 
 /// A new primary's position differs from its position as a replica.
@@ -235,7 +224,7 @@ fn a_new_primary_does_not_report_its_old_position() {
     let out = bench.granted(answers, primary(1));
     let (promotes, _) = one(&out);
     assert!(bench.status().report.position.offset().is_some());
-    bench.acted(promotes, Ok(ActionResult::Done));
+    bench.conclude(promotes, Ok(proof()));
     let report = &bench.status().report;
     assert_eq!(
         report.role.map(|(role, _)| role),
@@ -249,10 +238,10 @@ fn a_new_primary_does_not_report_its_old_position() {
 fn a_writable_instance_that_should_not_be_primary_is_fenced() {
     let mut bench = Bench::new();
     let out = bench.see(running(1, Observed::Writable));
-    assert_eq!(acts(&out), [], "no directive has named the instance");
+    assert_eq!(requests(&out), [], "no directive has named the instance");
     let answers = bench.beats();
     let out = bench.granted(answers, standby(1));
-    assert!(matches!(one(&out).1, Action::Fence { orderly: false }));
+    assert_eq!(one(&out).1, FULL_FENCE);
 }
 
 /// Tenure adopts a replica set while its primary serves. Writers must not notice.
@@ -262,17 +251,17 @@ fn the_first_primary_that_serves_already_is_promoted_as_it_is() {
     bench.see(running(1, Observed::Writable));
     let answers = bench.beats();
     let (_, what) = one(&bench.granted(answers, primary(1)));
-    assert!(matches!(what, Action::Promote { .. }), "{what:?}");
+    assert!(what.promotion().is_some(), "{what:?}");
 
     // An "idle" heartbeat is in flight, so only the grant after it counts.
     let mut bench = Bench::new();
     bench.see(running(1, Observed::Writable));
     let answers = bench.beats();
     bench.beats();
-    assert_eq!(acts(&bench.granted(answers, primary(1))), []);
+    assert_eq!(requests(&bench.granted(answers, primary(1))), []);
     let answers = bench.beats();
     let (_, what) = one(&bench.granted(answers, primary(1)));
-    assert!(matches!(what, Action::Promote { .. }), "{what:?}");
+    assert!(what.promotion().is_some(), "{what:?}");
 }
 
 #[test]
@@ -282,12 +271,16 @@ fn a_serving_first_primary_is_fenced_if_no_grant_confirms_it() {
     let answers = bench.beats();
     let sent = bench.beaten_at;
     bench.beats();
-    assert_eq!(acts(&bench.granted(answers, primary(1))), []);
+    assert_eq!(requests(&bench.granted(answers, primary(1))), []);
     let left = sent.after(Millis(1_000)).since(bench.now).0;
-    assert_eq!(acts(&bench.pass(left - 1)), [], "its lease would still run");
-    let fenced = acts(&bench.pass(1)).into_iter().next();
+    assert_eq!(
+        requests(&bench.pass(left - 1)),
+        [],
+        "its lease would still run"
+    );
+    let fenced = requests(&bench.pass(1)).into_iter().next();
     let fenced = fenced.map(|(_, what)| what);
-    assert_eq!(fenced, Some(Action::Fence { orderly: false }));
+    assert_eq!(fenced, Some(FULL_FENCE));
 
     // The agent must fence if another instance is the first primary, or if this is not the first epoch.
     for directive in [replica(1), standby(1), primary(2)] {
@@ -295,7 +288,7 @@ fn a_serving_first_primary_is_fenced_if_no_grant_confirms_it() {
         bench.see(running(1, Observed::Writable));
         let answers = bench.beats();
         let (_, what) = one(&bench.granted(answers, directive));
-        assert_eq!(what, Action::Fence { orderly: false });
+        assert_eq!(what, FULL_FENCE);
     }
 }
 
@@ -305,20 +298,39 @@ fn a_serving_primary_gets_changed_ack_settings() {
     let mut bench = Bench::new();
     bench.promoted(1);
     let answers = bench.beats();
-    assert_eq!(acts(&bench.granted(answers, primary(1))), [], "the same");
+    assert_eq!(
+        requests(&bench.granted(answers, primary(1))),
+        [],
+        "the same"
+    );
     let mut other = primary(1);
     if let DesiredRole::Primary { write_acks, .. } = &mut other.wanted {
         *write_acks = 2;
     }
     let answers = bench.beats();
-    let (action, what) = one(&bench.granted(answers, other.clone()));
-    assert!(
-        matches!(what, Action::Promote { write_acks: 2, .. }),
-        "{what:?}"
-    );
+    let (id, what) = one(&bench.granted(answers, other.clone()));
+    assert_eq!(what.promotion().map(|goal| goal.acks.write_acks), Some(2));
     assert_eq!(bench.believes(), Some(1), "it serves meanwhile");
-    bench.acted(action, Ok(ActionResult::Done));
+    bench.conclude(id, Ok(proof()));
     let answers = bench.beats();
-    assert_eq!(acts(&bench.granted(answers, other)), [], "it is done");
+    assert_eq!(requests(&bench.granted(answers, other)), [], "it is done");
     assert_eq!(bench.believes(), Some(1));
+}
+
+/// The facts that proved the request may have come from the earlier process.
+#[test]
+fn a_request_during_which_the_process_restarted_proves_nothing() {
+    for run in [1, 2] {
+        let mut bench = Bench::new();
+        let answers = bench.beats();
+        let (id, request) = one(&bench.granted(answers, replica(1)));
+        bench.see(running(run, Observed::Following { linked: false }));
+        let out = bench.conclude(id, Ok(proof()));
+        let is_restarted = run != 1;
+        let repeated = requests(&out).pop().map(|(_, again)| again);
+        assert_eq!(repeated, is_restarted.then_some(request));
+        bench.see(running(run, Observed::Following { linked: true }));
+        bench.beats();
+        assert_eq!(bench.status().linked, !is_restarted);
+    }
 }

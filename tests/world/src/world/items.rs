@@ -6,7 +6,7 @@ mod clients;
 mod damage;
 
 use super::{Place, World};
-use crate::failover::store::Process;
+use crate::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
     CopyOrder, Moment, NodeId, OrderKind, OrderProgress, OrderReport, Outcome, StorageNodeStatus,

@@ -2,7 +2,7 @@
 //! world runs it, so no test has to ask for it.
 
 use super::{Place, World};
-use crate::failover::store::Process;
+use crate::store::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
     Epoch, FenceProof, Finding, Lifecycle, LossPolicy, Millis, Moment, NodeId, PinKind, Policy,

@@ -1,7 +1,7 @@
 //! The kinds of fault, the actions of operators, and the healing at the end.
 
 use super::{aimed, big, plan::Step, timed};
-use crate::failover::{
+use crate::{
     store::Process,
     world::{Place, Weather, World},
 };

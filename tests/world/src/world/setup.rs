@@ -1,7 +1,7 @@
 //! The initial configuration of a world.
 
-use super::{World, nodes::Node};
-use crate::failover::store::{Flavor, Store};
+use super::{MakeDriver, ONE_STEP, World, nodes::Node};
+use crate::store::{Flavor, Store};
 use tenure_core::{
     Attributes, Automation, Command, Endpoint, Epoch, Incarnation, LossPolicy, Millis, NodeId,
     NodeName, NodeRef, Note, Outcome, Policy, PrimaryPolicy, Revision, ServiceName, Zone,
@@ -36,6 +36,8 @@ pub struct Setup {
     /// The real store that the stores imitate, and how long a copy of all its data takes.
     pub flavor: Flavor,
     pub copy_time: Millis,
+    /// The driver of the services with data.
+    pub driver: MakeDriver,
     /// How many replicas a client waits for.
     pub client_acks: usize,
     /// Whether the first node of each service is its primary to begin with.
@@ -59,6 +61,7 @@ impl Setup {
             automation: Automation::default(),
             flavor: Flavor::Plain,
             copy_time: Millis(0),
+            driver: ONE_STEP,
             client_acks: usize::try_from(policy.write_acks).expect("in range"),
             assigned: true,
         }
@@ -107,7 +110,11 @@ impl World {
                 policy: *policy,
             });
             self.place(setup, index);
-            if setup.assigned && matches!(policy, Policy::Primary(it) if !it.stateless) {
+            let has_data = matches!(policy, Policy::Primary(it) if !it.stateless);
+            let make = if has_data { setup.driver } else { ONE_STEP };
+            let driver = make(self, index);
+            self.drivers.push(Some(driver));
+            if setup.assigned && has_data {
                 self.assign(name, nodes[0].0);
             }
             if matches!(policy, Policy::Copies(_)) {

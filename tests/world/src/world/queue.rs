@@ -1,9 +1,11 @@
 //! The event queue, ordered by time.
 
+use super::drivers::Order;
+use crate::model::At;
 use std::{cmp::Reverse, collections::BinaryHeap, rc::Rc};
 use tenure_core::{
     Grant, Heartbeat, Member, Moment, Outcome, PledgeRequest,
-    agent::{self, Action},
+    store::{Proof, RequestError},
 };
 
 /// A scheduled event.
@@ -75,25 +77,16 @@ pub enum Event {
         session: u64,
         again: bool,
     },
-    /// An action takes effect.
-    Act {
-        node: u64,
-        session: u64,
-        service: usize,
-        action: u64,
-        what: Rc<Action>,
-    },
-    /// A store gets to a request that its driver has given up.
+    /// A driver begins a request.
+    Begin(Rc<Order>),
+    /// A driver goes on with a request after a pause.
+    GoOn(Rc<Order>),
+    /// A driver hears the end of a request.
+    Conclude(Rc<Order>, Rc<Result<Proof, RequestError>>),
+    /// A store gets to a step that its driver has given up.
     Late {
-        node: u64,
-        service: usize,
-        what: Rc<Action>,
-    },
-    /// An agent gets an input from its own machine.
-    Tell {
-        node: u64,
-        session: u64,
-        input: Rc<agent::AgentInput>,
+        at: At,
+        number: u64,
     },
     PledgeAsk {
         from: u64,

@@ -11,7 +11,7 @@ use super::{
     tally::Tally,
     timed,
 };
-use crate::failover::world::World;
+use crate::world::World;
 use std::{
     ops::RangeInclusive,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -36,7 +36,11 @@ pub type Trace = Option<RangeInclusive<u64>>;
 
 /// Runs a plan, and checks the promises after each step.
 pub fn run(plan: &Plan, trace: &Trace, noting: bool, tally: &mut Tally) -> Result<(), Finding> {
-    let mut world = World::new(&setting(plan.seed));
+    let mut setup = setting(plan.seed);
+    if let Some(real) = plan.real {
+        setup.driver = real.driver;
+    }
+    let mut world = World::new(&setup);
     world.noting = noting || trace.is_some();
     let mut at = 0;
     let whole = {

@@ -2,7 +2,7 @@
 //! progress.
 
 use super::setting::heals_within;
-use crate::failover::world::{Place, Weather, World};
+use crate::world::{Place, Weather, World};
 use tenure_core::{LossPolicy, Millis, Outcome};
 
 /// An operator names another primary by hand while the agents act on their first grants. Usually

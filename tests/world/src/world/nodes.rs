@@ -1,12 +1,13 @@
 //! Nodes: each has an agent. This module delivers the agent's inputs and carries out its outputs.
 
 use super::{Event, Place, World, servers::drifted};
-use crate::failover::store::Store;
+use crate::{model::At, store::Store};
 use std::{collections::BTreeMap, rc::Rc};
 use tenure_core::{
     Command, Endpoint, Incarnation, Member, Millis, Moment, NodeId, NodeRef, Outcome,
     PledgeRequest, ServiceName,
     agent::{Agent, AgentInput, AgentOutput, PersistentState, Start},
+    store::Reporter,
 };
 
 #[derive(Clone)]
@@ -27,9 +28,13 @@ pub struct Node {
     wakes_at: Moment,
     asks: BTreeMap<u64, (u64, u64)>,
     inbox: Vec<AgentInput>,
-    /// The latest action that a driver was given, by service.
+    /// The reporter of each instance, while an agent runs.
+    reporters: Vec<Option<Reporter>>,
+    /// The latest request that each driver of the present agent has begun.
+    pub(super) begun: Vec<u64>,
+    /// The latest request that a driver was given, by service.
     pub(super) latest: Vec<u64>,
-    /// The session that issued each action in `latest`.
+    /// The session that issued each request in `latest`.
     pub(super) latest_by: Vec<u64>,
     /// How often the node's agent asked other agents for pledges.
     pub asked: u64,
@@ -53,12 +58,20 @@ impl Node {
             wakes_at: Moment(0),
             asks: BTreeMap::new(),
             inbox: Vec::new(),
+            reporters: Vec::new(),
+            begun: vec![0; services],
             latest: vec![0; services],
             latest_by: vec![0; services],
             asked: 0,
             leaving: false,
             ahead: Millis(0),
         }
+    }
+
+    pub(super) fn reporter(&mut self, service: usize) -> &mut Reporter {
+        self.reporters[service]
+            .as_mut()
+            .expect("the node has a store")
     }
 }
 
@@ -79,7 +92,7 @@ impl World {
         drifted(self.now, self.node(node).drift).after(self.node(node).ahead)
     }
 
-    pub(super) fn runs(&self, node: u64) -> bool {
+    pub fn runs(&self, node: u64) -> bool {
         self.node(node).stalled_until <= self.now
     }
 
@@ -108,7 +121,15 @@ impl World {
             lease: self.longest_lease,
         };
         let agent = Agent::new(start, self.clock(node));
+        let reporters = self.services.iter().map(|it| agent.reporter(it)).collect();
+        for service in 0..self.services.len() {
+            self.with_driver(service, |driver, _| {
+                driver.agent_started(At { node, service })
+            });
+        }
         let it = self.node_mut(node);
+        it.reporters = reporters;
+        it.begun.fill(0);
         (it.agent, it.session, it.wakes_at) = (Some(agent), session, Moment(0));
         it.leaving = false;
         it.kept.get_or_insert_default();
@@ -133,7 +154,7 @@ impl World {
         (it.agent, it.session) = (None, 0);
         it.asks.clear();
         it.inbox.clear();
-        // An action for an earlier process must not run on the current process.
+        // A request for an earlier process must not run on the current process.
         for (store, latest) in it.stores.iter().zip(&mut it.latest) {
             if store.as_ref().is_some_and(|store| store.shown != store.run) {
                 *latest = 0;
@@ -170,7 +191,7 @@ impl World {
         if let Some(kept) = it.kept.take().filter(|it| !it.services.is_empty()) {
             it.before_boot = kept;
         }
-        // Cancel the drivers' pending actions.
+        // Cancel the drivers' pending requests.
         it.latest.fill(0);
     }
 
@@ -240,11 +261,11 @@ impl World {
             }
             // Pass the orders to the model storage node.
             AgentOutput::Orders { orders, .. } => self.ordered(id, orders),
-            AgentOutput::Act {
+            AgentOutput::Request {
                 service,
-                action,
-                what,
-            } => self.begin(id, &service, action, what),
+                id: number,
+                request,
+            } => self.order(id, &service, number, request),
             AgentOutput::AskPledge {
                 request,
                 node,

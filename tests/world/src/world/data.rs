@@ -1,7 +1,7 @@
 //! What stores and clients do with data: replication, writes, acknowledgements.
 
 use super::{Event, Place, World, checks::Ack, prober::Taken};
-use crate::failover::store::Process;
+use crate::store::Process;
 use tenure_core::{Moment, NodeId};
 
 impl World {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tenure_core::{
     Ancestor, Epoch, Health, HistoryId, InstanceFacts, Millis, Moment, NodeId, Note, Position,
     Presence, Rejoin, TestWrite, Writes,
-    agent::{Action, ActionResult, Observation, Observed},
+    store::{Aspect, FenceKind, Goal, Observation, Observed},
 };
 
 /// One of this many writes is a test write of the agent.
@@ -132,8 +132,8 @@ pub struct Store {
     pub facts: InstanceFacts,
     /// The agent's last observation, while the store refuses the agent's login.
     pub unseen: Option<Observation>,
-    /// A request that the driver has given up. The next request that arrives ends it.
-    pub abandoned: Option<Action>,
+    /// The number of a step that the driver has given up. The next request that arrives ends it.
+    pub abandoned: Option<u64>,
 }
 
 impl Store {
@@ -462,73 +462,63 @@ impl Store {
         }
     }
 
-    /// Runs an action. Returns None if the process is frozen and does not answer.
-    pub fn act(
-        &mut self,
-        now: Moment,
-        what: &Action,
-        next: u64,
-    ) -> Option<Result<ActionResult, String>> {
+    /// Why the store refuses every command. A frozen one does not even refuse.
+    pub fn refusal(&self) -> Result<(), &'static str> {
         match self.process {
-            Process::Frozen => return None,
-            Process::Gone => return Some(Err("no process".to_owned())),
-            Process::Running if self.unseen.is_some() => return Some(Err("no login".to_owned())),
-            Process::Running => {}
+            Process::Gone => Err("no process"),
+            Process::Running if self.unseen.is_some() => Err("no login"),
+            Process::Running | Process::Frozen => Ok(()),
         }
-        self.abandoned = None;
-        // As every driver does: the leader would take the answer for that of the earlier process.
-        let needs_known_run = matches!(
-            what,
-            Action::Promote { .. } | Action::Detach | Action::Measure
-        );
-        if needs_known_run && self.shown != self.run {
-            return Some(Err("another process than was shown".to_owned()));
-        }
-        let at = self.position(now);
-        Some(Ok(match what {
-            Action::Promote {
-                epoch,
-                write_acks,
-                strict,
-            } => {
-                self.acks_needed = if *strict { *write_acks as usize } else { 0 };
-                self.promote(*epoch, next);
-                ActionResult::Done
-            }
-            Action::Fence { orderly } => {
-                self.run += u64::from(self.is_stateless && self.writable && !self.fenced);
-                self.fenced = true;
-                if !orderly {
-                    self.permits = Some(Vec::new());
-                    self.cut_off();
-                }
-                ActionResult::At(at)
-            }
-            Action::Detach => {
-                self.follows = None;
-                self.unlink();
-                ActionResult::At(at)
-            }
-            Action::Quiesce { lasting } => {
-                self.quiesced_until = now.after(*lasting);
-                ActionResult::At(at)
-            }
-            Action::Resume => {
-                self.quiesced_until = Moment(0);
-                ActionResult::Done
-            }
-            Action::Permit { members } => {
-                self.permits = Some(members.keys().copied().collect());
-                ActionResult::Permits(at)
-            }
-            Action::Measure => ActionResult::At(at),
-            Action::Follow { .. } | Action::Probe { .. } => {
-                unreachable!("the world handles actions on two stores")
-            }
-        }))
     }
 
-    fn promote(&mut self, epoch: Epoch, next: u64) {
+    /// Whether a request is only for the process that was observed last. As every driver does, the model refuses it for
+    /// another one, because the leader would take the answer for that of the earlier process.
+    pub fn needs_known_run(goal: &Goal, aspect: Aspect) -> bool {
+        match goal {
+            Goal::Primary(_) => aspect == Aspect::Role,
+            Goal::Replica { .. } => aspect == Aspect::Position,
+            Goal::Idle => true,
+        }
+    }
+
+    /// Whether the store is a primary that is not fenced. It may be paused or jammed.
+    pub fn is_open(&self) -> bool {
+        self.writable && !self.fenced
+    }
+
+    /// The role that a store of the client library would show.
+    pub fn mode(&self) -> Observed {
+        match self.follows {
+            _ if self.is_open() => Observed::Writable,
+            Some(_) => Observed::Following {
+                linked: self.linked,
+            },
+            None => Observed::Fenced,
+        }
+    }
+
+    pub fn fence(&mut self, kind: FenceKind) {
+        self.run += u64::from(self.is_stateless && self.is_open());
+        self.fenced = true;
+        if kind == FenceKind::Full {
+            self.permits = Some(Vec::new());
+            self.cut_off();
+        }
+    }
+
+    pub fn detach(&mut self) {
+        self.follows = None;
+        self.unlink();
+    }
+
+    /// Holds writes back for this long. None ends a pause.
+    pub fn pause(&mut self, now: Moment, lasting: Option<Millis>) {
+        self.quiesced_until = lasting.map_or(Moment(0), |lasting| now.after(lasting));
+    }
+
+    /// Lets the store take writes, which wait for `acks` replicas. `next` names its history if it begins one.
+    pub fn promote(&mut self, epoch: Epoch, acks: u32, next: u64) {
+        self.acks_needed = acks as usize;
         let is_new = match self.flavor {
             Flavor::Plain => !self.writable,
             // A fence that detaches the replicas makes Redis a replica of nowhere.
@@ -569,7 +559,8 @@ impl Store {
 }
 
 /// The length of the common prefix of two logs.
-fn common(a: &Store, b: &Store) -> usize {
+
+pub fn common(a: &Store, b: &Store) -> usize {
     let mut places = (0..a.log.len().min(b.log.len())).rev();
     places
         .find(|at| a.log[*at] == b.log[*at])

@@ -17,12 +17,15 @@ mod queue;
 mod restores;
 mod servers;
 mod setup;
+mod stores;
 mod watching;
 
+pub use drivers::{MakeDriver, ONE_STEP, driver_of};
 pub use network::{Place, Weather};
 pub use setup::{Setup, policy, service};
+pub use stores::node_of;
 
-use crate::walk::dice::Dice;
+use crate::dice::Dice;
 use checks::Checks;
 use items::Items;
 use log::Log;
@@ -36,8 +39,9 @@ use servers::Server;
 use std::collections::{BTreeMap, BTreeSet};
 use tenure_core::{
     Millis, Moment, ServiceName, State, Timestamp,
-    agent::{AgentInput, Shape},
+    agent::AgentInput,
     controller::{Blocker, Moved},
+    store::Shape,
 };
 use watching::Watching;
 
@@ -85,6 +89,9 @@ pub struct World {
     pub backups: Vec<State>,
     /// An old leader that has outlived a restore.
     pub ghost: Option<Ghost>,
+    /// By the index of the service. None while the driver is at work.
+    drivers: Vec<Option<Box<dyn drivers::AnyDriver>>>,
+    next_late: u64,
     queue: Queue,
     log: Log,
     pub checks: Checks,
@@ -124,6 +131,8 @@ impl World {
             term: 0,
             backups: Vec::new(),
             ghost: None,
+            drivers: Vec::new(),
+            next_late: 0,
             queue: Queue::default(),
             log: Log::default(),
             checks: Checks::default(),
@@ -194,7 +203,6 @@ impl World {
         self.now.since(began)
     }
 
-    #[expect(clippy::too_many_lines, reason = "a table with one row for each event")]
     fn step(&mut self, event: Event) {
         match event {
             Event::Tick => self.tick(),
@@ -238,23 +246,10 @@ impl World {
                 session,
                 again,
             } => self.observe(node, session, again),
-            Event::Act {
-                node,
-                session,
-                service,
-                action,
-                what,
-            } => self.act(node, session, service, action, &what),
-            Event::Late {
-                node,
-                service,
-                what,
-            } => self.act_late(node, service, &what),
-            Event::Tell {
-                node,
-                session,
-                input,
-            } => self.tell_session(node, session, (*input).clone()),
+            Event::Begin(order) => self.begin(&order),
+            Event::GoOn(order) => self.go_on(&order),
+            Event::Conclude(order, outcome) => self.conclude(&order, &outcome),
+            Event::Late { at, number } => self.act_late(at, number),
             Event::PledgeAsk {
                 from,
                 to,

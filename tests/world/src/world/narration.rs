@@ -4,7 +4,7 @@ use super::World;
 use std::fmt::Write as _;
 use tenure_core::{
     Command, Epoch, InstanceRole, Moment, Outcome, Position, Receipt,
-    agent::{Action, ActionResult},
+    store::{Aspect, FenceKind, Goal, Proof, RequestError, StoreRequest},
 };
 
 /// One line. Consecutive equal lines of one actor are merged.
@@ -71,38 +71,25 @@ impl World {
         });
     }
 
-    /// Records an agent's action on its instance.
-    pub(super) fn tell_act(
+    /// Records the end of a request.
+    pub(super) fn tell_request(
         &mut self,
         node: u64,
-        action: &Action,
-        result: Option<&Result<ActionResult, String>>,
+        request: &StoreRequest,
+        outcome: &Result<Proof, RequestError>,
     ) {
-        // Leave out the routine actions that every primary gets all the time.
-        let is_routine = matches!(action, Action::Measure | Action::Permit { .. });
-        if self.narration.since.is_none() || is_routine {
+        if self.narration.since.is_none() {
             return;
         }
-        let came = match result {
-            None => "no answer".to_owned(),
-            Some(Err(why)) => format!("fails: {why}"),
-            Some(Ok(ActionResult::At(Position::Known {
-                history, offset, ..
-            }))) => format!("at {history}:{offset}"),
-            Some(Ok(ActionResult::Follows(Some((rejoin, _))))) => {
-                format!("its own data are {rejoin}")
-            }
-            Some(Ok(ActionResult::Sees(sees))) => {
-                if *sees { "it answers" } else { "no answer" }.to_owned()
-            }
-            Some(Ok(
-                ActionResult::Done
-                | ActionResult::At(Position::Unknown | Position::Empty)
-                | ActionResult::Follows(None)
-                | ActionResult::Permits(_),
-            )) => "done".to_owned(),
+        let Some(asked) = words(request) else {
+            return;
         };
-        self.tell(&format!("n{node}"), &format!("{}: {came}", words(action)));
+        let came = match outcome {
+            Err(RequestError::Unknown(why)) => why.to_string(),
+            Err(RequestError::Refused(why)) => format!("fails: {why}"),
+            Ok(proof) => shown(request, proof),
+        };
+        self.tell(&format!("n{node}"), &format!("{asked}: {came}"));
     }
 
     /// Records each change in which node may take writes.
@@ -175,18 +162,48 @@ impl World {
     }
 }
 
-fn words(action: &Action) -> String {
-    match action {
-        Action::Promote { epoch, .. } => format!("promote in epoch {epoch}"),
-        Action::Follow { primary, .. } => format!("follow {primary}"),
-        Action::Fence { orderly: true } => "fence, replicas stay attached".to_owned(),
-        Action::Fence { orderly: false } => "fence".to_owned(),
-        Action::Detach => "detach".to_owned(),
-        Action::Quiesce { lasting } => format!("hold writes back for {lasting} at most"),
-        Action::Resume => "take writes again".to_owned(),
-        Action::Permit { .. } => "permit".to_owned(),
-        Action::Measure => "measure".to_owned(),
-        Action::Probe { primary } => format!("does {primary} answer"),
+/// None for the routine requests that every instance gets all the time.
+fn words(request: &StoreRequest) -> Option<String> {
+    Some(match request {
+        StoreRequest::Fence(FenceKind::Switchover) => "fence, replicas stay attached".to_owned(),
+        StoreRequest::Fence(FenceKind::Full) => "fence".to_owned(),
+        StoreRequest::Probe(primary) => format!("does {primary} answer"),
+        StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
+            (_, Aspect::Members | Aspect::Position) => return None,
+            (Goal::Primary(goal), Aspect::Role) => format!("promote in epoch {}", goal.epoch),
+            (Goal::Primary(goal), Aspect::Pause) => match goal.pause {
+                Some(lasting) => format!("hold writes back for {lasting} at most"),
+                None => "take writes again".to_owned(),
+            },
+            (Goal::Replica { primary, .. }, _) => format!("follow {primary}"),
+            (Goal::Idle, _) => "detach".to_owned(),
+        },
+    })
+}
+
+/// The part of a proof on which the leader relies.
+fn shown(request: &StoreRequest, proof: &Proof) -> String {
+    let is_following = matches!(
+        request,
+        StoreRequest::Reach {
+            goal: Goal::Replica { .. },
+            ..
+        }
+    );
+    match (proof.sees_primary, &proof.rejoin, &proof.position) {
+        (Some(true), _, _) => "it answers".to_owned(),
+        (Some(false), _, _) => "no answer".to_owned(),
+        (None, Some((rejoin, _)), _) => format!("its own data are {rejoin}"),
+        (
+            None,
+            None,
+            Position::Known {
+                history, offset, ..
+            },
+        ) if !is_following && !request.needs_lease() => {
+            format!("at {history}:{offset}")
+        }
+        (None, None, _) => "done".to_owned(),
     }
 }
 

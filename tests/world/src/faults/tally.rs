@@ -1,7 +1,7 @@
 //! Counts the events of all runs. An event that never occurred was not tested, so the test fails.
 
 use super::at_once::Sum;
-use crate::failover::world::World;
+use crate::world::World;
 use std::{collections::BTreeMap, time::Duration};
 
 /// The events that must occur, given enough runs.
@@ -75,7 +75,7 @@ pub const SOMETIMES: &[&str] = &[
 ];
 
 /// The kinds of observation that real stores have given. The testkit fails on one that is not listed.
-const SHAPES: &str = include_str!("../shapes.txt");
+const SHAPES: &str = include_str!("../../shapes.txt");
 
 #[derive(Default)]
 pub struct Tally {
@@ -155,6 +155,12 @@ impl Tally {
             self.faults * 60_000 / millis,
             minutes * 1_000 / millis,
         )
+    }
+
+    /// The kinds of step that were never taken.
+    pub fn missing_steps(&self, steps: &[&'static str]) -> Vec<&'static str> {
+        let is_missing = |step: &&str| !self.happened.contains_key(&format!("step: {step}"));
+        steps.iter().copied().filter(is_missing).collect()
     }
 
     /// The required events that never occurred.

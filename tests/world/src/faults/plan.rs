@@ -1,7 +1,7 @@
 //! The faults of a run. They are drawn from the seed in advance, so that a replay can skip some.
 
 use super::kinds::{FAULTS, FaultKind};
-use crate::walk::dice::Dice;
+use crate::dice::Dice;
 use tenure_core::Millis;
 
 /// One fault, and the pause after it.
@@ -47,6 +47,8 @@ impl std::fmt::Display for Step {
 pub struct Plan {
     pub seed: u64,
     pub steps: Vec<Step>,
+    /// None if the stores apply a goal in one step.
+    pub real: Option<super::RealPlan>,
 }
 
 impl Plan {
@@ -74,6 +76,7 @@ impl Plan {
         };
         Self {
             seed,
+            real: None,
             steps: (1..=faults).map(step).collect(),
         }
     }
@@ -83,6 +86,7 @@ impl Plan {
         let kept = |step: &&Step| kept.contains(&step.number);
         Self {
             seed: self.seed,
+            real: self.real,
             steps: self.steps.iter().filter(kept).cloned().collect(),
         }
     }

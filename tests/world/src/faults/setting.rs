@@ -1,11 +1,9 @@
 //! The world of a seed: policy, intervals, size and clock drift.
 
 use crate::{
-    failover::{
-        store::Flavor,
-        world::{Setup, World, policy},
-    },
-    walk::dice::Dice,
+    dice::Dice,
+    store::Flavor,
+    world::{Setup, World, policy},
 };
 use tenure_core::{
     Automation, ControlLoss, CopiesPolicy, Health, LossPolicy, Millis, Policy, PrimaryPolicy,
@@ -125,7 +123,7 @@ pub fn setting(seed: u64) -> Setup {
 }
 
 /// Which real store the stores imitate, and how long a copy of all their data takes.
-fn stores(seed: u64) -> (Flavor, Millis) {
+pub fn stores(seed: u64) -> (Flavor, Millis) {
     let mut dice = Dice::new(seed ^ 0x00f1_a704);
     let flavor = match dice.below(6) {
         0..3 => Flavor::Redis,

@@ -20,7 +20,7 @@ pub enum Fence {
 
 /// A write that was acknowledged to a client.
 #[derive(Debug, Clone, Copy)]
-#[expect(dead_code, reason = "a failed check prints every field")]
+
 pub struct Ack {
     pub number: u64,
     /// The write's position in the store's log, from 1.
@@ -55,7 +55,7 @@ pub struct Checks {
 }
 
 impl World {
-    pub(super) fn broken(&mut self, what: &str) {
+    pub fn broken(&mut self, what: &str) {
         if self.checks.broken.len() < 10 {
             let at = self.now.0 / 1_000;
             self.checks.broken.push(format!("at {at}: {what}"));
@@ -99,12 +99,14 @@ impl World {
 
     /// Notes the end of a fence, before the agent hears of it.
     pub(super) fn note_result(&mut self, node: u64, input: &AgentInput) {
-        if let AgentInput::Acted {
-            service, action, ..
+        if let AgentInput::Reported {
+            service,
+            conclusion: Some(conclusion),
+            ..
         } = input
         {
             let (key, now) = ((node, self.index(service)), self.clock(node));
-            if self.checks.fences.get(&key) == Some(&Fence::Running(*action)) {
+            if self.checks.fences.get(&key) == Some(&Fence::Running(conclusion.id)) {
                 self.checks.fences.insert(key, Fence::Ended(now));
             }
         }

@@ -24,6 +24,7 @@ mod shrink;
 mod tally;
 mod timed;
 
+use crate::{store::Flavor, world::MakeDriver};
 use plan::Plan;
 pub use run::words;
 use run::{Finding, Trace, run};
@@ -98,11 +99,15 @@ fn report(plan: &Plan, finding: &Finding) -> String {
     };
     let numbers: Vec<String> = plan.numbers().iter().map(u64::to_string).collect();
     let faults = number("TENURE_FAULTS").unwrap_or(FAULTS);
+    let store = plan
+        .real
+        .map(|it| format!(" --store {}", it.name))
+        .unwrap_or_default();
     // Run the plan again and record notes for the failure message.
     let again = run(&plan, &None, true, &mut Tally::default());
     let picture = again.err().unwrap_or(finding.clone()).picture;
     format!(
-        "{picture}\nseed {}, step {}: {}\n{} faults:\n  {}\nto replay: cargo xtask simulate --seed {} \
+        "{picture}\nseed {}, step {}: {}\n{} faults:\n  {}\nto replay: cargo xtask simulate{store} --seed {} \
          --faults {faults} --steps {} --trace\n",
         plan.seed,
         finding.step,
@@ -125,10 +130,10 @@ fn shrunk(plan: &Plan, finding: &Finding) -> (Plan, Finding) {
     (plan.only(&kept), found.unwrap_or_else(|| finding.clone()))
 }
 
-type Seeds = Box<dyn Iterator<Item = u64> + Send>;
+pub type Seeds = Box<dyn Iterator<Item = u64> + Send>;
 
 /// The seeds to run. They are fixed, unless `cargo xtask simulate` names a first one.
-fn seeds() -> Seeds {
+pub fn seeds() -> Seeds {
     let first = number("TENURE_FAULTS_SEED").unwrap_or(1);
     match number("TENURE_FAULTS_MINUTES") {
         Some(minutes) => {
@@ -140,8 +145,9 @@ fn seeds() -> Seeds {
 }
 
 /// Runs one seed.
-fn one(seed: u64) -> Result<Tally, Box<(Plan, Finding)>> {
-    let plan = plan(seed);
+fn one(seed: u64, real: Option<RealPlan>) -> Result<Tally, Box<(Plan, Finding)>> {
+    let mut plan = plan(seed);
+    plan.real = real;
     let mut tally = Tally::default();
     tally.faults += plan.steps.len() as u64;
     match run(&plan, &trace(), false, &mut tally) {
@@ -151,35 +157,43 @@ fn one(seed: u64) -> Result<Tally, Box<(Plan, Finding)>> {
 }
 
 /// Runs seeds until one fails, and reports the first failure in seed order.
-fn all(seeds: Seeds) -> Result<Tally, String> {
+fn all(seeds: Seeds, real: Option<RealPlan>) -> Result<Tally, String> {
     // The traces of two seeds must not interleave.
     let threads = if trace().is_some() {
         1
     } else {
         at_once::threads()
     };
-    let (tally, found) = at_once::all(seeds, threads, &|seed| keep_quiet(|| one(seed)));
+    let (tally, found) = at_once::all(seeds, threads, &|seed| keep_quiet(|| one(seed, real)));
     match found {
         None => Ok(tally),
         Some(found) => Err(keep_quiet(|| report(&found.0, &found.1))),
     }
 }
 
-#[test]
-fn random_faults_cause_no_second_primary_and_no_lost_write() {
-    check(seeds());
+/// A store's real plan, for the seeds whose worlds imitate that store.
+#[derive(Debug, Clone, Copy)]
+pub struct RealPlan {
+    pub flavor: Flavor,
+    pub driver: MakeDriver,
+    /// The name of the store for `cargo xtask simulate --store`.
+    pub name: &'static str,
+    /// The kinds of step that must be taken in a long run, as the first word of their `Debug` form.
+    pub steps: &'static [&'static str],
 }
 
-#[test]
-#[ignore = "slow"]
-fn further_seeds_break_nothing_and_meet_every_event() {
-    check(Box::new(FIXED + 1..=ENOUGH + FIXED));
+/// The seeds that follow those of `cargo test`. With them every event must occur.
+pub fn further_seeds() -> Seeds {
+    Box::new(FIXED + 1..=ENOUGH + FIXED)
 }
 
-#[allow(clippy::print_stdout, reason = "the figures of the run")]
-fn check(seeds: Seeds) {
+/// Runs the seeds, and panics at the first broken promise. Without a real plan, each store applies a goal in one step.
+pub fn check(mut seeds: Seeds, real: Option<RealPlan>) {
+    if let Some(real) = real {
+        seeds = Box::new(seeds.filter(move |seed| setting::stores(*seed).0 == real.flavor));
+    }
     let began = Instant::now();
-    let tally = match all(seeds) {
+    let tally = match all(seeds, real) {
         Ok(tally) => tally,
         Err(report) => panic!("{report}"),
     };
@@ -187,11 +201,13 @@ fn check(seeds: Seeds) {
         println!("{times:9} {what}");
     }
     println!("{}", tally.figures(began.elapsed()));
-    if tally.runs >= ENOUGH {
-        let missing = tally.missing();
-        assert!(
-            missing.is_empty(),
-            "never happened, so not tested: {missing:?}"
-        );
-    }
+    let missing = match real {
+        None if tally.runs >= ENOUGH => tally.missing(),
+        Some(real) if tally.runs >= ENOUGH / 4 => tally.missing_steps(real.steps),
+        None | Some(_) => Vec::new(),
+    };
+    assert!(
+        missing.is_empty(),
+        "never happened, so not tested: {missing:?}"
+    );
 }

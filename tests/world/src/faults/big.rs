@@ -4,7 +4,7 @@ use super::{
     kinds::has_leader,
     setting::{has_broken_clocks, is_named_by_hand},
 };
-use crate::failover::world::{Place, World};
+use crate::world::{Place, World};
 use tenure_core::{Automation, Command, Millis, NodeId, Note, Scope};
 
 /// Every node of a node's zone loses its power.

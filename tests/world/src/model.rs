@@ -1,0 +1,163 @@
+//! The model of a kind of store: it gives the store's real plan its facts, and applies the plan's steps to the world.
+//!
+//! The world's [`Store`] is the truth that the checks read: the log, who follows whom, and who takes
+//! writes. A model adds what only its kind of store has, such as settings, accounts and the driver's notes.
+
+use crate::store::Store;
+use crate::world::World;
+use std::fmt::{Debug, Display};
+use tenure_core::store::{
+    Aspect, Attempt, FenceKind, Goal, Next, Observation, Observed, Proof, Repairs, RequestError,
+    StoreRequest, Upkeep, in_one_step,
+};
+use tenure_core::{Millis, Note, Position};
+
+/// One instance of the world.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct At {
+    pub node: u64,
+    /// The index of the service.
+    pub service: usize,
+}
+
+/// All instances of one service. It has the shape of the trait `Store`, without time and IO.
+///
+/// The world deals with a process that is gone or frozen, with a refused login, and with steps and answers that are lost
+/// or late. So a model is only called for a store that obeys.
+pub trait Model: Clone + 'static {
+    type Facts: 'static;
+    type Step: Debug + Display + Clone + 'static;
+
+    /// How long a step takes. Faults can fall between the steps of an attempt unless this is 0.
+    const STEP_TIME: Millis;
+
+    /// The model of a service whose stores have just been set up.
+    fn new(world: &World, service: usize) -> Self;
+
+    /// Reads the facts for a goal.
+    fn read(
+        &mut self,
+        world: &mut World,
+        at: At,
+        goal: &Goal,
+        aspect: Aspect,
+    ) -> Result<Self::Facts, RequestError>;
+
+    /// The store's real plan.
+    fn plan(facts: &Self::Facts, goal: &Goal, attempt: &Attempt<Self::Step>) -> Next<Self::Step>;
+
+    /// Applies a step.
+    fn run(
+        &mut self,
+        world: &mut World,
+        at: At,
+        step: &Self::Step,
+        facts: &Self::Facts,
+    ) -> Result<(), RequestError>;
+
+    /// Applies the fence.
+    fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Position {
+        world.fence_store(at, kind)
+    }
+
+    /// Reads the facts for the repairs. None skips them, which saves time while nothing has changed.
+    fn read_for_repairs(&mut self, _world: &mut World, _at: At) -> Option<Self::Facts> {
+        None
+    }
+
+    /// The store's real repairs.
+    fn repairs(_facts: &Self::Facts, _upkeep: Upkeep<'_>) -> Repairs<Self::Step> {
+        Vec::new().into()
+    }
+
+    /// Observes the instance, in any state of its process.
+    fn observe(&mut self, world: &mut World, at: At) -> Observation {
+        let now = world.now;
+        world.store_at(at).observe(now)
+    }
+
+    /// Hears that a request was fulfilled. A goal comes with the facts that proved it.
+    fn fulfilled(&mut self, _at: At, _request: &StoreRequest, _facts: Option<&Self::Facts>) {}
+
+    /// Hears that the agent has started. It has forgotten all that is not in its journal.
+    fn agent_started(&mut self, _at: At) {}
+}
+
+/// The error of a request that has changed nothing.
+pub fn refused(why: &str) -> RequestError {
+    RequestError::Refused(Note::truncated(why))
+}
+
+/// A store that applies a goal in one step. Its plan is the real one of the client library's stores.
+#[derive(Clone, Default)]
+pub struct OneStep {
+    /// By node: how the history compared when the instance was last told to follow.
+    rejoins: std::collections::BTreeMap<u64, tenure_core::Rejoin>,
+}
+
+pub struct OneStepFacts {
+    aspect: Aspect,
+    role: Observed,
+    proof: Proof,
+}
+
+impl Model for OneStep {
+    type Facts = OneStepFacts;
+    type Step = Goal;
+
+    const STEP_TIME: Millis = Millis(0);
+
+    fn new(_: &World, _: usize) -> Self {
+        Self::default()
+    }
+
+    fn read(
+        &mut self,
+        world: &mut World,
+        at: At,
+        goal: &Goal,
+        aspect: Aspect,
+    ) -> Result<OneStepFacts, RequestError> {
+        let now = world.now;
+        let store = world.store_at(at);
+        if Store::needs_known_run(goal, aspect) && store.shown != store.run {
+            return Err(refused("another process than was shown"));
+        }
+        let rejoin = self.rejoins.remove(&at.node);
+        Ok(OneStepFacts {
+            aspect,
+            role: store.mode(),
+            proof: Proof {
+                rejoin: rejoin.map(|rejoin| (rejoin, Note::default())),
+                ..Proof::at(store.position(now))
+            },
+        })
+    }
+
+    fn plan(facts: &OneStepFacts, goal: &Goal, attempt: &Attempt<Goal>) -> Next<Goal> {
+        in_one_step(goal, attempt, facts.role, facts.proof.clone())
+    }
+
+    fn run(
+        &mut self,
+        world: &mut World,
+        at: At,
+        goal: &Goal,
+        facts: &OneStepFacts,
+    ) -> Result<(), RequestError> {
+        let now = world.now;
+        match (goal, facts.aspect) {
+            (Goal::Primary(goal), Aspect::Pause) => world.store_at(at).pause(now, goal.pause),
+            (Goal::Primary(goal), Aspect::Members) => {
+                world.permit(at, Some(goal.members.keys().copied().collect()));
+            }
+            (Goal::Primary(goal), _) => world.promote_store(at, goal.epoch, goal.acks.enforced()),
+            (Goal::Replica { primary, .. }, _) => {
+                let rejoin = world.follow(at, primary);
+                self.rejoins.extend(rejoin.map(|it| (at.node, it)));
+            }
+            (Goal::Idle, _) => world.detach_store(at),
+        }
+        Ok(())
+    }
+}
