@@ -70,6 +70,14 @@ pub struct Store {
     pub process: Process,
     /// Grows with each restart of the process.
     pub run: u64,
+    /// Counts only the restarts. `run` also grows when a replica discards writes that it has acknowledged.
+    pub restarts: u64,
+    /// How far each write moves the offset.
+    pub bytes_per_write: u64,
+    /// The replica has no login with which it could attach. A link or a copy that it has goes on.
+    pub lacks_login: bool,
+    /// The writes that copies of all data have replaced, although the primary lacked them. A model takes them out.
+    pub overwritten: Vec<u64>,
     /// The history that the store names. 0 is that of a store which has never been primary or replica.
     pub history: u64,
     /// The history that Redis named before, and the length of the log then.
@@ -142,6 +150,10 @@ impl Store {
             flavor,
             process: Process::Running,
             run: 1,
+            restarts: 0,
+            bytes_per_write: 1,
+            lacks_login: false,
+            overwritten: Vec::new(),
             history: 0,
             parent: None,
             base: 0,
@@ -198,9 +210,9 @@ impl Store {
         let name = |history| HistoryId::new(&format!("h{history}")).expect("a short name");
         let ancestor = |(history, until): (u64, usize)| Ancestor {
             history: name(history),
-            until: until.saturating_sub(self.base) as u64,
+            until: self.offset_at(until),
         };
-        let offset = self.log.len().saturating_sub(self.base) as u64;
+        let offset = self.offset_at(self.log.len());
         match self.flavor {
             Flavor::Plain => Position::at(name(self.history), offset),
             Flavor::Redis if self.history == 0 && self.log.is_empty() => Position::Empty,
@@ -224,6 +236,22 @@ impl Store {
                 Position::descended(name(latest.history), offset, forks.map(ancestor))
             }
         }
+    }
+
+    /// The offset at which the log has this length.
+    pub fn offset_at(&self, length: usize) -> u64 {
+        length.saturating_sub(self.base) as u64 * self.bytes_per_write
+    }
+
+    /// The history that Redis named before, and the last offset that it shares with the present one.
+    pub fn previous_history(&self) -> Option<(u64, u64)> {
+        self.parent
+            .map(|(history, until)| (history, self.offset_at(until)))
+    }
+
+    /// Whether a copy of all data from the primary is running.
+    pub fn is_receiving_all(&self) -> bool {
+        self.copying_since.is_some()
     }
 
     /// The latest test write in the data. Only Redis reports it.
@@ -327,6 +355,7 @@ impl Store {
     pub fn restart(&mut self, lost: usize) {
         self.process = Process::Running;
         self.run += 1;
+        self.restarts += 1;
         (self.abandoned, self.unseen) = (None, None);
         self.log.truncate(self.log.len().saturating_sub(lost));
         let kept = self.log.len();
@@ -392,7 +421,7 @@ impl Store {
 
     /// Links to the primary before it has caught up. If the replica cannot continue its log, it copies all data first.
     pub fn attach(&mut self, now: Moment, primary: &Self) {
-        if now < self.loads_until && self.copying_since.is_none() {
+        if (now < self.loads_until || self.lacks_login) && self.copying_since.is_none() {
             return;
         }
         if self.copying_since.is_some() || !self.can_continue(primary) {
@@ -423,6 +452,10 @@ impl Store {
     fn copy(&mut self, now: Moment, primary: &Self) -> bool {
         let spent = now.since(*self.copying_since.get_or_insert(now));
         let halfway = Millis(self.copy_time.0 / 2);
+        if spent >= halfway {
+            let shared = common(self, primary);
+            self.overwritten.extend_from_slice(&self.log[shared..]);
+        }
         if spent < self.copy_time {
             if spent >= halfway {
                 self.discard(primary.epoch);
@@ -516,6 +549,19 @@ impl Store {
         self.quiesced_until = lasting.map_or(Moment(0), |lasting| now.after(lasting));
     }
 
+    /// Continues the log under the new name `next`, for the primary of `epoch`.
+    pub fn branch(&mut self, epoch: Epoch, next: u64) {
+        let from = self.log.len();
+        self.spans.retain(|it| it.from < from);
+        self.spans.push(Span {
+            history: next,
+            epoch,
+            from,
+        });
+        self.parent = (self.history != 0).then_some((self.history, from));
+        self.history = next;
+    }
+
     /// Lets the store take writes, which wait for `acks` replicas. `next` names its history if it begins one.
     pub fn promote(&mut self, epoch: Epoch, acks: u32, next: u64) {
         self.acks_needed = acks as usize;
@@ -534,15 +580,8 @@ impl Store {
                 .is_none_or(|it| it.epoch != epoch),
         };
         if is_new {
-            let from = self.log.len();
-            self.spans.retain(|it| it.from < from);
-            self.spans.push(Span {
-                history: next,
-                epoch,
-                from,
-            });
-            self.parent = (self.history != 0).then_some((self.history, from));
-            self.history = next;
+            self.branch(epoch, next);
+
             self.log
                 .extend((self.flavor == Flavor::Sql).then_some(u64::MAX - next));
         }
