@@ -140,13 +140,14 @@ fn an_unused_lease_ends_with_the_next_idle_heartbeat() {
     let answers = bench.beats();
     let out = bench.granted(answers, primary(2));
     assert_eq!(requests(&out), [], "it still follows");
-    let idle = bench.beats();
+    bench.beats();
     let out = bench.conclude(follows, Ok(proof()));
     assert_eq!(
         requests(&out),
         [],
         "the leader may have heard that it is idle"
     );
+    let idle = bench.beat().sequence;
     let out = bench.granted(idle, primary(2));
     assert!(one(&out).1.promotion().is_some());
 }
