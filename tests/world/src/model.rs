@@ -7,8 +7,8 @@ use crate::store::Store;
 use crate::world::World;
 use std::fmt::{Debug, Display};
 use tenure_core::store::{
-    Aspect, Attempt, FenceKind, Goal, Next, Observation, Observed, Proof, Repairs, RequestError,
-    StoreRequest, Upkeep, in_one_step,
+    Aspect, Attempt, FenceKind, Goal, Intent, Next, Observation, Observed, Proof, Repairs,
+    RequestError, StoreRequest, Upkeep, in_one_step,
 };
 use tenure_core::{Millis, Note, Position};
 
@@ -45,6 +45,9 @@ pub trait Model: Clone + 'static {
 
     /// The store's real plan.
     fn plan(facts: &Self::Facts, goal: &Goal, attempt: &Attempt<Self::Step>) -> Next<Self::Step>;
+
+    /// Hears, right before each step, which destructive act is open in the journal.
+    fn before_step(&mut self, _at: At, _open_intent: Option<&Intent>) {}
 
     /// Applies a step.
     fn run(

@@ -275,6 +275,8 @@ impl<M: Model> Driver<M> {
             world.count(&format!("step: {kind}"));
             world.note(&format!("n{} takes the step {shown}", at.node));
         }
+        let intents = self.instances.get(&at.node).map(|it| &it.intents);
+        self.model.before_step(at, intents.and_then(Intents::open));
         self.model.run(world, at, step, facts)
     }
 
