@@ -6,6 +6,8 @@ mod instance;
 mod outputs;
 mod shared_state;
 mod slot;
+#[cfg(test)]
+mod tests;
 
 pub use shared_state::{FENCE_CAUSES, RunnerState, SharedState, TimedObservation};
 
@@ -232,9 +234,11 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
     /// # Errors
     /// The system's error if the timer fails. Without it the agent cannot stop a primary in time.
     pub async fn run(mut self) -> io::Result<()> {
-        let mut due = self.shared.lock().machine.next_tick();
         loop {
-            self.alarm.set(due)?;
+            let due = self.shared.lock().machine.next_tick();
+            let now = clock::now();
+            self.alarm
+                .set(if due <= now { now.after(SHORTEST) } else { due })?;
             let event = self.wait().await?;
             // Check the clock first. After a stall of the process or the machine, a lease may have expired.
             let woke = clock::now();
@@ -245,11 +249,6 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
                 return Ok(());
             }
             self.take(event);
-            let now = clock::now();
-            due = self.shared.lock().machine.next_tick();
-            if due <= now {
-                due = now.after(SHORTEST);
-            }
         }
     }
 

@@ -39,7 +39,8 @@ pub struct RunnerState {
 pub struct SharedState(Mutex<RunnerState>);
 
 impl SharedState {
-    pub(super) fn new(machine: Agent, services: impl Iterator<Item = ServiceName>) -> Self {
+    /// Begins with no observation of any of these services.
+    pub fn new(machine: Agent, services: impl Iterator<Item = ServiceName>) -> Self {
         let nothing = TimedObservation {
             observation: Observation::nothing(),
             at: Moment(0),
@@ -49,7 +50,6 @@ impl SharedState {
             machine,
             seen: services.map(|name| (name, nothing.clone())).collect(),
             fences: BTreeMap::new(),
-
             unkept: None,
         }))
     }
@@ -62,12 +62,7 @@ impl SharedState {
 
 impl RunnerState {
     /// Passes inputs to the state machine, and notes them for the checks.
-    pub(super) fn handle(
-        &mut self,
-        now: Moment,
-        inputs: Vec<AgentInput>,
-        out: &mut Vec<AgentOutput>,
-    ) {
+    pub fn handle(&mut self, now: Moment, inputs: Vec<AgentInput>, out: &mut Vec<AgentOutput>) {
         for input in &inputs {
             self.note(now, input);
         }

@@ -1,0 +1,245 @@
+//! The checks between the state machine and a store. The agent's tests run the runner with a real state file.
+
+use tenure_core::store::{
+    AckSettings, Aspect, Conclusion, PrimaryGoal, RequestError, StoreRequest,
+};
+use tenure_core::{
+    ControlLoss, DesiredRole, Directive, Epoch, HighWaterMark, Incarnation, Member, NodeId,
+    ServerId,
+};
+use tokio::time::timeout;
+
+use super::slot::Order;
+use super::*;
+use crate::store::{
+    Attempt, Facts, FenceKind, FenceResult, Goal, Mode, Next, Proof, Purpose, Store, StoreError,
+    Validity, WriteAccess,
+};
+
+const BOUND: Duration = Duration::from_secs(30);
+/// A lease that outlasts [`BOUND`].
+const LEASE: Millis = Millis(60_000);
+const MEMBER: Member = Member {
+    node: NodeId(1),
+    incarnation: Incarnation(1),
+};
+
+fn service() -> ServiceName {
+    ServiceName::new("store").unwrap()
+}
+
+fn start() -> Start {
+    Start {
+        member: MEMBER,
+        session: 1,
+        agent: None,
+        services: vec![service()],
+        kept: Some(PersistentState::default()),
+        before_boot: PersistentState::default(),
+        heartbeat: Millis(50),
+        lease: LEASE,
+    }
+}
+
+/// What a store was told.
+#[derive(Debug, Default)]
+struct Told {
+    /// The lease of its promotion. None while it is not primary.
+    lease: Option<Validity>,
+    fences_as_primary: usize,
+}
+
+/// A store in its first run, which obeys promotions and fences.
+#[derive(Clone, Default)]
+struct Obedient(watch::Sender<Told>);
+
+impl Store for Obedient {
+    type Facts = Facts;
+    type Step = Goal;
+
+    async fn read(&mut self, _: Purpose<'_>) -> Result<Facts, StoreError> {
+        let mode = match self.0.borrow().lease {
+            Some(_) => Mode::Primary { confirms: true },
+            None => Mode::Idle,
+        };
+        Ok(Facts::new(mode).empty())
+    }
+
+    fn plan(facts: &Facts, goal: &Goal, attempt: &Attempt<Goal>) -> Next<Goal> {
+        facts.plan(goal, attempt)
+    }
+
+    async fn run(&mut self, _: &Goal, _: &Facts, access: &WriteAccess) -> Result<(), StoreError> {
+        self.0.send_modify(|it| it.lease = access.lease().cloned());
+        Ok(())
+    }
+
+    async fn fence(&mut self, _: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
+        self.0
+            .send_modify(|it| it.fences_as_primary += usize::from(it.lease.take().is_some()));
+        Ok(FenceResult::ReadBack)
+    }
+
+    fn report(&mut self, facts: Facts) -> Observation {
+        facts.report()
+    }
+}
+
+/// Gives the task of an instance an order to promote the process `run`, with a lease that ends at `until`.
+async fn promote(store: &Obedient, until: Moment, run: u64) -> Result<Proof, RequestError> {
+    let (tell, mut reports) = mpsc::channel(64);
+    let slot = Arc::new(Slot::default());
+    let context = TaskContext {
+        service: service(),
+        slot: slot.clone(),
+        reports: tell,
+        pace: watch::channel(PACE_MOST).1,
+        presence: None,
+        reporter: Agent::new(start(), clock::now())
+            .reporter(&service())
+            .unwrap(),
+        seen: Observation::nothing(),
+    };
+    let mut tasks = JoinSet::new();
+    tasks.spawn(Instance::new(Reconciler::new(store.clone()), context).run());
+    timeout(BOUND, reports.recv())
+        .await
+        .expect("the first observation arrives");
+    let goal = Goal::Primary(PrimaryGoal {
+        epoch: Epoch(1),
+        acks: AckSettings {
+            write_acks: 0,
+            strict: false,
+        },
+        members: BTreeMap::new(),
+        pause: None,
+    });
+    slot.put(Order {
+        id: 1,
+        request: StoreRequest::Reach {
+            goal,
+            aspect: Aspect::Role,
+        },
+        epoch: Epoch(1),
+        lease: Some(Validity::new(Epoch(1), until)),
+        run,
+    });
+    let concluded = async {
+        loop {
+            let (_, report) = reports.recv().await.unwrap();
+            if let AgentInput::Reported {
+                conclusion: Some(Conclusion { outcome, .. }),
+                ..
+            } = report
+            {
+                return outcome;
+            }
+        }
+    };
+    timeout(BOUND, concluded)
+        .await
+        .expect("the order's result arrives")
+}
+
+#[tokio::test]
+async fn an_order_does_not_start_after_its_lease_expired() {
+    let store = Obedient::default();
+    let error = promote(&store, Moment(1), 1).await.unwrap_err();
+    assert!(error.why().as_str().contains("lease expired"), "{error:?}");
+    assert!(store.0.borrow().lease.is_none());
+}
+
+#[tokio::test]
+async fn an_order_does_not_start_after_the_process_restarted() {
+    let store = Obedient::default();
+    let late = clock::now().after(LEASE);
+    let error = promote(&store, late, 2).await.unwrap_err();
+    assert!(error.why().as_str().contains("was restarted"), "{error:?}");
+    assert!(store.0.borrow().lease.is_none());
+    promote(&store, late, 1)
+        .await
+        .expect("an order for the current process starts");
+    assert!(store.0.borrow().lease.is_some());
+}
+
+/// A leader that answers each heartbeat with the role of primary.
+struct Generous(watch::Sender<u64>, watch::Receiver<u64>);
+
+impl Link for Generous {
+    fn beat(&self, beat: Heartbeat) {
+        self.0.send_replace(beat.sequence);
+    }
+
+    async fn grant(&mut self) -> Option<Grant> {
+        self.1.changed().await.ok()?;
+        let sequence = *self.1.borrow_and_update();
+        let directive = Directive {
+            membership_record: None,
+            service: service(),
+            epoch: Epoch(1),
+            leaseholder: None,
+            wanted: DesiredRole::Primary {
+                write_acks: 0,
+                strict: false,
+                members: BTreeMap::new(),
+                detached: BTreeSet::new(),
+            },
+            quiesce: None,
+            survey: None,
+            probe: false,
+            orders: Vec::new(),
+        };
+        Some(Grant {
+            server: ServerId(1),
+            high_water_mark: HighWaterMark {
+                term: 1,
+                ..HighWaterMark::default()
+            },
+            number: sequence,
+            member: MEMBER,
+            session: 1,
+            answers: sequence,
+            lease: LEASE,
+            heartbeat: Millis(50),
+            drift_permille: 10,
+            control_loss: ControlLoss::Fence,
+            pledge_max: Millis(0),
+            lifecycle: Lifecycle::Active,
+            directives: vec![directive],
+        })
+    }
+}
+
+#[tokio::test]
+async fn a_lease_that_ends_before_its_renewal_reaches_the_store_leads_to_a_fence() {
+    let store = Obedient::default();
+    let mut told = store.0.subscribe();
+    let (_control, controls) = mpsc::channel(1);
+    let (beats, heard) = watch::channel(0);
+    let parts = RunnerParts {
+        start: start(),
+        link: Generous(beats, heard),
+        saver: Unsaved,
+        reconcilers: [(service(), Reconciler::new(store))].into(),
+        books: BTreeMap::new(),
+        questions: None,
+        asker: PledgeSender::new(),
+        controls,
+        left: watch::Sender::new(false),
+    };
+    let mut tasks = JoinSet::new();
+    let runner = Runner::new(parts, &mut tasks).unwrap();
+    tasks.spawn(async { runner.run().await.unwrap() });
+    let promoted = timeout(BOUND, told.wait_for(|it| it.lease.is_some())).await;
+    let lease = promoted
+        .expect("it is promoted")
+        .unwrap()
+        .lease
+        .clone()
+        .unwrap();
+    assert_eq!(told.borrow().fences_as_primary, 0);
+    // The store's lease is over, while that of the state machine goes on and is renewed.
+    lease.revoke();
+    let fenced = timeout(BOUND, told.wait_for(|it| it.fences_as_primary > 0)).await;
+    drop(fenced.expect("it is fenced").unwrap());
+}
