@@ -1,226 +1,397 @@
-//! The loop, with a store whose facts are a number.
+//! The loop, with a store whose data are a number.
 
-use tenure_core::ServiceName;
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+use tenure_core::store::{Intent, Precondition, Repairs};
 
 use super::*;
-use crate::driver::{InstanceAt, PresenceSender};
 
-/// Its goal is reached at 3. Step 0 destroys something, and the others add one.
-struct Counter {
+/// The value at which the goal is reached.
+const REACHED: u32 = 3;
+/// The step that starts a stopped store.
+const START: u32 = 100;
+
+/// A store and its journal. Each step adds one to the value, and step 0 destroys something.
+#[derive(Clone, Default)]
+struct World {
     value: u32,
-    /// The value at which the store refuses a step, or only an operator can help.
+    /// The value at which the store refuses a step.
     refuses_at: Option<u32>,
-    held_at: Option<u32>,
-    instance: InstanceAt,
-    journal: Journal<()>,
+    /// The value at which only an operator can help.
+    blocked_at: Option<u32>,
+    /// The kind of the steps after step 0. None means [`StepKind::Role`].
+    kind: Option<StepKind>,
+    needs: Vec<Precondition>,
+    repairs: Vec<Repair<u32>>,
+    is_stopped: bool,
+    ignores_fences: bool,
+    is_writable: bool,
+    /// The steps that were sent, each with the journal that was on disk then.
+    ran: Vec<(u32, Intents)>,
+    saved: Intents,
+    on_disk: Intents,
 }
 
-fn counter(directory: &tempfile::TempDir, value: u32) -> Reconciler<Counter> {
-    let instance = InstanceAt {
-        service: ServiceName::new("s").unwrap(),
-        endpoint: Endpoint::new("a:1").unwrap(),
-        directory: directory.path().to_owned(),
-    };
-    let journal = Journal::of(&instance);
-    Reconciler::new(Counter {
-        value,
-        refuses_at: None,
-        held_at: None,
-        instance,
-        journal,
-    })
+#[derive(Clone)]
+struct Counter(Arc<Mutex<World>>);
+
+impl Counter {
+    fn at(value: u32) -> Self {
+        Self(Arc::new(Mutex::new(World {
+            value,
+            ..World::default()
+        })))
+    }
+
+    fn world(&self) -> MutexGuard<'_, World> {
+        self.0.lock()
+    }
+
+    /// The reconciler of a new process. It knows only what has reached the disk.
+    fn reconciler(&self) -> Reconciler {
+        Reconciler::new(self.clone()).with_log(self.clone())
+    }
+
+    fn sync(&self) {
+        let mut world = self.world();
+        world.on_disk = world.saved.clone();
+    }
+
+    fn steps(&self) -> Vec<u32> {
+        self.world().ran.iter().map(|(step, _)| *step).collect()
+    }
 }
 
-impl ReconciledStore for Counter {
-    type Facts = (u32, bool);
+impl IntentLog for Counter {
+    fn load(&self) -> Intents {
+        self.world().on_disk.clone()
+    }
+
+    fn save(&mut self, intents: Intents) {
+        self.world().saved = intents;
+    }
+
+    fn flush(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async {
+            self.sync();
+            Ok(())
+        })
+    }
+}
+
+fn reset() -> Intent {
+    Intent {
+        what: "a reset".to_owned(),
+        why: "it is 0".to_owned(),
+        detail: String::new(),
+    }
+}
+
+impl Store for Counter {
+    type Facts = World;
     type Step = u32;
-    type Notes = ();
 
-    async fn read(&mut self, _: &StoreGoal) -> Result<(u32, bool), DriverError> {
-        Ok((self.value, self.held_at == Some(self.value)))
+    async fn read(&mut self, _: Purpose<'_>) -> Result<World, StoreError> {
+        Ok(self.world().clone())
     }
 
-    fn next_step(facts: &(u32, bool), _: &StoreGoal, _: &Attempt<u32>) -> Next<u32> {
-        let (what, why) = ("a reset".to_owned(), "it is 0".to_owned());
-        match *facts {
-            (_, true) => Next::Blocked("stuck".to_owned()),
-            (0, _) => Next::Destroy(
-                Intent {
-                    what,
-                    why,
-                    detail: String::new(),
-                },
-                0,
-            ),
-            (3, _) => Next::Reached(ActionResult::Done),
-            (value, _) => Next::Step(value),
+    fn plan(facts: &World, _: &Goal, attempt: &Attempt<u32>) -> Next<u32> {
+        if facts.blocked_at == Some(facts.value) {
+            return Next::Blocked("stuck".to_owned());
         }
+        let kind = match facts.value {
+            REACHED if attempt.open_intent == Some(reset()) => return Next::CloseIntent,
+            REACHED => return Next::Reached(Proof::at(Position::Empty)),
+            0 => StepKind::Destructive(reset()),
+            _ => facts.kind.clone().unwrap_or(StepKind::Role),
+        };
+        Next::Take(Planned::new(kind, facts.value).needing(facts.needs.clone()))
     }
 
-    async fn run(&mut self, step: &u32, _: &(u32, bool)) -> Result<(), DriverError> {
-        let on_disk = Journal::<()>::of(&self.instance);
-        assert!(
-            *step != 0 || on_disk.open().is_some(),
-            "the intent comes first"
-        );
-        if self.refuses_at == Some(*step) {
-            return Err(DriverError::Refused {
+    async fn run(&mut self, step: &u32, _: &World, _: &WriteAccess) -> Result<(), StoreError> {
+        let mut world = self.world();
+        let on_disk = world.on_disk.clone();
+        world.ran.push((*step, on_disk));
+        if world.refuses_at == Some(*step) {
+            return Err(StoreError::Refused {
                 what: "a step".to_owned(),
                 answer: "no".to_owned(),
             });
         }
-        self.value += 1;
+        world.value += 1;
         Ok(())
     }
 
-    fn ended(&mut self, _: &StoreGoal, result: Result<&(u32, bool), &DriverError>) {
-        if result.is_ok() {
-            self.journal.close();
+    async fn fence(&mut self, _: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
+        let mut world = self.world();
+        world.is_writable &= world.ignores_fences;
+        Ok(FenceResult::ReadBack)
+    }
+
+    fn report(&mut self, facts: World) -> Observation {
+        Observation {
+            presence: Presence::Running,
+            health: Health::Healthy,
+            role: if facts.is_writable {
+                Observed::Writable
+            } else {
+                Observed::Fenced
+            },
+            position: Position::Empty,
+            ..Observation::nothing()
         }
     }
 
-    async fn fence(&mut self, _: bool) -> Result<Position, DriverError> {
-        Ok(Position::Unknown)
-    }
-
-    async fn sees(&mut self, _: &Endpoint) -> Result<bool, DriverError> {
-        Ok(true)
-    }
-
-    async fn look(&mut self, _: bool) -> Result<(u32, bool), Box<Observation>> {
-        Ok((self.value, false))
-    }
-
-    fn repairs(_: &(u32, bool)) -> Vec<Repair<u32>> {
-        vec![
-            Repair::new("a setting", 1),
-            Repair::new("the fence", 1).of_fence(),
-        ]
-    }
-
-    async fn report(&mut self, _: (u32, bool), _: bool) -> Observation {
-        Observation::nothing()
-    }
-
-    fn journal(&mut self) -> &mut Journal<()> {
-        &mut self.journal
-    }
-
-    fn supervisor(&mut self) -> Option<&mut Supervisor> {
-        None
-    }
-
-    fn presence(&mut self) -> PresenceWatch {
-        PresenceSender::new().watch()
+    fn repairs(facts: &World, upkeep: Upkeep<'_>) -> Repairs<u32> {
+        let mut steps = facts.repairs.clone();
+        if facts.is_stopped && upkeep.goal == Some(&Goal::Idle) {
+            steps.push(Repair::new(
+                "it is stopped",
+                Planned::new(StepKind::Routine, START),
+            ));
+        }
+        Repairs {
+            steps,
+            closes_intent: facts.value == REACHED && upkeep.open_intent == Some(&reset()),
+        }
     }
 }
 
-const PROMOTE: Action = Action::Promote {
-    epoch: Epoch(1),
-    write_acks: 1,
-    strict: true,
-};
+async fn reach_goal(reconciler: &mut Reconciler) -> Result<Proof, StoreError> {
+    let request = StoreRequest::Reach {
+        goal: Goal::Idle,
+        aspect: Aspect::Role,
+    };
+    reconciler.carry_out(request, None).await
+}
+
+fn every_kind() -> [StepKind; 4] {
+    [
+        StepKind::Fence,
+        StepKind::Role,
+        StepKind::Routine,
+        StepKind::Destructive(reset()),
+    ]
+}
 
 #[tokio::test]
 async fn an_error_is_a_refusal_only_if_no_step_was_sent() {
-    let directory = tempfile::tempdir().unwrap();
-    for (held_at, refuses_at, is_unknown) in [
+    for (blocked_at, refuses_at, is_unknown) in [
         (Some(1), None, false),
         (Some(2), None, true),
         (None, Some(1), true),
     ] {
-        let mut driver = counter(&directory, 1);
-        (driver.store.held_at, driver.store.refuses_at) = (held_at, refuses_at);
-        let error = driver.act(PROMOTE).await.unwrap_err();
+        let store = Counter::at(1);
+        store.world().blocked_at = blocked_at;
+        store.world().refuses_at = refuses_at;
+        let error = reach_goal(&mut store.reconciler()).await.unwrap_err();
         assert_eq!(error.is_unknown(), is_unknown, "{error:?}");
     }
 }
 
 #[tokio::test]
-async fn steps_without_effect_end_the_action() {
-    let directory = tempfile::tempdir().unwrap();
-    let error = counter(&directory, 4).act(PROMOTE).await.unwrap_err();
+async fn steps_without_effect_end_the_request() {
+    let mut reconciler = Counter::at(REACHED + 1).reconciler();
+    let error = reach_goal(&mut reconciler).await.unwrap_err();
     assert!(error.to_string().contains("has had no effect"), "{error}");
 }
 
 #[tokio::test]
 async fn the_third_destruction_for_one_reason_waits_for_an_operator() {
-    let directory = tempfile::tempdir().unwrap();
+    let store = Counter::at(0);
     for _ in 0..2 {
-        let mut driver = counter(&directory, 0);
+        let mut reconciler = store.reconciler();
         // A retry of an act that has not ended does not count.
-        driver.store.refuses_at = Some(0);
-        driver.act(PROMOTE).await.unwrap_err();
-        driver.store.refuses_at = None;
-        driver.act(PROMOTE).await.unwrap();
-        assert!(
-            driver
-                .observe()
-                .await
-                .note
-                .as_str()
-                .contains("a reset, because it is 0")
-        );
-        driver.store.journal.flush().await.unwrap();
+        store.world().refuses_at = Some(0);
+        reach_goal(&mut reconciler).await.unwrap_err();
+        store.world().refuses_at = None;
+        reach_goal(&mut reconciler).await.unwrap();
+        let note = reconciler.observe().await.note;
+        assert!(note.as_str().contains("a reset, because it is 0"), "{note}");
+        store.sync();
+        store.world().value = 0;
     }
-    let mut driver = counter(&directory, 0);
-    assert!(!driver.act(PROMOTE).await.unwrap_err().retry_helps());
-    driver.set_maintenance(true);
-    driver.set_maintenance(false);
-    driver.act(PROMOTE).await.unwrap();
+    let mut reconciler = store.reconciler();
+    assert!(!reach_goal(&mut reconciler).await.unwrap_err().retry_helps());
+    reconciler.set_maintenance(Maintenance::On);
+    reconciler.set_maintenance(Maintenance::Off);
+    reach_goal(&mut reconciler).await.unwrap();
 }
 
 #[tokio::test]
 async fn in_maintenance_only_the_fence_is_repaired() {
-    let directory = tempfile::tempdir().unwrap();
-    for (in_maintenance, steps) in [(false, 2), (true, 1)] {
-        let mut driver = counter(&directory, 0);
-        driver.set_maintenance(in_maintenance);
-        driver.observe().await;
-        assert_eq!(driver.store.value, steps);
+    for (maintenance, steps) in [
+        (Maintenance::Off, vec![0, 1, 2, 3]),
+        (Maintenance::On, vec![0]),
+    ] {
+        let store = Counter::at(0);
+        for (step, kind) in (0..).zip(every_kind()) {
+            let repair = Repair::new(format!("problem {step}"), Planned::new(kind, step));
+            store.world().repairs.push(repair);
+        }
+        let mut reconciler = store.reconciler();
+        reconciler.set_maintenance(maintenance);
+        assert_eq!(reconciler.observe().await.health, Health::Healthy);
+        assert_eq!(store.steps(), steps);
+    }
+}
+
+#[tokio::test]
+async fn in_maintenance_a_goal_takes_only_steps_of_the_fence_and_the_role() {
+    for (kind, is_taken) in every_kind().into_iter().zip([true, true, false, false]) {
+        let store = Counter::at(REACHED - 1);
+        store.world().kind = Some(kind.clone());
+        let mut reconciler = store.reconciler();
+        reconciler.set_maintenance(Maintenance::On);
+        let outcome = reach_goal(&mut reconciler).await;
+        let waits = matches!(
+            outcome,
+            Err(StoreError::Withheld(Withheld::Maintenance { .. }))
+        );
+        assert_eq!(waits, !is_taken, "{kind:?}: {outcome:?}");
+        assert_eq!(store.steps().len(), usize::from(is_taken), "{kind:?}");
     }
 }
 
 #[tokio::test]
 async fn a_destruction_waits_for_the_end_of_maintenance_and_a_restarted_agent_reports_it() {
-    let directory = tempfile::tempdir().unwrap();
-    let reported = async || {
-        let seen = counter(&directory, 3).observe().await;
-        seen.facts.destroyed.map(|it| it.to_string())
-    };
-    let mut driver = counter(&directory, 0);
-    driver.set_maintenance(true);
-    assert!(driver.act(PROMOTE).await.unwrap_err().retry_helps());
-    assert_eq!((driver.store.value, reported().await), (0, None));
-    driver.set_maintenance(false);
-    driver.act(PROMOTE).await.unwrap();
+    let store = Counter::at(0);
+    let reported = async || store.reconciler().observe().await.facts.destroyed;
+    let mut reconciler = store.reconciler();
+    reconciler.set_maintenance(Maintenance::On);
+    assert!(reach_goal(&mut reconciler).await.unwrap_err().retry_helps());
+    store.sync();
+    assert_eq!(store.world().value, 0);
+    assert_eq!(reported().await, None);
+    reconciler.set_maintenance(Maintenance::Off);
+    reach_goal(&mut reconciler).await.unwrap();
+    let destroyed = reported().await.unwrap();
     assert!(
-        reported()
-            .await
-            .unwrap()
-            .starts_with("the agent began a reset at 20")
+        destroyed
+            .as_str()
+            .starts_with("the agent began a reset at 20"),
+        "{destroyed}"
     );
 }
 
 #[tokio::test]
-async fn an_unreadable_journal_makes_the_instance_unknown_until_an_operator_has_looked() {
-    let directory = tempfile::tempdir().unwrap();
-    std::fs::write(directory.path().join("s.journal"), "{ half a jour").unwrap();
-    let mut driver = counter(&directory, 0);
-    assert!(matches!(
-        driver.act(PROMOTE).await,
-        Err(DriverError::Blocked(_))
-    ));
-    assert_eq!(driver.store.value, 0, "nothing was destroyed");
-    assert!(driver.observe().await.facts.never_primary);
+async fn a_step_whose_precondition_is_unmet_or_unknown_is_not_tried_and_the_report_says_why() {
+    for (free, why) in [
+        (Some(1), "Make room there"),
+        (None, "cannot measure the free space in /data"),
+    ] {
+        let room = Precondition::FreeSpace {
+            directory: "/data".to_owned(),
+            needed: 2,
+            free,
+        };
+        let of_goal = Counter::at(0);
+        of_goal.world().needs = vec![room.clone()];
+        let mut reaching = of_goal.reconciler();
+        let error = reach_goal(&mut reaching).await.unwrap_err();
+        assert!(error.retry_helps() && !error.is_unknown(), "{error:?}");
 
-    // A readable journal has replaced the damaged one by now. That must not count as good news.
-    driver.store.journal.close();
-    driver.store.journal.flush().await.unwrap();
-    let mut restarted = counter(&directory, 3);
-    assert!(restarted.observe().await.facts.never_primary);
+        let of_repair = Counter::at(0);
+        let planned = Planned::new(StepKind::Destructive(reset()), 0).needing([room]);
+        of_repair.world().repairs = vec![Repair::new("it is empty", planned)];
+        let repairing = of_repair.reconciler();
 
-    restarted.set_maintenance(true);
-    restarted.set_maintenance(false);
-    assert!(!restarted.observe().await.facts.never_primary);
+        for (store, mut reconciler) in [(of_goal, reaching), (of_repair, repairing)] {
+            let seen = reconciler.observe().await;
+            let note = seen.note.as_str();
+            assert!(
+                note.contains("has not begun a reset") && note.contains(why),
+                "{note}"
+            );
+            assert_eq!(seen.health, Health::Degraded);
+            assert!(store.steps().is_empty());
+            assert_eq!(store.world().saved, Intents::default());
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_repairs_of_a_stopped_store_see_its_goal() {
+    let store = Counter::at(0);
+    store.world().is_stopped = true;
+    let mut reconciler = store.reconciler();
+    reconciler.observe().await;
+    assert!(store.steps().is_empty());
+    reconciler.set_goal(Some(Goal::Idle));
+    reconciler.observe().await;
+    assert_eq!(store.steps(), [START]);
+}
+
+#[tokio::test]
+async fn a_destructive_step_is_on_disk_before_it_runs() {
+    let of_goal = Counter::at(0);
+    reach_goal(&mut of_goal.reconciler()).await.unwrap();
+    let of_repair = Counter::at(0);
+    let planned = Planned::new(StepKind::Destructive(reset()), 0);
+    of_repair.world().repairs = vec![Repair::new("it is empty", planned)];
+    of_repair.reconciler().observe().await;
+    for store in [of_goal, of_repair] {
+        let (step, on_disk) = store.world().ran[0].clone();
+        assert_eq!(step, 0);
+        assert_eq!(on_disk.open(), Some(&reset()));
+    }
+}
+
+/// A store whose reset has ended after its agent had died.
+async fn interrupted() -> Counter {
+    let store = Counter::at(0);
+    store.world().refuses_at = Some(1);
+    reach_goal(&mut store.reconciler()).await.unwrap_err();
+    assert_eq!(store.world().saved.open(), Some(&reset()));
+    store.world().value = REACHED;
+    store
+}
+
+/// Only a plan that sees the open act closes it.
+#[tokio::test]
+async fn an_open_act_reaches_the_plan_and_the_repairs_after_a_restart() {
+    let store = interrupted().await;
+    reach_goal(&mut store.reconciler()).await.unwrap();
+    assert_eq!(store.world().saved.open(), None);
+
+    let store = interrupted().await;
+    store.reconciler().observe().await;
+    assert_eq!(store.world().saved.open(), None);
+}
+
+#[tokio::test]
+async fn a_fence_fails_if_the_store_is_still_writable_afterwards() {
+    let store = Counter::at(0);
+    store.world().is_writable = true;
+    store.world().ignores_fences = true;
+    let mut reconciler = store.reconciler();
+    let fence = StoreRequest::Fence(FenceKind::Full);
+    let error = reconciler.carry_out(fence.clone(), None).await.unwrap_err();
+    assert!(error.is_unknown() && error.retry_helps(), "{error:?}");
+    store.world().ignores_fences = false;
+    let proof = reconciler.carry_out(fence, None).await;
+    assert_eq!(proof, Ok(Proof::at(Position::Empty)));
+}
+
+#[tokio::test]
+async fn a_lost_journal_makes_the_instance_unknown_until_an_operator_has_looked() {
+    let store = Counter::at(0);
+    store.world().on_disk = Intents::lost();
+    let mut reconciler = store.reconciler();
+    let error = reach_goal(&mut reconciler).await.unwrap_err();
+    assert_eq!(error, Withheld::JournalLost(reset()).into());
+    assert_eq!(store.world().value, 0, "nothing was destroyed");
+    let seen = reconciler.observe().await;
+    assert!(seen.facts.never_primary);
+    assert_eq!(seen.position, Position::Unknown);
+    store.world().value = REACHED;
+    assert_eq!(
+        reach_goal(&mut reconciler).await,
+        Ok(Proof::at(Position::Unknown))
+    );
+
+    reconciler.set_maintenance(Maintenance::On);
+    reconciler.set_maintenance(Maintenance::Off);
+    assert!(!reconciler.observe().await.facts.never_primary);
 }
