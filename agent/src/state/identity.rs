@@ -101,7 +101,7 @@ impl Identity {
 /// # Errors
 /// [`StateError::Disk`] if the system does not provide it.
 pub(crate) fn boot_id() -> Result<String, StateError> {
-    let read = fs::read_to_string(BOOT_ID);
+    let read = procfs::sys::kernel::random::boot_id().map_err(std::io::Error::other);
     let text = read.map_err(|why| StateError::disk("read", BOOT_ID.as_ref(), why))?;
     Ok(text.trim().to_owned())
 }

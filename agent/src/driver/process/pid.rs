@@ -5,10 +5,13 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+use procfs::process::{FDTarget, Process, Stat, all_processes};
+use procfs::sys::kernel::random::boot_id;
+use procfs::{Current as _, CurrentSI as _, KernelStats, Uptime, ticks_per_second};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::io::unix::AsyncFd;
 use tokio::time::Instant;
@@ -90,35 +93,28 @@ pub enum KillError {
 /// A unique name for a process. Unlike its id, the name is never used again. None if there is no such
 /// process.
 pub fn name(id: i32) -> Option<String> {
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let stat = Stat::read(id)?;
-    Some(format!("{} {id} {}", boot.trim(), stat.field(STARTED)?))
+    let started = stat(id)?.starttime;
+    Some(format!("{} {id} {started}", boot_id().ok()?.trim()))
 }
 
 /// When the process with this [`name`] started, in seconds of the wall clock. None if the name is from before
 /// this machine's last start.
 pub fn began(name: &str) -> Option<u64> {
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let boot = boot_id().ok()?;
     let mut parts = name.split(' ');
     parts.next().filter(|named| *named == boot.trim())?;
     let started: u64 = parts.nth(1)?.parse().ok()?;
-    let stat = fs::read_to_string("/proc/stat").ok()?;
-    let booted = stat.lines().find_map(|line| line.strip_prefix("btime "))?;
-    let booted: u64 = booted.trim().parse().ok()?;
-    Some(booted.saturating_add(started / TICKS))
+    // `procfs::boot_time_secs` keeps its first result, which is wrong once somebody has set the wall clock.
+    let booted = KernelStats::current().ok()?.btime;
+    Some(booted.saturating_add(started / ticks_per_second()))
 }
-
-/// Clock ticks per second in `/proc`. The value is the same on every Linux machine.
-const TICKS: u64 = 100;
 
 /// Whether a process has run for this many seconds, which is what the store reports. If the id is from a
 /// container or another machine, it belongs to a process of another age here.
 pub fn has_run_for(id: i32, seconds: u64) -> bool {
     let age = || {
-        let up = fs::read_to_string("/proc/uptime").ok()?;
-        let up: u64 = up.split('.').next()?.parse().ok()?;
-        let started: u64 = Stat::read(id)?.field(STARTED)?.parse().ok()?;
-        Some(up.saturating_sub(started / TICKS))
+        let up = Uptime::current().ok()?.uptime_duration().as_secs();
+        Some(up.saturating_sub(stat(id)?.starttime / ticks_per_second()))
     };
     age().is_some_and(|age| age.abs_diff(seconds) <= 2)
 }
@@ -151,11 +147,10 @@ pub fn work(of: &str) -> Option<Work> {
     if name(id)? != of {
         return None;
     }
-    let stat = Stat::read(id)?;
-    let number = |field| stat.field(field)?.parse::<u64>().ok();
+    let stat = stat(id)?;
     Some(Work {
-        runs: stat.field(STATE)? == "R",
-        ticks: number(USER_TICKS)?.saturating_add(number(SYSTEM_TICKS)?),
+        runs: stat.state == 'R',
+        ticks: stat.utime.saturating_add(stat.stime),
         at: Instant::now(),
     })
 }
@@ -163,39 +158,25 @@ pub fn work(of: &str) -> Option<Work> {
 /// Whether a small program has finished loading: it waits for input, or has computed for a tenth of a second.
 #[cfg(test)]
 pub(super) fn has_started(id: i32) -> bool {
-    let stat = Stat::read(id).unwrap();
-    let ticks: u64 = stat.field(USER_TICKS).unwrap().parse().unwrap();
-    stat.field(STATE) == Some("S") || ticks >= TICKS / 10
+    let stat = stat(id).unwrap();
+    stat.state == 'S' || stat.utime >= ticks_per_second() / 10
 }
 
-/// Fields of `/proc/ID/stat`, as proc(5) counts them.
-const STATE: usize = 3;
-const USER_TICKS: usize = 14;
-const SYSTEM_TICKS: usize = 15;
-const STARTED: usize = 22;
-
-struct Stat(String);
-
-impl Stat {
-    fn read(id: i32) -> Option<Self> {
-        let text = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-        // A zombie has exited, although its parent has not collected it yet.
-        let stat = Self(text);
-        (stat.field(STATE)? != "Z").then_some(stat)
-    }
-
-    /// Reads a field of `/proc/ID/stat`. The program's name may contain anything, so this counts fields from the name's
-    /// closing bracket.
-    fn field(&self, number: usize) -> Option<&str> {
-        let (_, rest) = self.0.rsplit_once(')')?;
-        rest.split_whitespace().nth(number.checked_sub(STATE)?)
-    }
+/// The state of a process. None if it has exited.
+fn stat(id: i32) -> Option<Stat> {
+    let stat = Process::new(id).ok()?.stat().ok()?;
+    // A zombie has exited, although its parent has not collected it yet.
+    (stat.state != 'Z').then_some(stat)
 }
 
 /// Whether the process holds a socket that listens on the port.
+///
+/// A store may have a descriptor for each of many thousand clients. So this reads none unless somebody listens on the port,
+/// and stops at the first that does.
 fn listens(id: i32, port: u16) -> bool {
-    let sockets = listening(&id.to_string());
-    held(id, &sockets).iter().any(|it| it.port() == port)
+    let mut sockets = listening(&id.to_string());
+    sockets.retain(|_, address| address.port() == port);
+    !sockets.is_empty() && Process::new(id).is_ok_and(|it| held(&it, &sockets).next().is_some())
 }
 
 /// A process that listens for TCP.
@@ -211,39 +192,39 @@ pub struct Listening {
 #[must_use]
 pub fn listeners() -> Vec<Listening> {
     let sockets = listening("self");
-    let of_process = |entry: fs::DirEntry| {
-        let addresses = held(entry.file_name().to_str()?.parse().ok()?, &sockets);
-        let program = fs::read_to_string(entry.path().join("comm"))
-            .ok()?
-            .trim()
-            .to_owned();
+    let of_process = |process: Process| {
+        let addresses = Vec::from_iter(held(&process, &sockets));
+        let program = process.stat().ok()?.comm;
         (!addresses.is_empty()).then_some(Listening { program, addresses })
     };
-    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let all = all_processes().into_iter().flatten().flatten();
     all.filter_map(of_process).collect()
 }
 
 /// The addresses of those `sockets` that a process holds.
-fn held(id: i32, sockets: &BTreeMap<PathBuf, SocketAddr>) -> Vec<SocketAddr> {
-    let descriptors = fs::read_dir(format!("/proc/{id}/fd"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    let targets = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok());
-    targets.filter_map(|it| sockets.get(&it).copied()).collect()
+fn held(
+    process: &Process,
+    sockets: &BTreeMap<u64, SocketAddr>,
+) -> impl Iterator<Item = SocketAddr> {
+    let descriptors = process.fd().into_iter().flatten().flatten();
+    descriptors.filter_map(|descriptor| {
+        let FDTarget::Socket(inode) = descriptor.target else {
+            return None;
+        };
+        sockets.get(&inode).copied()
+    })
 }
 
-/// The listening sockets in a process's network, by the target of their descriptors. Linux lists listening sockets
-/// first, so this stops at the first socket in another state.
-fn listening(process: &str) -> BTreeMap<PathBuf, SocketAddr> {
+/// The listening sockets in a process's network, by inode.
+///
+/// Linux lists listening sockets first, so this stops at the first socket in another state. `procfs` would read a row for
+/// every connection, and a failover would wait for that.
+fn listening(process: &str) -> BTreeMap<u64, SocketAddr> {
     const LISTEN: &str = "0A";
     let row = |line: String| {
         let fields = Vec::from_iter(line.split_whitespace());
         fields.get(3).filter(|it| **it == LISTEN)?;
-        Some((
-            format!("socket:[{}]", fields.get(9)?).into(),
-            address(fields.get(1)?)?,
-        ))
+        Some((fields.get(9)?.parse().ok()?, address(fields.get(1)?)?))
     };
     let tables = ["tcp", "tcp6"].map(|it| fs::File::open(format!("/proc/{process}/net/{it}")));
     let rows = |file| {
@@ -284,17 +265,6 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn fields_are_counted_after_the_name_of_the_program() {
-        let stat =
-            Stat("42 (a) b (c) S 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 4711 20".to_owned());
-        assert_eq!(
-            (stat.field(STATE), stat.field(STARTED)),
-            (Some("S"), Some("4711"))
-        );
-        assert_eq!(Stat("rubbish".to_owned()).field(STARTED), None);
-    }
-
-    #[test]
     fn a_process_is_known_by_its_age() {
         let began = Instant::now();
         let mut child = std::process::Command::new("sleep")
@@ -308,6 +278,7 @@ mod tests {
         assert_eq!(ages, [true, false]);
         let own = i32::try_from(std::process::id()).unwrap();
         assert!(name(own).and_then(|name| work(&name)).is_some());
+        assert!(name(own).and_then(|name| super::began(&name)).is_some());
         assert_eq!(name(own).and_then(|name| work(&format!("{name}0"))), None);
     }
 
