@@ -11,11 +11,7 @@ use std::path::Path;
 /// # Errors
 /// The system's error. A retry is safe.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut directories = DirBuilder::new();
-    directories
-        .recursive(true)
-        .mode(0o700)
-        .create(directory(path))?;
+    create_private_directory(directory(path))?;
     let new = path.with_added_extension("new");
     // A planted file or link at this path must not receive a secret.
     let _missing = fs::remove_file(&new);
@@ -58,9 +54,5 @@ fn directory(path: &Path) -> &Path {
 /// # Errors
 /// The system's error. A retry is safe.
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
-    use std::os::unix::fs::DirBuilderExt as _;
-    std::fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
