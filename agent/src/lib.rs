@@ -10,27 +10,19 @@
 
 mod agent;
 mod checks;
-
 mod config;
 mod copies;
 pub mod driver;
 mod error;
-
 mod join;
 mod launch;
 mod link;
 mod proxy;
-
+#[cfg(test)]
+mod runner_tests;
 mod state;
 
 pub use config::{AgentConfig, AgentConfigError, EMBEDDED, OnStop};
 pub use error::Error;
 pub use launch::{Handle, Launch, run};
 pub use state::StateError;
-
-/// Locks a mutex, also after a panic of a thread that held it. Release builds abort on a panic.
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
-}

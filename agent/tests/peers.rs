@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use tenure_agent::driver::{BUILT_IN, Driver, InstanceAt, parse};
-use tenure_core::agent::{Action, Observation, Observed};
+use tenure_agent::driver::{BUILT_IN, InstanceAt, parse};
+use tenure_client::store::{Aspect, Goal, Observation, Observed, Reconciler, StoreRequest};
 use tenure_core::{Endpoint, Health, Presence, ServiceName};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -15,18 +15,20 @@ use tokio::task::JoinHandle;
 
 const BOUND: Duration = Duration::from_secs(20);
 
-fn peer(endpoint: &Endpoint, settings: &str) -> Box<dyn Driver> {
+fn peer(endpoint: &Endpoint, settings: &str) -> Reconciler {
     let instance = InstanceAt {
         service: ServiceName::new("web-server").unwrap(),
         endpoint: endpoint.clone(),
         directory: "/nowhere".into(),
     };
     let settings = format!("every = '10ms'\nwithin = '10s'\n{settings}");
-    parse(&BUILT_IN, "peer", instance, settings.parse().unwrap()).unwrap()
+    parse(&BUILT_IN, "peer", instance, settings.parse().unwrap())
+        .unwrap()
+        .reconciler
 }
 
 async fn see(
-    driver: &mut dyn Driver,
+    driver: &mut Reconciler,
     what: &str,
     seen: impl Fn(&Observation) -> bool,
 ) -> Observation {
@@ -45,7 +47,7 @@ async fn see(
     }
 }
 
-async fn see_health(driver: &mut dyn Driver, health: Health) -> Observation {
+async fn see_health(driver: &mut Reconciler, health: Health) -> Observation {
     see(driver, "health", |seen| seen.health == health).await
 }
 
@@ -108,25 +110,22 @@ async fn a_web_server_serves_while_its_status_says_so() {
         (first.health, first.presence),
         (Health::Starting, Presence::Running)
     );
-    let seen = see_health(&mut *driver, Health::Healthy).await;
+    let seen = see_health(&mut driver, Health::Healthy).await;
     assert_eq!(seen.facts.load, Some(40));
     web.status.store(302, Ordering::Relaxed);
     assert_eq!(
-        see_health(&mut *driver, Health::Healthy)
-            .await
-            .note
-            .as_str(),
+        see_health(&mut driver, Health::Healthy).await.note.as_str(),
         ""
     );
     web.status.store(503, Ordering::Relaxed);
-    let seen = see_health(&mut *driver, Health::Failing).await;
+    let seen = see_health(&mut driver, Health::Failing).await;
     assert!(
         seen.note.as_str().contains("/ready returned 503"),
         "{seen:?}"
     );
     assert_eq!(seen.presence, Presence::Running);
     web.status.store(200, Ordering::Relaxed);
-    see_health(&mut *driver, Health::Healthy).await;
+    see_health(&mut driver, Health::Healthy).await;
 }
 
 #[tokio::test]
@@ -139,8 +138,10 @@ async fn the_check_of_a_silent_server_times_out() {
         directory: "/nowhere".into(),
     };
     let hasty = format!("{READY}\nwithin = '50ms'\nevery = '10ms'\nfall = 1");
-    let mut driver = parse(&BUILT_IN, "peer", instance, hasty.parse().unwrap()).unwrap();
-    let seen = see_health(&mut *driver, Health::Failing).await;
+    let mut driver = parse(&BUILT_IN, "peer", instance, hasty.parse().unwrap())
+        .unwrap()
+        .reconciler;
+    let seen = see_health(&mut driver, Health::Failing).await;
     assert_eq!(seen.note.as_str(), "the health check timed out after 50 ms");
     assert_eq!(seen.presence, Presence::Unknown);
 }
@@ -150,11 +151,11 @@ async fn a_tcp_check_needs_only_a_listener() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = Endpoint::new(&listener.local_addr().unwrap().to_string()).unwrap();
     let mut driver = peer(&endpoint, "check = 'tcp'\nrise = 1\nfall = 1");
-    let mut watch = driver.presence();
-    see_health(&mut *driver, Health::Healthy).await;
+    let mut watch = driver.presence().unwrap();
+    see_health(&mut driver, Health::Healthy).await;
     assert_eq!(watch.changed().await, Presence::Running);
     drop(listener);
-    let seen = see_health(&mut *driver, Health::Failing).await;
+    let seen = see_health(&mut driver, Health::Failing).await;
     assert_eq!(seen.presence, Presence::Exited);
     assert_eq!(watch.changed().await, Presence::Exited);
 }
@@ -171,10 +172,10 @@ async fn a_check_program_reports_health_and_load() {
     let program = format!("check = 'command'\nprogram = ['sh', '-c', {script:?}]");
     let endpoint = Endpoint::new("127.0.0.1:1").unwrap();
     let mut driver = peer(&endpoint, &program);
-    let seen = see_health(&mut *driver, Health::Healthy).await;
+    let seen = see_health(&mut driver, Health::Healthy).await;
     assert_eq!(seen.facts.load, Some(70));
     std::fs::write(&state, "4").unwrap();
-    let seen = see_health(&mut *driver, Health::Failing).await;
+    let seen = see_health(&mut driver, Health::Failing).await;
     assert!(
         seen.note.as_str().contains("exit status: 4 tired"),
         "{seen:?}"
@@ -182,10 +183,14 @@ async fn a_check_program_reports_health_and_load() {
 }
 
 #[tokio::test]
-async fn a_peer_refuses_actions() {
+async fn a_peer_refuses_requests() {
     let endpoint = Endpoint::new("127.0.0.1:1").unwrap();
+    let detach = StoreRequest::Reach {
+        goal: Goal::Idle,
+        aspect: Aspect::Role,
+    };
     let refused = peer(&endpoint, "check = 'tcp'")
-        .act(Action::Detach)
+        .carry_out(detach, None)
         .await
         .unwrap_err();
     assert!(!refused.retry_helps());

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tenure_agent::driver::{BUILT_IN, Driver, InstanceAt, parse};
-use tenure_core::agent::{Action, ActionResult, Observed};
+use tenure_client::store::{
+    AckSettings, Aspect, FenceKind, Goal, Observed, PrimaryGoal, Proof, StoreError, StoreRequest,
+};
 use tenure_core::copies::{Checksum, ItemName};
 use tenure_core::{
     CopyOrder, Endpoint, Epoch, Health, Millis, NodeId, OrderKind, Presence, Rejoin, ServiceName,
@@ -45,7 +47,7 @@ esac
 
 struct Store {
     directory: TempDir,
-    driver: Box<dyn Driver>,
+    driver: Driver,
 }
 
 fn write_program(directory: &Path, text: &str) -> PathBuf {
@@ -88,10 +90,41 @@ impl Store {
             .collect()
     }
 
-    async fn fails(&mut self, action: Action) -> String {
-        let error = self.driver.act(action).await.unwrap_err();
-        error.to_string()
+    async fn carry_out(&mut self, request: StoreRequest) -> Result<Proof, StoreError> {
+        self.driver.reconciler.carry_out(request, None).await
     }
+
+    /// The offset that the proof of a request has.
+    async fn offset_after(&mut self, request: StoreRequest) -> Option<u64> {
+        self.carry_out(request).await.unwrap().position.offset()
+    }
+
+    async fn fails(&mut self, request: StoreRequest) -> String {
+        self.carry_out(request).await.unwrap_err().to_string()
+    }
+}
+
+const DETACH: StoreRequest = StoreRequest::Reach {
+    goal: Goal::Idle,
+    aspect: Aspect::Role,
+};
+const MEASURE: StoreRequest = StoreRequest::Reach {
+    goal: Goal::Idle,
+    aspect: Aspect::Position,
+};
+
+/// A request for one aspect of a primary with two members.
+fn primary(aspect: Aspect, pause: Option<Millis>) -> StoreRequest {
+    let goal = Goal::Primary(PrimaryGoal {
+        epoch: Epoch(7),
+        acks: AckSettings {
+            write_acks: 1,
+            strict: true,
+        },
+        members: BTreeMap::from([(NodeId(2), endpoint()), (NodeId(3), endpoint())]),
+        pause,
+    });
+    StoreRequest::Reach { goal, aspect }
 }
 
 fn endpoint() -> Endpoint {
@@ -101,11 +134,11 @@ fn endpoint() -> Endpoint {
 #[tokio::test]
 async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
     assert!(
-        store(STORE, "").driver.copy_driver().is_none(),
+        store(STORE, "").driver.copies.is_none(),
         "copies need `copies = true`"
     );
-    let mut store = store(STORE, COPIES);
-    let copy_driver = store.driver.copy_driver().unwrap();
+    let store = store(STORE, COPIES);
+    let copy_driver = store.driver.copies.clone().unwrap();
     let checksum = Checksum::new(&[0xab, 0x01]).unwrap();
     let order = |kind| CopyOrder {
         kind,
@@ -145,22 +178,11 @@ async fn the_program_fetches_and_drops_copies_and_reports_free_space() {
 #[tokio::test]
 async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
     let mut store = store(STORE, "");
-    let at = |action_result| match action_result {
-        Ok(ActionResult::At(position) | ActionResult::Permits(position)) => {
-            position.offset().expect("a known position")
-        }
-        other => panic!("{other:?}"),
-    };
-    let promote = Action::Promote {
-        epoch: Epoch(7),
-        write_acks: 1,
-        strict: true,
-    };
-    assert_eq!(store.driver.act(promote).await, Ok(ActionResult::Done));
+    store.carry_out(primary(Aspect::Role, None)).await.unwrap();
     let facts = "promote\nTENURE_ENDPOINT=10.0.0.1:7000\nTENURE_EPOCH=7\nTENURE_SERVICE=store\n\
                  TENURE_STRICT=1\nTENURE_WRITE_ACKS=1\n";
     assert_eq!(store.message("promote"), facts);
-    let seen = store.driver.observe().await;
+    let seen = store.driver.reconciler.observe().await;
     assert_eq!(
         (seen.role, seen.health),
         (Observed::Writable, Health::Healthy)
@@ -171,59 +193,58 @@ async fn every_verb_gets_its_variables_and_its_answer_is_parsed() {
     );
     assert!(seen.run != 0 && seen.position.offset() == Some(42));
 
-    let members = BTreeMap::from([(NodeId(2), endpoint()), (NodeId(3), endpoint())]);
-    assert_eq!(at(store.driver.act(Action::Permit { members }).await), 42);
+    assert_eq!(
+        store.offset_after(primary(Aspect::Members, None)).await,
+        Some(42)
+    );
     assert!(
         store
             .message("permit")
             .contains("TENURE_MEMBERS=2=10.0.0.2:7000 3=10.0.0.2:7000\n")
     );
-    let lasting = Millis(250);
-    assert_eq!(at(store.driver.act(Action::Quiesce { lasting }).await), 42);
+    let pause = primary(Aspect::Pause, Some(Millis(250)));
+    assert_eq!(store.offset_after(pause).await, Some(42));
     assert!(store.message("quiesce").contains("TENURE_LASTING_MS=250\n"));
-    assert_eq!(
-        store.driver.act(Action::Resume).await,
-        Ok(ActionResult::Done)
-    );
-    assert_eq!(
-        at(store.driver.act(Action::Fence { orderly: true }).await),
-        42
-    );
+    store.carry_out(primary(Aspect::Pause, None)).await.unwrap();
+    assert!(store.message("resume").starts_with("resume\n"));
+    let fence = StoreRequest::Fence(FenceKind::Switchover);
+    assert_eq!(store.offset_after(fence).await, Some(42));
     assert!(store.message("fence").contains("TENURE_ORDERLY=1\n"));
-    assert_eq!(store.driver.observe().await.role, Observed::Fenced);
-    let follow = Action::Follow {
-        epoch: Epoch(8),
-        primary: endpoint(),
+    assert_eq!(
+        store.driver.reconciler.observe().await.role,
+        Observed::Fenced
+    );
+    let follow = StoreRequest::Reach {
+        goal: Goal::Replica {
+            epoch: Epoch(8),
+            primary: endpoint(),
+        },
+        aspect: Aspect::Role,
     };
-    let Ok(ActionResult::Follows(Some((Rejoin::Behind, tail)))) = store.driver.act(follow).await
-    else {
-        panic!("it follows");
-    };
+    let (rejoin, tail) = store.carry_out(follow).await.unwrap().rejoin.unwrap();
+    assert_eq!(rejoin, Rejoin::Behind);
     assert_eq!(tail.as_str(), "nothing");
     assert!(
         store
             .message("follow")
             .contains("TENURE_PRIMARY=10.0.0.2:7000\n")
     );
-    assert_eq!(at(store.driver.act(Action::Detach).await), 42);
-    assert_eq!(at(store.driver.act(Action::Measure).await), 42);
-    let primary = endpoint();
-    assert_eq!(
-        store.driver.act(Action::Probe { primary }).await,
-        Ok(ActionResult::Sees(true))
-    );
+    assert_eq!(store.offset_after(DETACH).await, Some(42));
+    assert_eq!(store.offset_after(MEASURE).await, Some(42));
+    let probed = store.carry_out(StoreRequest::Probe(endpoint())).await;
+    assert_eq!(probed.unwrap().sees_primary, Some(true));
 }
 
 #[tokio::test]
 async fn the_error_of_a_failing_program_is_passed_on() {
     let text = "#!/bin/sh\necho 'the disk is on fire' >&2\nexit 3\n";
     let mut store = store(text, "");
-    let said = store.fails(Action::Measure).await;
+    let said = store.fails(MEASURE).await;
     assert!(
         said.contains("exit status: 3: the disk is on fire"),
         "{said}"
     );
-    let seen = store.driver.observe().await;
+    let seen = store.driver.reconciler.observe().await;
     assert_eq!(
         (seen.presence, seen.health),
         (Presence::Unknown, Health::Failing)
@@ -239,40 +260,33 @@ async fn a_store_that_has_restarted_unseen_is_neither_surveyed_nor_promoted() {
     let text = STORE.replace("run=first", "run=$(cat run)");
     let mut store = store(&text, "observe_every = '1m'");
     let run = store.directory.path().join("run");
-    let promote = Action::Promote {
-        epoch: Epoch(2),
-        write_acks: 1,
-        strict: true,
-    };
+    let promote = primary(Aspect::Role, None);
     std::fs::write(&run, "first").unwrap();
-    store.driver.observe().await;
-    for (number, action) in [Action::Detach, Action::Measure, promote]
-        .into_iter()
-        .enumerate()
-    {
+    store.driver.reconciler.observe().await;
+    for (number, request) in [DETACH, MEASURE, promote].into_iter().enumerate() {
         std::fs::write(&run, number.to_string()).unwrap();
-        let said = store.fails(action.clone()).await;
+        let said = store.fails(request.clone()).await;
         assert!(said.contains("has lost writes"), "{said}");
         assert!(!store.directory.path().join("told-promote").exists());
 
-        store.driver.observe().await;
-        store.driver.act(action).await.unwrap();
+        store.driver.reconciler.observe().await;
+        store.carry_out(request).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn the_output_must_be_valid_and_bounded() {
     let mut talker = store("#!/bin/sh\nhead -c 100000 /dev/zero\n", "");
-    let said = talker.fails(Action::Measure).await;
+    let said = talker.fails(MEASURE).await;
     assert!(said.contains("printed more than 65536 bytes"), "{said}");
     let mut non_member = store("#!/bin/sh\necho colour=red\n", "");
-    let said = non_member.fails(Action::Measure).await;
+    let said = non_member.fails(MEASURE).await;
     assert!(
         said.contains("\"colour\" is not one of the keys history, offset"),
         "{said}"
     );
     std::fs::remove_file(non_member.directory.path().join("store")).unwrap();
-    let said = non_member.fails(Action::Measure).await;
+    let said = non_member.fails(MEASURE).await;
     assert!(said.contains("cannot start"), "{said}");
 }
 
@@ -304,17 +318,17 @@ const HANGING: &str = "#!/bin/sh\ncd \"$(dirname \"$0\")\"\nsleep 600 &\n\
 #[tokio::test]
 async fn a_program_that_times_out_is_killed_with_its_children() {
     let mut store = store(HANGING, "within = { measure = '300ms' }");
-    let said = store.fails(Action::Measure).await;
+    let said = store.fails(MEASURE).await;
     assert!(said.contains("timed out after 300 ms"), "{said}");
     all_gone(&store.directory.path().join("ids")).await;
 }
 
 #[tokio::test]
-async fn the_program_of_a_cancelled_action_is_killed() {
+async fn the_program_of_a_cancelled_request_is_killed() {
     let mut store = store(HANGING, "");
     let ids = store.directory.path().join("ids");
     {
-        let mut promoting = store.driver.act(Action::Detach);
+        let mut promoting = Box::pin(store.carry_out(DETACH));
         let until = Instant::now() + BOUND;
         while std::fs::read_to_string(&ids).map_or(0, |text| text.lines().count()) < 2 {
             let early = tokio::time::timeout(Duration::from_millis(2), &mut promoting).await;
@@ -332,8 +346,11 @@ async fn the_exit_of_the_named_process_is_reported() {
         .unwrap();
     let text = format!("#!/bin/sh\necho role=writable\necho pid={}\n", child.id());
     let mut store = store(&text, "");
-    let mut watch = store.driver.presence();
-    assert_eq!(store.driver.observe().await.presence, Presence::Running);
+    let mut watch = store.driver.reconciler.presence().unwrap();
+    assert_eq!(
+        store.driver.reconciler.observe().await.presence,
+        Presence::Running
+    );
     assert_eq!(watch.changed().await, Presence::Running);
     child.kill().unwrap();
     child.wait().unwrap();
@@ -342,19 +359,16 @@ async fn the_exit_of_the_named_process_is_reported() {
 }
 
 #[tokio::test]
-async fn an_observation_is_refreshed_when_it_is_old_or_after_an_action() {
+async fn an_observation_is_refreshed_when_it_is_old_or_after_a_request() {
     let text = "#!/bin/sh\ncd \"$(dirname \"$0\")\"\necho x >> count\n\
                 [ \"$1\" = observe ] && echo role=writable\nexit 0\n";
     let mut store = store(text, "observe_every = '1m'");
     let count = store.directory.path().join("count");
     let runs = || std::fs::read_to_string(&count).unwrap().lines().count();
-    store.driver.observe().await;
-    store.driver.observe().await;
+    store.driver.reconciler.observe().await;
+    store.driver.reconciler.observe().await;
     assert_eq!(runs(), 1);
-    assert_eq!(
-        store.driver.act(Action::Resume).await,
-        Ok(ActionResult::Done)
-    );
-    store.driver.observe().await;
+    store.carry_out(primary(Aspect::Pause, None)).await.unwrap();
+    store.driver.reconciler.observe().await;
     assert_eq!(runs(), 3);
 }

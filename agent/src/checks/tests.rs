@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::agent::{
-    Agent, AgentInput, Observation, Observed, PersistentService, PersistentState, Start,
-};
+use tenure_core::agent::{Agent, AgentInput, PersistentService, PersistentState, Start};
+use tenure_core::store::{Observation, Observed};
 use tenure_core::{
     Attributes, Epoch, Health, Incarnation, Moment, NodeId, Note, Presence, ServiceName,
 };
@@ -64,9 +63,12 @@ fn shared(observations: &[(&str, Observation)], at: Moment) -> Arc<SharedState> 
     };
     let shared = SharedState::new(Agent::new(start, at), services.into_iter());
     for (service, seen) in observations {
-        let input = AgentInput::Observed {
+        let mut reporter = shared.lock().machine.reporter(&name(service)).unwrap();
+        reporter.observed(seen.clone());
+        let input = AgentInput::Reported {
             service: name(service),
-            seen: seen.clone(),
+            report: reporter.report().clone(),
+            conclusion: None,
         };
         shared.lock().handle(at, vec![input], &mut Vec::new());
     }
@@ -87,6 +89,7 @@ fn context(shared: Option<Arc<SharedState>>) -> Arc<CheckContext> {
         let known = Joined {
             member: member(),
             shared,
+            probes: BTreeMap::new(),
             session_states: SessionStates::default(),
             problems: watch::channel(Vec::new()).1,
             pace,

@@ -109,3 +109,59 @@ impl<N: Notes> IntentLog for JournalIntents<N> {
         Box::pin(self.0.lock().file.flush())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::store::{Intent, Maintenance, Planned, StepKind};
+    use tenure_core::{Endpoint, ServiceName, Timestamp};
+
+    use super::*;
+
+    fn open(directory: &tempfile::TempDir) -> (Journal<u32>, JournalIntents<u32>) {
+        Journal::open(&InstanceAt {
+            service: ServiceName::new("s").unwrap(),
+            endpoint: Endpoint::new("a:1").unwrap(),
+            directory: directory.path().to_owned(),
+        })
+    }
+
+    #[tokio::test]
+    async fn the_notes_and_an_open_act_outlive_the_agent() {
+        let directory = tempfile::tempdir().unwrap();
+        let (mut journal, mut log) = open(&directory);
+        let mut intents = log.load();
+        assert_eq!(intents, Intents::default());
+        let reset = Intent {
+            what: "a reset".to_owned(),
+            why: "it is 0".to_owned(),
+            detail: "all".to_owned(),
+        };
+        let planned = Planned::new(StepKind::Destructive(reset.clone()), 0);
+        planned
+            .admit(Maintenance::Off, &mut intents, Timestamp(7))
+            .unwrap();
+        journal.note(|it| *it = 5);
+        log.save(intents.clone());
+        log.flush().await.unwrap();
+
+        let (journal, log) = open(&directory);
+        assert_eq!(*journal.notes(), 5);
+        assert_eq!(log.load(), intents);
+        assert_eq!(log.load().open(), Some(&reset));
+    }
+
+    #[tokio::test]
+    async fn an_unreadable_journal_stays_lost_after_it_was_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("s.journal"), "{ half a jour").unwrap();
+        let (mut journal, log) = open(&directory);
+        assert!(log.load().is_lost());
+
+        // A readable journal replaces the damaged one. That must not count as good news.
+        journal.note(|it| *it = 5);
+        journal.flush().await.unwrap();
+        let (journal, log) = open(&directory);
+        assert_eq!(*journal.notes(), 5);
+        assert!(log.load().is_lost());
+    }
+}

@@ -1,12 +1,12 @@
 //! Keeps in a file what a driver must still know after an agent restart.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tenure_core::ServiceName;
 
-use crate::lock;
 use tenure_client::store::StoreError;
 
 /// The format version. A change of the fields of any kept state needs a new one.
@@ -91,8 +91,8 @@ impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> State
         let (path, writing) = (self.path.clone(), Arc::clone(&self.writing));
         let (unwritten, latest) = (Arc::clone(&self.unwritten), self.latest.clone());
         let written = tokio::task::spawn_blocking(move || {
-            let _alone = lock(&writing);
-            let state = lock(&unwritten).take().or(latest);
+            let _alone = writing.lock();
+            let state = unwritten.lock().take().or(latest);
             state.map_or(Ok(()), |state| write(&state, &path))
         });
         let path = self.path.clone();
@@ -108,14 +108,14 @@ impl<M: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static> State
             return;
         }
         self.latest = Some(memory.clone());
-        *lock(&self.unwritten) = Some(memory);
+        *self.unwritten.lock() = Some(memory);
         let (path, unwritten) = (self.path.clone(), Arc::clone(&self.unwritten));
         let writing = Arc::clone(&self.writing);
         let _writes = tokio::task::spawn_blocking(move || {
             // These tasks may run in any order. Each writes the latest state, so the last write is never an
             // old one.
-            let _alone = lock(&writing);
-            let memory = lock(&unwritten).take();
+            let _alone = writing.lock();
+            let memory = unwritten.lock().take();
             // Without this file, a restarted agent would believe the instance's older role. So the operator
             // gets a warning.
             if let Some(Err(error)) = memory.map(|memory| write(&memory, &path)) {

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd as _;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use serde::Serialize;
 use tenure_core::{Endpoint, InstanceRole, ServiceName, buckets};
@@ -97,7 +98,7 @@ impl Counters {
 
     /// The warning for the health. The agent's own test write may succeed while the proxy serves nobody.
     pub(crate) fn warning(&self) -> Option<String> {
-        let stalled = crate::lock(&self.stalled);
+        let stalled = self.stalled.lock();
         let (_, why) = stalled.as_ref().filter(|it| it.0.elapsed() < WARNS_FOR)?;
         Some(format!(
             "the proxy at {} cannot serve clients, because {why}",
@@ -106,7 +107,7 @@ impl Counters {
     }
 
     fn note_stall(&self, why: String) {
-        *crate::lock(&self.stalled) = Some((Instant::now(), why));
+        *self.stalled.lock() = Some((Instant::now(), why));
     }
 
     fn note_wait(&self, took: Duration) {
@@ -290,7 +291,7 @@ impl Proxy {
             .ok_or_else(|| ConnectError::NoDriver(driver.to_owned()))?;
         loop {
             let output_commit = {
-                let mut latest = crate::lock(&self.output_commit);
+                let mut latest = self.output_commit.lock();
                 latest.take_if(|(at, output_commit)| at != target || output_commit.is_closed());
                 let new = || Arc::new(OutputCommit::new(|| barriers(target), self.routes.clone()));
                 latest
@@ -305,7 +306,7 @@ impl Proxy {
                 }
                 match timeout(AGAIN_AFTER, &mut passing).await {
                     Ok(Some(())) => {
-                        *crate::lock(&self.counters.stalled) = None;
+                        *self.counters.stalled.lock() = None;
                         return Ok(output_commit.clone());
                     }
                     Ok(None) => break,

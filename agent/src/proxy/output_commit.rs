@@ -4,17 +4,17 @@
 //! at a time. It releases every answer that the proxy had read before it was sent. So the proxy parses nothing, and
 //! reads are covered too: a deposed primary gets no barrier confirmed.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::routes::Routes;
 use crate::driver::{Barrier, Unconfirmed};
-use crate::lock;
 
 /// The pause after a failed barrier doubles from the first to the second. A promotion takes about a millisecond.
 const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(100)];
@@ -101,7 +101,7 @@ impl OutputCommit {
 
     /// Why answers wait.
     pub(super) fn error(&self) -> String {
-        let error = lock(&self.shared.error).clone();
+        let error = self.shared.error.lock().clone();
         error.unwrap_or_else(|| {
             "the primary has not reported that the latest writes are replicated".to_owned()
         })
@@ -157,12 +157,12 @@ async fn send_barriers(
             match barrier.confirm(needed.acks, &needed.instances).await {
                 Ok(()) => break number,
                 Err(Unconfirmed::Ended) => return,
-                Err(Unconfirmed::NotYet(why)) => *lock(&shared.error) = Some(why),
+                Err(Unconfirmed::NotYet(why)) => *shared.error.lock() = Some(why),
             }
             sleep(pause).await;
             pause = most.min(pause * 2);
         };
-        *lock(&shared.error) = None;
+        *shared.error.lock() = None;
         confirmed.send_replace(number);
     }
 }

@@ -4,9 +4,9 @@
 //! the application, but reconnect after a reset. So the proxy delays the refusal until it learns of the move. The proxy
 //! changes no byte, so data that only look like a refusal are merely late.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_core::Epoch;
 use tokio::time::Instant;
 
@@ -30,7 +30,7 @@ pub(super) struct RefusalDelay(Mutex<Option<(Epoch, Instant)>>);
 impl RefusalDelay {
     /// The time until which the proxy holds a refusal that arrives now. None if the refusal passes at once.
     pub(super) fn until(&self, epoch: Epoch, now: Instant) -> Option<Instant> {
-        let mut latest = crate::lock(&self.0);
+        let mut latest = self.0.lock();
         latest.take_if(|(of, began)| *of != epoch || now >= *began + ONCE_IN);
         let (_, began) = *latest.get_or_insert((epoch, now));
         Some(began + DELAYED_FOR).filter(|until| now < *until)

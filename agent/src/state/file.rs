@@ -262,7 +262,7 @@ mod tests {
         let (mut file, _) = open(&directory, 1);
         let mut known = kept_by_rules();
         for service in known.services.values_mut() {
-            service.ack_settings = Some(tenure_core::agent::AckSettings {
+            service.ack_settings = Some(tenure_core::store::AckSettings {
                 write_acks: 2,
                 strict: true,
             });

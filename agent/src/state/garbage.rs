@@ -28,7 +28,7 @@ fn kept() -> impl Strategy<Value = PersistentState> {
     let epochs = || proptest::option::of(any::<u64>().prop_map(Epoch));
     let ack_settings =
         proptest::option::of(any::<(u32, bool)>().prop_map(|(write_acks, strict)| {
-            tenure_core::agent::AckSettings { write_acks, strict }
+            tenure_core::store::AckSettings { write_acks, strict }
         }));
     let service = (
         any::<(u64, u64, bool, [u64; 3])>(),

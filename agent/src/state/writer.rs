@@ -2,16 +2,16 @@
 //! fencing.
 
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tenure_client::runner::StateSaver;
 use tenure_core::agent::PersistentState;
 use tokio::sync::watch;
 
 use super::StateError;
-use crate::lock;
 
 /// The pause before a failed write is retried.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -53,7 +53,7 @@ struct Queue {
 
 impl Shared {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        lock(&self.queue)
+        self.queue.lock()
     }
 }
 
@@ -91,10 +91,9 @@ impl StateSaver for StateWriter {
     }
 
     fn is_kept(&self, number: u64, within: Duration) -> bool {
-        let queue = self.shared.queue();
+        let mut queue = self.shared.queue();
         let open = |queue: &mut Queue| queue.written < number && queue.error.is_none();
-        let waited = self.shared.done.wait_timeout_while(queue, within, open);
-        let (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        self.shared.done.wait_while_for(&mut queue, open, within);
         queue.written >= number
     }
 
@@ -160,10 +159,10 @@ fn work(mut write: impl Write, shared: &Shared, tell: &watch::Sender<u64>) {
 
 /// Waits for the next state to write. None once the [`StateWriter`] is dropped.
 fn next(shared: &Shared) -> Option<(u64, PersistentState)> {
-    let queue = shared.queue();
+    let mut queue = shared.queue();
     let idle = |queue: &mut Queue| queue.wanted.is_none() && !queue.closed;
-    let queue = shared.put.wait_while(queue, idle);
-    queue.unwrap_or_else(PoisonError::into_inner).wanted.take()
+    shared.put.wait_while(&mut queue, idle);
+    queue.wanted.take()
 }
 
 #[cfg(test)]

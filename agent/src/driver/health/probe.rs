@@ -2,9 +2,10 @@
 //!
 //! The probe has its own connection and its own task, so that a write that hangs delays nothing else.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use tenure_core::{Epoch, Millis, Writes, buckets};
 use tokio::sync::watch;
@@ -12,7 +13,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::driver::net::ConnectionError;
-use crate::lock;
 
 /// The probe gives up a write that is not answered within this time, and opens another connection. The stall
 /// continues.
@@ -270,7 +270,7 @@ impl Probe {
             }
             if mode.is_none() {
                 self.reset();
-                lock(&self.progress).writes = Writes::Unknown;
+                self.progress.lock().writes = Writes::Unknown;
             }
             *mode = epoch;
             true
@@ -280,7 +280,7 @@ impl Probe {
     /// Resets the stall timer. Call this when writes were held back on purpose, so that the pause does not count as a
     /// stall.
     pub fn reset(&self) {
-        let mut progress = lock(&self.progress);
+        let mut progress = self.progress.lock();
         progress.since = Instant::now();
         progress.outcome = ProbeOutcome::Written;
         progress.sent = progress.sent.map(|_| Instant::now());
@@ -289,20 +289,20 @@ impl Probe {
 
     /// The connection whose write is overdue. The driver should look at what that write waits for.
     pub fn overdue(&self) -> Option<u32> {
-        let progress = lock(&self.progress);
+        let progress = self.progress.lock();
         let waited = progress.sent.map_or(Duration::ZERO, |sent| sent.elapsed());
         progress.connection.filter(|_| waited > self.time_limit)
     }
 
     /// Whether the current write was seen to wait for replicas.
     pub fn waits_for_replicas(&self) -> bool {
-        let waits = &lock(&self.progress).waits;
+        let waits = &self.progress.lock().waits;
         waits.as_ref().is_some_and(|(wait, _)| wait.is_excused())
     }
 
     /// Notes what the write on this connection waits for.
     pub fn waits_for(&self, connection: u32, wait: Wait) {
-        let mut progress = lock(&self.progress);
+        let mut progress = self.progress.lock();
         if progress.connection == Some(connection) {
             progress.note_wait(wait);
         }
@@ -313,7 +313,7 @@ impl Probe {
         if self.mode.borrow().is_none() {
             return ProbeStatus::default();
         }
-        lock(&self.progress).status(self.time_limit, self.write)
+        self.progress.lock().status(self.time_limit, self.write)
     }
 }
 
@@ -343,7 +343,7 @@ impl<W: ProbeWriter> Task<W> {
             tokio::select! {
                 () = self.write(epoch) => self.times.observe(began.elapsed().as_secs_f64()),
                 changed = wanted.changed() => {
-                    let mut progress = lock(&self.progress);
+                    let mut progress = self.progress.lock();
                     progress.sent = None;
                     progress.connection = None;
                     if changed.is_err() {
@@ -358,14 +358,14 @@ impl<W: ProbeWriter> Task<W> {
 
     /// Writes once. Cancelling this drops the connection.
     async fn write(&mut self, epoch: Epoch) {
-        lock(&self.progress).sent = Some(Instant::now());
+        self.progress.lock().sent = Some(Instant::now());
         let conn = match self.conn.take().filter(W::is_open) {
             Some(conn) => Ok(conn),
             None => self.writer.connect().await,
         };
         let outcome = match conn {
             Ok(conn) => {
-                lock(&self.progress).connection = W::number(&conn);
+                self.progress.lock().connection = W::number(&conn);
                 let writing = self.writer.write(conn, epoch);
                 match patiently(writing, GIVEN_UP_AFTER, &self.progress).await {
                     Some((outcome, conn)) => {
@@ -382,12 +382,12 @@ impl<W: ProbeWriter> Task<W> {
             Err(error) => ProbeOutcome::Stuck(format!("{} cannot be sent ({error})", W::WRITE)),
         };
         // Replicas that do not confirm are no fault of the primary. So that wait must not count as a stall.
-        lock(&self.progress).end_write(&outcome);
+        self.progress.lock().end_write(&outcome);
         let outcome = match (outcome, &mut self.conn) {
             (ProbeOutcome::Written, Some(conn)) => self.writer.confirm(conn).await,
             (outcome, _) => outcome,
         };
-        let mut progress = lock(&self.progress);
+        let mut progress = self.progress.lock();
         progress.writes = match outcome {
             ProbeOutcome::Written => Writes::Confirmed,
             ProbeOutcome::Buffered(_) | ProbeOutcome::Stuck(_) => Writes::Failing,
@@ -413,7 +413,7 @@ async fn patiently<T>(
         }
         let excused =
             |(wait, seen): &(Wait, Instant)| wait.is_excused() && seen.elapsed() < SEEN_FOR;
-        if !lock(progress).waits.as_ref().is_some_and(excused) {
+        if !progress.lock().waits.as_ref().is_some_and(excused) {
             return None;
         }
     }
@@ -434,11 +434,11 @@ mod tests {
         let progress = Mutex::new(Progress::begin());
         let never = || std::future::pending::<()>();
         assert_eq!(patiently(never(), after, &progress).await, None);
-        lock(&progress).waits = Some(waiting(Duration::MAX));
+        progress.lock().waits = Some(waiting(Duration::MAX));
         let late = sleep(after * 4);
         assert_eq!(patiently(late, after, &progress).await, Some(()));
         let long_ago = Instant::now().checked_sub(SEEN_FOR).unwrap();
-        lock(&progress).waits = Some((waiting(Duration::MAX).0, long_ago));
+        progress.lock().waits = Some((waiting(Duration::MAX).0, long_ago));
         assert_eq!(patiently(never(), after, &progress).await, None);
     }
 

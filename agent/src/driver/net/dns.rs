@@ -5,16 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_core::Endpoint;
 use tenure_core::store::{Aspect, Goal, StoreRequest};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use super::host_and_port;
-use crate::lock;
 
 /// The limit of cached names, which is more than any cluster has. The agent clears the cache when it is full.
 const NAMES_MAX: usize = 4_096;
@@ -33,7 +33,7 @@ struct Name {
 static NAMES: LazyLock<Mutex<BTreeMap<String, Arc<Name>>>> = LazyLock::new(Mutex::default);
 
 fn known(host: &str) -> Arc<Name> {
-    let mut names = lock(&NAMES);
+    let mut names = NAMES.lock();
     if names.len() >= NAMES_MAX && !names.contains_key(host) {
         names.clear();
     }
@@ -42,12 +42,12 @@ fn known(host: &str) -> Arc<Name> {
 
 impl Name {
     fn addresses(&self) -> Vec<IpAddr> {
-        lock(&self.addresses).clone()
+        self.addresses.lock().clone()
     }
 
     /// Stores an answer. The address that worked last stays first if the name still has it.
     fn learn(&self, mut fresh: Vec<IpAddr>) {
-        let mut addresses = lock(&self.addresses);
+        let mut addresses = self.addresses.lock();
         let works = addresses.first().copied();
         fresh.sort_by_key(|address| Some(*address) != works);
         *addresses = fresh;
@@ -136,7 +136,7 @@ async fn ask(name: Arc<Name>, host: String, _alone: OwnedMutexGuard<()>) -> std:
 pub(super) fn works(host: &str, address: IpAddr) {
     if host.parse::<IpAddr>().is_err() {
         let name = known(host);
-        let mut addresses = lock(&name.addresses);
+        let mut addresses = name.addresses.lock();
         addresses.sort_by_key(|it| *it != address);
     }
 }

@@ -304,3 +304,149 @@ impl Supervisor {
         false
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tenure_core::ServiceName;
+    use tokio::sync::watch;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::driver::health::ProbeOutcome;
+
+    const BOUND: Duration = Duration::from_secs(30);
+
+    /// A store with worker processes, which may outlive the one that listens.
+    #[derive(Clone)]
+    struct Forking(watch::Sender<Workers>);
+
+    #[derive(Default)]
+    struct Workers {
+        are_gone: bool,
+        port_refuses: bool,
+        times_asked: u32,
+    }
+
+    impl Canary for Forking {
+        type Connection = ();
+
+        async fn connect(&self) -> Result<(), ConnectionError> {
+            if self.0.borrow().port_refuses {
+                return Err(ConnectionError::Refused);
+            }
+            pending().await
+        }
+
+        async fn ended((): &mut ()) {
+            pending().await
+        }
+
+        async fn proves_exit(&self, _: ExitSign) -> bool {
+            self.0.send_modify(|it| it.times_asked += 1);
+            self.0.borrow().are_gone
+        }
+    }
+
+    impl ProbeWriter for Forking {
+        const WRITE: &'static str = "a write";
+        type Connection = ();
+
+        async fn connect(&self) -> Result<(), ConnectionError> {
+            pending().await
+        }
+
+        async fn write(&mut self, (): (), _: Epoch) -> (ProbeOutcome, Option<()>) {
+            pending().await
+        }
+
+        fn is_open((): &()) -> bool {
+            true
+        }
+
+        fn number((): &()) -> Option<u32> {
+            None
+        }
+    }
+
+    fn supervisor(store: &Forking) -> Supervisor {
+        let instance = InstanceAt {
+            service: ServiceName::new("s").unwrap(),
+            endpoint: Endpoint::new("127.0.0.1:1").unwrap(),
+            directory: "/nowhere".into(),
+        };
+        let settings = ProcessSettings {
+            start: None,
+            stop: None,
+            kill_when_stuck: true,
+            start_within: BOUND,
+            probe_every: BOUND,
+            connect_within: BOUND,
+            needs_host_names: false,
+        };
+        let endpoint = instance.endpoint.clone();
+        Supervisor::new(
+            &instance,
+            endpoint,
+            settings,
+            BOUND,
+            store.clone(),
+            store.clone(),
+        )
+    }
+
+    #[tokio::test]
+    async fn a_refusing_port_is_an_exit_only_once_the_store_proves_it() {
+        let store = Forking(watch::Sender::new(Workers {
+            port_refuses: true,
+            ..Workers::default()
+        }));
+        let mut supervisor = supervisor(&store);
+        let mut presence = supervisor.presence();
+        supervisor.watch(None);
+        let mut workers = store.0.subscribe();
+        let asked_again = timeout(BOUND, workers.wait_for(|it| it.times_asked >= 2)).await;
+        drop(
+            asked_again
+                .expect("the agent asks again after a no")
+                .unwrap(),
+        );
+        assert!(supervisor.note_refusal().await.is_none());
+        assert_eq!(supervisor.presence.exits(), 0);
+
+        store.0.send_modify(|it| it.are_gone = true);
+        timeout(BOUND, presence.exited())
+            .await
+            .expect("the exit is reported");
+        assert!(supervisor.note_refusal().await.is_some());
+    }
+
+    #[tokio::test]
+    async fn a_kill_is_a_fence_only_if_the_store_proves_its_exit() {
+        for are_gone in [false, true] {
+            let store = Forking(watch::Sender::new(Workers {
+                are_gone,
+                ..Workers::default()
+            }));
+            let mut supervisor = supervisor(&store);
+            let mut child = std::process::Command::new("sleep")
+                .arg("60")
+                .spawn()
+                .unwrap();
+            supervisor.watch(LocalProcess::open(i32::try_from(child.id()).unwrap()));
+            let failed = StoreError::timed_out("the fence", BOUND);
+            let access = WriteAccess::for_operator();
+            let stopped = supervisor.stop(failed, KillOrder::Last, &access).await;
+            assert!(!child.wait().unwrap().success());
+            assert_eq!(stopped.is_ok(), are_gone, "{stopped:?}");
+            if let Err(error) = stopped {
+                assert!(
+                    error.to_string().contains("a part of the store still runs"),
+                    "{error}"
+                );
+                assert_eq!(supervisor.presence.exits(), 0);
+            }
+        }
+    }
+}

@@ -1,9 +1,10 @@
 //! TLS connections to an instance: which certificates the agent trusts, and which one it shows.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
@@ -15,7 +16,6 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use super::SettingsError;
 use crate::driver::net::{ConnectionError, Denial};
 use crate::driver::settings::{read, read_private};
-use crate::lock;
 
 /// How often the agent checks the certificates.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
@@ -84,12 +84,12 @@ impl Tls {
 
     /// The files as they were read last.
     pub fn pem(&self) -> Pem {
-        lock(&self.loaded).0.clone()
+        self.loaded.lock().0.clone()
     }
 
     /// The connector for these files.
     pub fn connector(&self) -> TlsConnector {
-        lock(&self.loaded).1.clone()
+        self.loaded.lock().1.clone()
     }
 
     /// Reads the files again after a refused certificate. True if they have changed, so that a retry can
@@ -109,7 +109,7 @@ impl Tls {
             return Ok(false);
         }
         let connector = self.settings.connector(&pem)?;
-        *lock(&self.loaded) = (pem, connector);
+        *self.loaded.lock() = (pem, connector);
         Ok(true)
     }
 }
