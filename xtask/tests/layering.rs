@@ -25,8 +25,11 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("client", &["core", "host", "identity", "proto", GARBLE]),
     ("web", &["core", "client", "server"]),
     ("agent", &["core", "host", "proto", "client", GARBLE, PORTS]),
-    ("stores/redis", &["core", "host", "agent", GARBLE, PORTS]),
-    ("stores/mysql", &["core", "host", "agent"]),
+    (
+        "stores/redis",
+        &["core", "host", "client", "agent", GARBLE, PORTS],
+    ),
+    ("stores/mysql", &["core", "host", "client", "agent"]),
     (
         "copies",
         &["core", "host", "identity", "proto", "client", "agent"],

@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use redis::Value;
 use serde::Deserialize;
-use tenure_agent::driver::settings::typed;
-use tenure_agent::driver::store::{Denial, Every, StoreError, Tls, TlsSettings, host_and_port};
+use tenure_agent::driver::health::Every;
+use tenure_agent::driver::net::{ConnectionError, Denial, host_and_port};
+use tenure_agent::driver::settings::{Tls, TlsSettings, typed};
 use tenure_agent::driver::{Barrier, Barriers, DriverFuture, SettingsError, Unconfirmed};
 use tenure_core::Endpoint;
 use tokio::io::AsyncBufReadExt as _;
 use tokio::time::{sleep, timeout};
 
-use crate::commands::{self, BARRIER_NAME, Change};
+use crate::commands::{self, BARRIER_NAME, Signal};
 use crate::connection::answer::{AnswerError, Answers, Refusal};
 use crate::connection::{Connection, Connector, RawConnection};
 use crate::facts::FENCED;
@@ -76,7 +77,7 @@ pub(crate) fn barriers(table: toml::Table) -> Result<Barriers, SettingsError> {
 struct Message {
     connector: Connector,
     warm: Option<Connection>,
-    message: Change,
+    message: Signal,
     wait_aof: bool,
     /// The replication id at the first confirmed barrier.
     history: Option<String>,
@@ -91,22 +92,22 @@ impl Barrier for Message {
         instances: &'a [Endpoint],
     ) -> DriverFuture<'a, Result<(), Unconfirmed>> {
         Box::pin(async move {
-            let mut change = Change::from(commands::get_parameter("min-replicas-to-write"));
-            change.push(self.message.clone());
+            let mut barrier = Signal::from(commands::get_parameter("min-replicas-to-write"));
+            barrier.push(self.message.clone());
             let awaited = self.acknowledgers.awaited(acks);
-            change.push(commands::wait(awaited, WAIT_FOR));
+            barrier.push(commands::wait(awaited, WAIT_FOR));
             // A replica acknowledges before it syncs. Only a second request for acknowledgements shows the sync at once.
             if self.wait_aof {
-                change.push(commands::wait_for_sync(awaited, WAIT_FOR));
+                barrier.push(commands::wait_for_sync(awaited, WAIT_FOR));
             }
-            change.push(commands::info("replication"));
-            change.push(self.acknowledgers.listing());
+            barrier.push(commands::info("replication"));
+            barrier.push(self.acknowledgers.listing());
             if self.naming.is_due(NAME_EVERY) {
-                change.push(commands::name_connection(BARRIER_NAME));
+                barrier.push(commands::name_connection(BARRIER_NAME));
             }
             let answers = self
                 .connector
-                .execute(&mut self.warm, &change, ANSWER_WITHIN)
+                .signal(&mut self.warm, &barrier, ANSWER_WITHIN)
                 .await;
             self.judge(&answers.map_err(unanswered)?, acks, instances)
         })
@@ -225,8 +226,8 @@ fn lacks_login(why: impl std::fmt::Display) -> Unconfirmed {
     ))
 }
 
-fn unanswered(error: StoreError) -> Unconfirmed {
-    if matches!(error, StoreError::Denied(Denial::Login(_))) {
+fn unanswered(error: ConnectionError) -> Unconfirmed {
+    if matches!(error, ConnectionError::Denied(Denial::Login(_))) {
         return lacks_login(error);
     }
     not_yet(error)

@@ -1,50 +1,46 @@
 //! Every command that Tenure sends to Redis, with the reason for it and the ACL right that it needs.
 //!
-//! A [`Query`] changes neither data nor settings nor another client's connection. A [`Change`] may. Only this file can
-//! construct either, and connections send nothing else, so this file is all that an audit has to read. If you add a
-//! command, add its right to `docs/guides/redis.md`.
+//! There are three kinds, in three sections. Only this file can construct them, and connections send nothing else, so this
+//! file is all that an audit has to read. If you add a command, add its right to `docs/guides/redis.md`.
+//!
+//! 1. A [`Query`] changes neither data nor settings. Anybody may send one. Three of them look like writes, but concern only
+//!    the agent's own connections: [`name_connection`], [`discard_abandoned_steps`] and [`try_rights`].
+//! 2. A [`Change`] needs a `WriteAccess`, which only a step, the fence and `tenure release` have.
+//! 3. A [`Signal`] writes the agent's own key or channel, to see that writes are replicated. The probe's task and the
+//!    durable proxies send these without a step.
 
+use std::marker::PhantomData;
 use std::time::Duration;
 
-use tenure_agent::driver::millis;
-use tenure_core::ServiceName;
+use tenure_core::{Millis, ServiceName};
 
 use crate::facts::{CLOSED, FENCED, KEY_PREFIX, NOWHERE};
 
 /// The name and the arguments of one command. They may contain a password.
 pub(crate) type Words = Vec<String>;
 
-/// Commands that only read. They are sent together, and answered in the same order.
+/// Commands that are sent together, and answered in the same order.
 #[derive(Clone, Default)]
-pub(crate) struct Query(Vec<Words>);
+pub(crate) struct Batch<Kind>(Vec<Words>, PhantomData<Kind>);
 
-/// Commands of which some change the instance. They are sent together, and answered in the same order.
+/// Commands that only read.
+pub(crate) type Query = Batch<Reads>;
+/// Commands of which some change the instance.
+pub(crate) type Change = Batch<Writes>;
+/// A test write or a barrier.
+pub(crate) type Signal = Batch<Signals>;
+
 #[derive(Clone, Default)]
-pub(crate) struct Change(Vec<Words>);
+pub(crate) struct Reads;
+#[derive(Clone, Default)]
+pub(crate) struct Writes;
+#[derive(Clone)]
+pub(crate) struct Signals;
 
-impl Query {
+impl<Kind> Batch<Kind> {
     fn of(words: &[&str]) -> Self {
-        Self(vec![words.iter().map(|it| (*it).to_owned()).collect()])
-    }
-
-    /// These commands, followed by those of `next`.
-    pub(crate) fn and(mut self, next: Self) -> Self {
-        self.push(next);
-        self
-    }
-
-    pub(crate) fn push(&mut self, next: Self) {
-        self.0.extend(next.0);
-    }
-
-    pub(crate) fn commands(&self) -> &[Words] {
-        &self.0
-    }
-}
-
-impl Change {
-    fn of(words: &[&str]) -> Self {
-        Query::of(words).into()
+        let command = words.iter().map(|it| (*it).to_owned()).collect();
+        Self(vec![command], PhantomData)
     }
 
     /// These commands, followed by those of `next`.
@@ -62,10 +58,17 @@ impl Change {
     }
 }
 
-/// A change may end with the reads that prove it.
+/// A change may come with the reads that prove it.
 impl From<Query> for Change {
     fn from(query: Query) -> Self {
-        Self(query.0)
+        Self(query.0, PhantomData)
+    }
+}
+
+/// So may a signal.
+impl From<Query> for Signal {
+    fn from(query: Query) -> Self {
+        Self(query.0, PhantomData)
     }
 }
 
@@ -85,7 +88,7 @@ const PAUSE_CHANNEL: &str = "tenure:probe:pause";
 /// its successor.
 pub(crate) const ENDLESS: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-/// The only key that the agent reads or writes.
+/// The only key that the agent writes.
 fn probe_key(service: &ServiceName) -> String {
     format!("{KEY_PREFIX}{service}")
 }
@@ -198,13 +201,17 @@ pub(crate) fn try_rights() -> Query {
 
 /// Waits until replicas have acknowledged a test write or a barrier. Needs `+wait`.
 pub(crate) fn wait(replicas: u32, within: Duration) -> Query {
-    Query::of(&["WAIT", &replicas.to_string(), &millis(within).0.to_string()])
+    Query::of(&[
+        "WAIT",
+        &replicas.to_string(),
+        &Millis::from(within).0.to_string(),
+    ])
 }
 
 /// Waits until the primary and its replicas have synced a barrier to their append-only files. Only a proxy with
 /// `wait_aof` sends it, and needs the right to `WAITAOF` for it.
 pub(crate) fn wait_for_sync(replicas: u32, within: Duration) -> Query {
-    let timeout = millis(within).0.to_string();
+    let timeout = Millis::from(within).0.to_string();
     Query::of(&["WAITAOF", "1", &replicas.to_string(), &timeout])
 }
 
@@ -228,6 +235,31 @@ pub(crate) fn sentinel_view(primary: &str) -> Query {
     Query::of(&["SENTINEL", "MASTER", primary])
         .and(Query::of(&["SENTINEL", "REPLICAS", primary]))
         .and(Query::of(&["SENTINEL", "SENTINELS", primary]))
+}
+
+/// Chooses the database of the agent's own connection, for a comparison of data. Needs the optional `+select`.
+pub(crate) fn select(database: u32) -> Query {
+    Query::of(&["SELECT", &database.to_string()])
+}
+
+/// Lists some keys of a former primary, for that comparison. Needs the optional `+scan`.
+pub(crate) fn scan(cursor: &str) -> Query {
+    Query::of(&["SCAN", cursor, "COUNT", "100"])
+}
+
+/// Reads the value of a key, for that comparison. Needs the optional `+dump`, and the right to read all keys.
+pub(crate) fn dump_key(key: &str) -> Query {
+    Query::of(&["DUMP", key])
+}
+
+/// Reads whether a key exists and when it expires, for that comparison. Needs the optional `+pexpiretime`.
+pub(crate) fn get_expiry(key: &str) -> Query {
+    Query::of(&["PEXPIRETIME", key])
+}
+
+/// Reads the functions, which a resync replaces too. Needs the optional `+function|dump`.
+pub(crate) fn dump_functions() -> Query {
+    Query::of(&["FUNCTION", "DUMP"])
 }
 
 // Section 2: writes. First the settings.
@@ -344,7 +376,12 @@ pub(crate) fn kill_scripts() -> Change {
 
 /// Makes writers wait, so that they see no error while the role moves. Needs `+client|pause`.
 pub(crate) fn pause(lasting: Duration) -> Change {
-    Change::of(&["CLIENT", "PAUSE", &millis(lasting).0.to_string(), "WRITE"])
+    Change::of(&[
+        "CLIENT",
+        "PAUSE",
+        &Millis::from(lasting).0.to_string(),
+        "WRITE",
+    ])
 }
 
 /// Ends a pause. Needs `+client|unpause`.
@@ -404,27 +441,29 @@ pub(crate) fn delete_account(account: &str) -> Change {
     Change::of(&["ACL", "DELUSER", account])
 }
 
-// Test writes and barriers.
-
-/// The test write, which proves that the primary takes writes. Needs `+set`.
-pub(crate) fn set_probe_key(service: &ServiceName, value: &str) -> Change {
-    Change::of(&["SET", &probe_key(service), value])
-}
+// A release.
 
 /// Removes the probe's key at a release. The agent's user need not have the right to `DEL`. Needs `+set`.
 pub(crate) fn expire_probe_key(service: &ServiceName) -> Change {
     Change::of(&["SET", &probe_key(service), "", "PX", "1"])
 }
 
+// Section 3: test writes and barriers.
+
+/// The test write, which proves that the primary takes writes. Needs `+set`.
+pub(crate) fn set_probe_key(service: &ServiceName, value: &str) -> Signal {
+    Signal::of(&["SET", &probe_key(service), value])
+}
+
 /// The barrier of a durable proxy: an empty message that moves the replication offset. Needs `+spublish`.
-pub(crate) fn barrier() -> Change {
-    Change::of(&["SPUBLISH", BARRIER_CHANNEL, ""])
+pub(crate) fn barrier() -> Signal {
+    Signal::of(&["SPUBLISH", BARRIER_CHANNEL, ""])
 }
 
 /// The barrier for Redis 6.2, which has nothing else. A subscriber of `*` hears it, and each such message needs another
 /// barrier. Needs `+publish`.
-pub(crate) fn barrier_before_7() -> Change {
-    Change::of(&["PUBLISH", BARRIER_CHANNEL, ""])
+pub(crate) fn barrier_before_7() -> Signal {
+    Signal::of(&["PUBLISH", BARRIER_CHANNEL, ""])
 }
 
 #[cfg(test)]

@@ -1,21 +1,21 @@
 //! Feeds garbled `INFO` answers and replication streams to the code that reads them.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-
 use proptest::prelude::*;
+use tenure_agent::driver::InstanceAt;
+use tenure_agent::driver::StepProgress;
+use tenure_client::store::WriteAccess;
 use tenure_core::{Endpoint, ServiceName};
 use tenure_garble::{fewer_cases, frugally, garbled, garbled_text};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use crate::connection::Connector;
+use crate::facts::history::compare;
 use crate::facts::info::{Memory, Persistence, Process, Replication, keys};
-use crate::plan::history::compare;
+use crate::facts::tail::SaveOutcome;
 use crate::run::stream::{Counter, database_at_end};
 use crate::run::tail::{TailSpec, read};
 use crate::settings::Settings;
-use tenure_agent::driver::InstanceAt;
 
 const PRIMARY: &str = "# Replication\r\nrole:master\r\nconnected_slaves:2\r\n\
     slave0:ip=10.0.0.2,port=6379,state=online,offset=1400,lag=0\r\n\
@@ -140,7 +140,13 @@ fn a_tail_is_saved_completely_or_not_at_all() {
                 backlog_from: Some(1),
                 stem: Some(directory.path().join("tail")),
             };
-            let read = read(connector(port), wanted, Arc::new(AtomicU64::new(0))).await;
+            let read = read(
+                connector(port),
+                wanted,
+                StepProgress::default(),
+                WriteAccess::for_operator(),
+            )
+            .await;
             answering.await.expect("the setup works");
             let left: Vec<_> = std::fs::read_dir(directory.path())
                 .expect("the setup works")
@@ -149,7 +155,8 @@ fn a_tail_is_saved_completely_or_not_at_all() {
             let whole = |path: &std::path::Path| path.extension().is_none_or(|end| end != "part");
             let saved = left.iter().filter(|file| whole(&file.path())).count();
             match read {
-                Ok(tail) => assert_eq!(saved, usize::from(tail.path.is_some())),
+                Ok(SaveOutcome::NoRoom { .. }) => assert!(left.is_empty()),
+                Ok(SaveOutcome::Saved(tail)) => assert_eq!(saved, usize::from(tail.path.is_some())),
                 Err(refused) => {
                     assert_eq!(saved, 0, "{refused}");
                     assert!(refused.to_string().len() > 10, "{refused}");

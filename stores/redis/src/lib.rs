@@ -1,7 +1,8 @@
 //! The driver of Redis. It makes an instance follow a primary, take writes, refuse writes and pause.
 //!
 //! `read/` reads the instance into the values of `facts/`, `plan/` chooses each step from those, and `run/` takes it.
-//! `commands.rs` has every command that is ever sent.
+//! `commands.rs` has every command that is ever sent. `plan/rejoin.rs` says what happens to an instance that returns with
+//! writes of its own.
 //!
 //! # How it works
 //!
@@ -44,15 +45,14 @@ mod tools;
 use std::sync::{Arc, atomic::AtomicU32};
 use std::time::Duration;
 
-use tenure_agent::driver::reconcile::{
-    Attempt, Journal, Next, ReconciledStore, Reconciler, Repair, StoreGoal,
+use tenure_agent::driver::history::RestartRecovery;
+use tenure_agent::driver::process::Supervisor;
+use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
+use tenure_client::store::{
+    Aspect, Attempt, FenceKind, FenceResult, Goal, Next, Observation, Purpose, Reconciler, Repairs,
+    Store, StoreError, StoreRequest, Upkeep, WriteAccess,
 };
-use tenure_agent::driver::store::{Deposing, ProbeWriter, RestartRecovery, Supervisor, TailSaver};
-use tenure_agent::driver::{
-    DriverError, DriverKind, Inspection, InstanceAt, PresenceWatch, SettingsError,
-};
-use tenure_core::agent::Observation;
-use tenure_core::{Endpoint, Epoch, Position};
+use tenure_core::{Endpoint, Epoch};
 use tokio::time::Instant;
 
 use connection::Connector;
@@ -60,19 +60,17 @@ use connection::connections::Connections;
 use facts::members::Members;
 use facts::notes::{Fork, Notes, Role};
 use facts::received::Received;
-use facts::tail::Tail;
-use facts::{Facts, Pause};
+use facts::tail::{DataMatch, DataPair, SaveOutcome};
+use facts::{Facts, FormerPrimary, Found, Pause};
 use plan::Step;
 use read::checks::Checks;
 use read::old_clients::OldClients;
 use read::restart::RestartFence;
 use read::resync::Resync;
 use run::probe::KeyWriter;
-use run::relink::Relinking;
+use run::relink;
 use settings::Settings;
-use tools::inspect;
 pub use tools::manual::settings_table;
-use tools::release::Release;
 pub use tools::sentinels::{AskSentinelError, SentinelView, ask_sentinel};
 
 /// The driver `redis`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
@@ -80,7 +78,8 @@ pub const KIND: DriverKind = DriverKind {
     name: "redis",
     barriers: Some(barrier::barriers),
     needs_agent: false,
-    make: |instance, table| Ok(Box::new(Reconciler::new(Redis::parse(instance, table)?))),
+    make,
+    tools: Some(tools::make),
 };
 
 /// How long an instance may be silent while its process is busy. Redis runs one command after the other,
@@ -102,23 +101,41 @@ struct Redis {
     received: Received,
     /// The goal is an offset.
     recovery: RestartRecovery<u64>,
-    saving: TailSaver<Fork, Tail>,
+    saving: LongStep<Fork, SaveOutcome>,
+    comparing: LongStep<DataPair, DataMatch>,
+    /// Since when a failed save, here or at the primary, has kept the agent from asking for another one.
+    save_avoided_since: Option<Instant>,
     resync: Resync,
     restart: RestartFence,
     /// At a former primary: the state for ending the clients' connections. None elsewhere.
     old_clients: Option<OldClients>,
-    /// After a promotion: the fence of the primary before.
-    deposing: Option<Deposing>,
+    /// After a promotion: the fence of the primary before. It must be forgotten when this instance loses its role, because
+    /// the former one may then get the role back.
+    deposing: LongStep<FormerPrimary, ()>,
     /// The pause that the agent has begun and not ended, and when.
     paused: Option<(Pause, Instant)>,
     checks: Checks,
-    relinking: Relinking,
+    relinking: LongStep<(), ()>,
+    /// Whether the latest step has run the start program.
+    has_just_started: bool,
+}
+
+fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {
+    let settings = Settings::parse(&instance, table)?;
+    let (journal, intents) = Journal::open(&instance);
+    let redis = Redis::new(instance, settings, journal);
+    let presence = redis.supervisor.presence();
+    Ok(Driver {
+        probe_times: Some(redis.supervisor.probe_times()),
+        reconciler: Reconciler::new(redis)
+            .with_log(intents)
+            .with_presence(presence),
+        copies: None,
+    })
 }
 
 impl Redis {
-    fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
-        let settings = Settings::parse(&instance, table)?;
-        let journal = Journal::<Notes>::of(&instance);
+    fn new(instance: InstanceAt, settings: Settings, journal: Journal<Notes>) -> Self {
         let notes = journal.notes();
         let connector = Connector::new(&settings);
         let probe_acks = Arc::new(AtomicU32::new(
@@ -140,150 +157,141 @@ impl Redis {
             writer,
         );
         supervisor.managed = notes.role.is_some();
-        Ok(Self {
+        Self {
             connections: Connections::new(connector, settings.answer_within),
             supervisor,
             members: None,
             probe_acks,
             received: notes.received.clone(),
             recovery: RestartRecovery::after(notes.complete_run),
-            saving: TailSaver::new("writes"),
+            saving: LongStep::new(Duration::from_secs(1), Duration::from_secs(60)),
+            comparing: LongStep::new(Duration::from_secs(1), Duration::from_secs(60)),
+            save_avoided_since: None,
             resync: Resync::default(),
             restart: RestartFence::new(settings.on_restart),
             old_clients: None,
-            deposing: None,
+            deposing: LongStep::new(Duration::from_millis(250), Duration::from_secs(2)),
             paused: None,
             checks: Checks::default(),
-            relinking: Relinking::default(),
+            relinking: LongStep::new(relink::TRY_EVERY, relink::TRY_EVERY),
+            has_just_started: false,
             journal,
             instance,
             settings,
-        })
-    }
-}
-
-impl ReconciledStore for Redis {
-    type Facts = Facts;
-    type Step = Step;
-    type Notes = Notes;
-
-    async fn read(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
-        self.read_for(goal).await
-    }
-
-    fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>) -> Next<Step> {
-        plan::next_step(facts, goal, attempt)
-    }
-
-    async fn run(&mut self, step: &Step, facts: &Facts) -> Result<(), DriverError> {
-        self.take(step, facts).await
-    }
-
-    fn ended(&mut self, goal: &StoreGoal, result: Result<&Facts, &DriverError>) {
-        let Ok(facts) = result else {
-            return;
-        };
-        match goal {
-            StoreGoal::Primary { epoch, .. } => {
-                self.supervisor.fence_due = false;
-                self.supervisor.probe().turn(Some(*epoch));
-            }
-            StoreGoal::Replica { epoch, primary } => {
-                self.supervisor.fence_due = false;
-                // Without the primary's run id the agent could not notice later that the primary was restarted.
-                let followed = facts
-                    .primary
-                    .as_ref()
-                    .map(|it| it.followed(*epoch, primary));
-                self.journal.note(|notes| {
-                    notes.rejoin = Default::default();
-                    if !notes.follows(*epoch, primary) {
-                        notes.followed = followed;
-                    }
-                    if facts.own.is_linked() {
-                        notes.role = Some(Role::Replica);
-                        notes.fork = None;
-                    }
-                });
-            }
-            StoreGoal::Members(_)
-            | StoreGoal::Paused(_)
-            | StoreGoal::Resumed
-            | StoreGoal::Detached
-            | StoreGoal::Measured => {}
         }
     }
 
-    async fn fence(&mut self, orderly: bool) -> Result<Position, DriverError> {
-        self.fence_or_kill(orderly).await
+    /// Forgets what was saved or compared, because the data may have changed since.
+    fn forget_tail(&mut self) {
+        self.saving.forget();
+        self.comparing.forget();
+    }
+
+    fn note_following(&mut self, epoch: Epoch, primary: &Endpoint, facts: &Facts) {
+        self.supervisor.fence_due = false;
+        // Without the primary's run id the agent could not notice later that the primary was restarted.
+        let followed = facts.primary.as_ref().map(|it| it.followed(epoch, primary));
+        self.journal.note(|notes| {
+            notes.rejoin = Default::default();
+            if !notes.follows(epoch, primary) {
+                notes.followed = followed;
+            }
+            if facts.own.is_linked() {
+                notes.role = Some(Role::Replica);
+                notes.fork = None;
+            }
+        });
+    }
+}
+
+impl Store for Redis {
+    type Facts = Found;
+    type Step = Step;
+
+    async fn read(&mut self, purpose: Purpose<'_>) -> Result<Found, StoreError> {
+        match purpose {
+            Purpose::Observation => Ok(self.observe().await),
+            Purpose::Goal(goal, aspect) => {
+                Ok(Found::Running(Box::new(self.read_for(goal, aspect).await?)))
+            }
+        }
+    }
+
+    fn plan(found: &Found, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+        plan::plan(found, goal, attempt)
+    }
+
+    async fn run(
+        &mut self,
+        step: &Step,
+        found: &Found,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        self.take(step, found, access).await
+    }
+
+    async fn fence(
+        &mut self,
+        kind: FenceKind,
+        access: &WriteAccess,
+    ) -> Result<FenceResult, StoreError> {
+        self.fence_or_kill(kind, access).await.map(FenceResult::At)
+    }
+
+    fn report(&mut self, found: Found) -> Observation {
+        self.report_of(found)
+    }
+
+    fn repairs(found: &Found, _: Upkeep<'_>) -> Repairs<Step> {
+        plan::repairs(found)
     }
 
     /// A process that was stopped still accepts connections, so only an answer counts. An error is an answer
     /// too. The answer of a restarted primary does not count: it takes no writes without its agent.
-    async fn sees(&mut self, primary: &Endpoint) -> Result<bool, DriverError> {
+    async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
         let followed = self.journal.notes().followed.as_ref();
         let run = followed
             .filter(|it| it.primary == *primary)
             .map(|it| it.run.as_str());
-        Ok(self.connections.answers(primary, run).await)
+        Ok(Some(self.connections.answers(primary, run).await))
     }
 
-    async fn look(&mut self, _: bool) -> Result<Facts, Box<Observation>> {
-        self.look_at().await
+    /// While writers wait for the replicas of a new primary, only an observation shows that those have attached.
+    async fn changed(&mut self) {
+        match self.paused {
+            Some((Pause::WaitingForReplicas, since)) => {
+                tokio::time::sleep(since.elapsed() / 8).await
+            }
+            Some((Pause::SwitchoverFence, _)) | None => std::future::pending().await,
+        }
     }
 
-    fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
-        plan::repairs(facts)
+    async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
+        self.supervisor.accept(request).await
     }
 
-    async fn report(&mut self, facts: Facts, _: bool) -> Observation {
-        self.observation(&facts).await
-    }
-
-    async fn release(&mut self) -> Result<Vec<String>, DriverError> {
-        let release = Release {
-            instance: &self.instance,
-            settings: &self.settings,
-            former: &self.journal.notes().former,
-            connections: &mut self.connections,
+    fn concluded(&mut self, request: &StoreRequest, outcome: Result<Option<&Found>, &StoreError>) {
+        let Ok(found) = outcome else {
+            return;
         };
-        release.run().await
-    }
-
-    async fn inspect(&mut self, other: Option<&Endpoint>) -> Option<Inspection> {
-        let mut connector = self
-            .connections
-            .connector
-            .to(other.unwrap_or(&self.settings.endpoint));
-        connector.within = inspect::WITHIN;
-        let user = self.settings.login.username.as_deref().unwrap_or("default");
-        Some(inspect::inspect(&connector, user, other.is_none()).await)
-    }
-
-    async fn test_write(&mut self, at: &Endpoint, epoch: Epoch, acks: u32) -> Option<bool> {
-        let connector = self.connections.connector.to(at);
-        let acks = Arc::new(acks.into());
-        Some(
-            KeyWriter::new(connector, &self.instance.service, &self.settings, acks)
-                .write_once(epoch)
-                .await,
-        )
-    }
-
-    fn look_again_within(&self) -> Option<Duration> {
-        let (pause, since) = self.paused?;
-        (pause == Pause::WaitingForReplicas).then(|| since.elapsed() / 8)
-    }
-
-    fn journal(&mut self) -> &mut Journal<Notes> {
-        &mut self.journal
-    }
-
-    fn supervisor(&mut self) -> Option<&mut Supervisor> {
-        Some(&mut self.supervisor)
-    }
-
-    fn presence(&mut self) -> PresenceWatch {
-        self.supervisor.presence()
+        self.supervisor.fulfilled(request);
+        let (
+            StoreRequest::Reach {
+                goal,
+                aspect: Aspect::Role,
+            },
+            Some(Found::Running(facts)),
+        ) = (request, found)
+        else {
+            return;
+        };
+        match goal {
+            Goal::Primary(goal) => {
+                self.supervisor.fence_due = false;
+                self.supervisor.probe().turn(Some(goal.epoch));
+            }
+            Goal::Replica { epoch, primary } => self.note_following(*epoch, primary, facts),
+            Goal::Idle => {}
+        }
     }
 }

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Deserialize;
+use tenure_agent::driver::settings::{
+    OnDiverged, ProcessSettings, StoreLogin, Tls, TlsSettings, program, read_secret, typed, within,
+};
+use tenure_agent::driver::{InstanceAt, SettingsError};
 use tenure_core::{Endpoint, Period};
-
-use tenure_agent::driver::settings::{program, typed, within};
-use tenure_agent::driver::store::{OnDiverged, ProcessSettings, Tls, TlsSettings, read_secret};
-use tenure_agent::driver::{InstanceAt, SettingsError, store};
 
 /// What the agent does if a restart would make the instance take writes without a promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -94,7 +94,7 @@ impl Default for RawSettings {
 }
 
 /// A user's name and password.
-pub(crate) type Login = store::StoreLogin<Option<String>>;
+pub(crate) type Login = StoreLogin<Option<String>>;
 
 /// The settings, checked.
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use redis::{ServerError, Value};
-use tenure_agent::driver::DriverError;
+use tenure_client::store::StoreError;
 
 use crate::commands::Words;
 use crate::facts::info::Replication;
@@ -84,8 +84,8 @@ impl AnswerError {
     }
 
     /// Adds the remedy to an error of a command on accounts.
-    pub(crate) fn about_accounts(self) -> DriverError {
-        DriverError::Refused {
+    pub(crate) fn about_accounts(self) -> StoreError {
+        StoreError::Refused {
             what: "creating an ACL user for each replica".to_owned(),
             answer: format!(
                 "{self}. Grant the agent's user +acl|setuser, +acl|deluser and +acl|users, or set replication_username"
@@ -94,7 +94,7 @@ impl AnswerError {
     }
 }
 
-impl From<AnswerError> for DriverError {
+impl From<AnswerError> for StoreError {
     fn from(error: AnswerError) -> Self {
         match error {
             AnswerError::Refused { command, refusal } => Self::Refused {
@@ -123,6 +123,10 @@ impl Answers {
     pub(super) fn new(commands: &[Words], values: Vec<Value>) -> Self {
         let names = commands.iter().map(name).collect();
         Self { names, values }
+    }
+
+    pub(crate) fn values(&self) -> &[Value] {
+        &self.values
     }
 
     fn command(&self, index: usize) -> String {
@@ -233,8 +237,8 @@ pub(crate) fn shown(value: Option<&Value>) -> String {
     }
 }
 
-pub(crate) fn another_run(seen: &str, there: &str) -> DriverError {
-    DriverError::Refused {
+pub(crate) fn another_run(seen: &str, there: &str) -> StoreError {
+    StoreError::Refused {
         what: "a command for the previous Redis process".to_owned(),
         answer: format!("Redis was restarted (its run_id changed from {seen} to {there})"),
     }

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::StoreError;
+use tenure_agent::driver::net::ConnectionError;
+use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tokio::time::timeout;
 
@@ -49,7 +49,7 @@ impl Connections {
     }
 
     /// Reads on the connection for observations.
-    pub(crate) async fn query(&mut self, query: &Query) -> Result<Answers, StoreError> {
+    pub(crate) async fn query(&mut self, query: &Query) -> Result<Answers, ConnectionError> {
         self.query_within(query, self.within).await
     }
 
@@ -57,17 +57,14 @@ impl Connections {
         &mut self,
         query: &Query,
         within: Duration,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Answers, ConnectionError> {
         self.connector
             .send(&mut self.watching, query.commands(), within)
             .await
     }
 
     /// Reads on the connection for steps, so that no abandoned step can take effect after the reading.
-    pub(crate) async fn query_after_steps(
-        &mut self,
-        query: &Query,
-    ) -> Result<Answers, DriverError> {
+    pub(crate) async fn query_after_steps(&mut self, query: &Query) -> Result<Answers, StoreError> {
         self.send(None, query.commands()).await
     }
 
@@ -76,12 +73,16 @@ impl Connections {
         &mut self,
         primary: &Endpoint,
         query: &Query,
-    ) -> Result<Answers, DriverError> {
+    ) -> Result<Answers, StoreError> {
         self.send_to_primary(primary, query.commands()).await
     }
 
     /// Sends a change on the connection for steps, to whichever process answers.
-    pub(crate) async fn execute(&mut self, change: &Change) -> Result<Answers, DriverError> {
+    pub(crate) async fn execute(
+        &mut self,
+        change: &Change,
+        _: &WriteAccess,
+    ) -> Result<Answers, StoreError> {
         self.send(None, change.commands()).await
     }
 
@@ -90,7 +91,8 @@ impl Connections {
         &mut self,
         run: &str,
         change: &Change,
-    ) -> Result<Answers, DriverError> {
+        _: &WriteAccess,
+    ) -> Result<Answers, StoreError> {
         self.send(Some(run), change.commands()).await
     }
 
@@ -99,7 +101,8 @@ impl Connections {
         &mut self,
         change: &Change,
         within: Duration,
-    ) -> Result<Result<Answers, DriverError>, StoreError> {
+        _: &WriteAccess,
+    ) -> Result<Result<Answers, StoreError>, ConnectionError> {
         self.act(None, change.commands(), within).await
     }
 
@@ -109,9 +112,10 @@ impl Connections {
         &mut self,
         change: &Change,
         within: Duration,
-    ) -> Result<Answers, StoreError> {
+        _: &WriteAccess,
+    ) -> Result<Answers, ConnectionError> {
         self.connector
-            .execute(&mut self.watching, change, within)
+            .send(&mut self.watching, change.commands(), within)
             .await
     }
 
@@ -120,7 +124,8 @@ impl Connections {
         &mut self,
         primary: &Endpoint,
         change: &Change,
-    ) -> Result<Answers, DriverError> {
+        _: &WriteAccess,
+    ) -> Result<Answers, StoreError> {
         self.send_to_primary(primary, change.commands()).await
     }
 
@@ -137,11 +142,7 @@ impl Connections {
         }
     }
 
-    async fn send(
-        &mut self,
-        run: Option<&str>,
-        commands: &[Words],
-    ) -> Result<Answers, DriverError> {
+    async fn send(&mut self, run: Option<&str>, commands: &[Words]) -> Result<Answers, StoreError> {
         let answers = self.act(run, commands, self.within).await;
         answers.map_err(|error| {
             let first = commands.first().map(name).unwrap_or_default();
@@ -155,7 +156,7 @@ impl Connections {
         run: Option<&str>,
         commands: &[Words],
         within: Duration,
-    ) -> Result<Result<Answers, DriverError>, StoreError> {
+    ) -> Result<Result<Answers, StoreError>, ConnectionError> {
         let mut warm = self.acting.take().filter(|it| !it.connection.is_closed());
         loop {
             let was_warm = warm.is_some();
@@ -171,14 +172,14 @@ impl Connections {
                     self.acting = Some(claimed);
                     return Ok(Ok(answers));
                 }
-                Err(StoreError::Unreachable(_)) if was_warm => {}
+                Err(ConnectionError::Unreachable(_)) if was_warm => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
     /// Opens the connection for steps, and closes all earlier ones.
-    pub(crate) async fn claim(&self, within: Duration) -> Result<Claimed, StoreError> {
+    pub(crate) async fn claim(&self, within: Duration) -> Result<Claimed, ConnectionError> {
         let mut connection = self.connector.open().await?;
         let listing = commands::info("server").and(commands::list_clients());
         let answers = connection.query(&listing, within).await?;
@@ -192,7 +193,7 @@ impl Connections {
         if answers.has("BUSY") || connection.query(&claim, within).await?.has("BUSY") {
             let message =
                 "Redis replies BUSY, because a script blocks all other commands".to_owned();
-            return Err(StoreError::Server { code: 0, message });
+            return Err(ConnectionError::Server { code: 0, message });
         }
         let run = Process::read(&answers.text(0).unwrap_or_default()).run;
         Ok(Claimed { connection, run })
@@ -202,7 +203,7 @@ impl Connections {
         &mut self,
         primary: &Endpoint,
         commands: &[Words],
-    ) -> Result<Answers, DriverError> {
+    ) -> Result<Answers, StoreError> {
         let answers = self.send_to_other(primary, commands, self.within).await;
         answers.map_err(|error| error.about(primary, "the agent's request"))
     }
@@ -212,7 +213,7 @@ impl Connections {
         other: &Endpoint,
         commands: &[Words],
         within: Duration,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Answers, ConnectionError> {
         let cached = self
             .to_primary
             .take()

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Pipeline, RedisConnectionInfo};
-use tenure_agent::driver::store::{Address, Denial, StoreError, Tls, days_left};
+use tenure_agent::driver::net::{Address, ConnectionError, Denial};
+use tenure_agent::driver::settings::{Tls, days_left};
+use tenure_client::store::WriteAccess;
 use tenure_core::Endpoint;
 use tokio::io::{
     AsyncBufRead, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
@@ -20,7 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::{self, pki_types::ServerName};
 
-use crate::commands::{self, Change, Query, Words};
+use crate::commands::{self, Change, Query, Signal, Words};
 use crate::settings::{Login, Renamed, Settings};
 use answer::{Answers, TOO_MANY};
 
@@ -90,12 +92,12 @@ impl Connector {
     }
 
     /// Opens a TCP connection, and sends nothing on it.
-    pub(crate) async fn tcp(&self) -> Result<TcpStream, StoreError> {
+    pub(crate) async fn tcp(&self) -> Result<TcpStream, ConnectionError> {
         self.place.connect(Instant::now() + self.within).await
     }
 
     /// Opens a connection, with TLS if that is set, and sends no command on it.
-    pub(crate) async fn open_raw(&self) -> Result<RawConnection, StoreError> {
+    pub(crate) async fn open_raw(&self) -> Result<RawConnection, ConnectionError> {
         let until = Instant::now() + self.within;
         let stream = self.place.connect(until).await?;
         Ok(RawConnection {
@@ -108,7 +110,7 @@ impl Connector {
         &self,
         stream: TcpStream,
         until: Instant,
-    ) -> Result<Box<dyn Wire>, StoreError> {
+    ) -> Result<Box<dyn Wire>, ConnectionError> {
         let Some(tls) = &self.tls else {
             return Ok(Box::new(stream));
         };
@@ -116,7 +118,7 @@ impl Connector {
     }
 
     /// The days until the certificate that the instance shows now expires. None without TLS.
-    pub(crate) async fn certificate_days(&self) -> Result<Option<i64>, StoreError> {
+    pub(crate) async fn certificate_days(&self) -> Result<Option<i64>, ConnectionError> {
         let Some(tls) = &self.tls else {
             return Ok(None);
         };
@@ -131,11 +133,11 @@ impl Connector {
         tls: &Tls,
         stream: TcpStream,
         until: Instant,
-    ) -> Result<TlsStream<TcpStream>, StoreError> {
+    ) -> Result<TlsStream<TcpStream>, ConnectionError> {
         let name = match &tls.server_name {
             Some(name) => name.clone(),
             None => ServerName::try_from(self.place.host.clone())
-                .map_err(|error| StoreError::Unreachable(error.to_string()))?,
+                .map_err(|error| ConnectionError::Unreachable(error.to_string()))?,
         };
         match timeout_at(until, tls.connector().connect(name, stream)).await {
             Ok(Ok(stream)) => Ok(stream),
@@ -144,19 +146,19 @@ impl Connector {
                 let refused = error.get_ref().is_some_and(|why| why.is::<rustls::Error>());
                 let why = format!("TLS: {error}");
                 if refused {
-                    return Err(StoreError::Denied(Denial::Login(why)));
+                    return Err(ConnectionError::Denied(Denial::Login(why)));
                 }
-                Err(StoreError::Unreachable(why))
+                Err(ConnectionError::Unreachable(why))
             }
-            Err(_) => Err(StoreError::Timeout(self.within)),
+            Err(_) => Err(ConnectionError::Timeout(self.within)),
         }
     }
 
     /// Opens a connection for commands and logs in. If Redis refuses the login, the password may have
     /// changed. So the agent reads the password's file again, and tries once more if it differs.
-    pub(crate) async fn open(&self) -> Result<Connection, StoreError> {
+    pub(crate) async fn open(&self) -> Result<Connection, ConnectionError> {
         match self.logged_in().await {
-            Err(StoreError::Denied(Denial::Login(_))) if self.has_new_login() => {
+            Err(ConnectionError::Denied(Denial::Login(_))) if self.has_new_login() => {
                 self.logged_in().await
             }
             answered => answered,
@@ -171,16 +173,16 @@ impl Connector {
 
     /// Finds out why a connection failed. With too many clients, Redis closes a new connection at once. That
     /// looks like a broken connection or a refused login.
-    pub(crate) async fn explained(&self, error: StoreError) -> StoreError {
+    pub(crate) async fn explained(&self, error: ConnectionError) -> ConnectionError {
         if !matches!(
             error,
-            StoreError::Unreachable(_) | StoreError::Denied(Denial::Login(_))
+            ConnectionError::Unreachable(_) | ConnectionError::Denied(Denial::Login(_))
         ) {
             return error;
         }
         let mut stream = match self.tcp().await {
             Ok(stream) => stream,
-            Err(StoreError::Refused) => return StoreError::Refused,
+            Err(ConnectionError::Refused) => return ConnectionError::Refused,
             Err(_) => return error,
         };
         let mut said = [0; 256];
@@ -188,7 +190,7 @@ impl Connector {
             Ok(Ok(count)) if count > 0 => {
                 let said = String::from_utf8_lossy(&said[..count]);
                 if said.contains(TOO_MANY) {
-                    return StoreError::Denied(Denial::Full(said.trim_end().to_owned()));
+                    return ConnectionError::Denied(Denial::Full(said.trim_end().to_owned()));
                 }
                 error
             }
@@ -198,13 +200,13 @@ impl Connector {
             Ok(Ok(_) | Err(_)) => {
                 let why = "Redis closes new connections at once, as it does when maxclients is reached. Close unused \
                      clients, or raise maxclients";
-                StoreError::Denied(Denial::Full(why.to_owned()))
+                ConnectionError::Denied(Denial::Full(why.to_owned()))
             }
             Err(_) => error,
         }
     }
 
-    async fn logged_in(&self) -> Result<Connection, StoreError> {
+    async fn logged_in(&self) -> Result<Connection, ConnectionError> {
         let until = Instant::now() + self.within;
         let stream = self.place.connect(until).await?;
         let wire = self.secured(stream, until).await?;
@@ -228,14 +230,14 @@ impl Connector {
                 let broke = error.is_io_error() || error.is_connection_dropped();
                 // A server that refuses the agent's certificate says so only now.
                 if broke && !why.contains("fatal alert") {
-                    Err(StoreError::Unreachable(why))
+                    Err(ConnectionError::Unreachable(why))
                 } else if why.contains(TOO_MANY) {
-                    Err(StoreError::Denied(Denial::Full(why)))
+                    Err(ConnectionError::Denied(Denial::Full(why)))
                 } else {
-                    Err(StoreError::Denied(Denial::Login(why)))
+                    Err(ConnectionError::Denied(Denial::Login(why)))
                 }
             }
-            Err(_) => Err(StoreError::Timeout(self.within)),
+            Err(_) => Err(ConnectionError::Timeout(self.within)),
         }
     }
 
@@ -252,18 +254,18 @@ impl Connector {
         &self,
         query: &Query,
         within: Duration,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Answers, ConnectionError> {
         self.send(&mut None, query.commands(), within).await
     }
 
-    /// Sends a change as [`Self::send`] does.
-    pub(crate) async fn execute(
+    /// Sends a barrier as [`Self::send`] does.
+    pub(crate) async fn signal(
         &self,
         warm: &mut Option<Connection>,
-        change: &Change,
+        signal: &Signal,
         within: Duration,
-    ) -> Result<Answers, StoreError> {
-        self.send(warm, change.commands(), within).await
+    ) -> Result<Answers, ConnectionError> {
+        self.send(warm, signal.commands(), within).await
     }
 
     /// Sends commands on the open connection in `warm`. Connects first if there is none, or if it turns out to be
@@ -274,19 +276,21 @@ impl Connector {
         warm: &mut Option<Connection>,
         commands: &[Words],
         within: Duration,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Answers, ConnectionError> {
         if let Some(mut conn) = warm.take().filter(|conn| !conn.is_closed()) {
             match conn.send(commands, within).await {
                 Ok(answers) => {
                     *warm = Some(conn);
                     return Ok(answers);
                 }
-                Err(StoreError::Timeout(within)) => return Err(StoreError::Timeout(within)),
+                Err(ConnectionError::Timeout(within)) => {
+                    return Err(ConnectionError::Timeout(within));
+                }
                 Err(
-                    StoreError::Refused
-                    | StoreError::Unreachable(_)
-                    | StoreError::Denied(_)
-                    | StoreError::Server { .. },
+                    ConnectionError::Refused
+                    | ConnectionError::Unreachable(_)
+                    | ConnectionError::Denied(_)
+                    | ConnectionError::Server { .. },
                 ) => {}
             }
         }
@@ -322,7 +326,7 @@ impl Connection {
         &mut self,
         query: &Query,
         within: Duration,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Answers, ConnectionError> {
         self.send(query.commands(), within).await
     }
 
@@ -330,18 +334,31 @@ impl Connection {
         &mut self,
         change: &Change,
         within: Duration,
-    ) -> Result<Answers, StoreError> {
+        _: &WriteAccess,
+    ) -> Result<Answers, ConnectionError> {
         self.send(change.commands(), within).await
     }
 
+    pub(crate) async fn signal(
+        &mut self,
+        signal: &Signal,
+        within: Duration,
+    ) -> Result<Answers, ConnectionError> {
+        self.send(signal.commands(), within).await
+    }
+
     /// Sends commands together, and returns all answers. An error of one command is among the answers.
-    async fn send(&mut self, commands: &[Words], within: Duration) -> Result<Answers, StoreError> {
+    async fn send(
+        &mut self,
+        commands: &[Words],
+        within: Duration,
+    ) -> Result<Answers, ConnectionError> {
         let pipe = pipeline(commands, &self.renamed);
         let asking = self.connection.send_packed_commands(&pipe, 0, pipe.len());
         match timeout(within, asking).await {
             Ok(Ok(values)) => Ok(Answers::new(commands, values)),
-            Ok(Err(error)) => Err(StoreError::Unreachable(error.to_string())),
-            Err(_) => Err(StoreError::Timeout(within)),
+            Ok(Err(error)) => Err(ConnectionError::Unreachable(error.to_string())),
+            Err(_) => Err(ConnectionError::Timeout(within)),
         }
     }
 }
@@ -357,7 +374,7 @@ impl RawConnection {
         self.send(query.commands()).await
     }
 
-    pub(crate) async fn execute(&mut self, change: &Change) -> io::Result<()> {
+    pub(crate) async fn execute(&mut self, change: &Change, _: &WriteAccess) -> io::Result<()> {
         self.send(change.commands()).await
     }
 

@@ -35,6 +35,8 @@ impl<'a> Fields<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Process {
     pub(crate) version: String,
+    /// Valkey shows the `version` of Redis from which it was forked.
+    pub(crate) is_valkey: bool,
     /// The random id of this run of the process.
     pub(crate) run: String,
     pub(crate) id: Option<i32>,
@@ -55,6 +57,7 @@ impl Process {
         let owned = |key| fields.text(key).unwrap_or_default().to_owned();
         Self {
             version: owned("redis_version"),
+            is_valkey: fields.text("valkey_version").is_some(),
             run: owned("run_id"),
             file: owned("config_file"),
             id: fields.text("process_id").and_then(|id| id.parse().ok()),
@@ -69,6 +72,8 @@ pub(crate) struct Persistence {
     pub(crate) loading: bool,
     /// The latest save or append failed.
     pub(crate) failing: bool,
+    /// The latest save of all data failed.
+    pub(crate) has_save_failed: bool,
 }
 
 impl Persistence {
@@ -78,6 +83,7 @@ impl Persistence {
             loading: fields.is("loading", "1") || fields.is("async_loading", "1"),
             failing: fields.is("rdb_last_bgsave_status", "err")
                 || fields.is("aof_last_write_status", "err"),
+            has_save_failed: fields.is("rdb_last_bgsave_status", "err"),
         }
     }
 }
@@ -202,6 +208,12 @@ impl Replication {
         })
     }
 
+    /// Whether the backlog still has all that was written after this offset.
+    pub(crate) fn has_backlog_after(&self, offset: u64) -> bool {
+        self.backlog_from
+            .is_some_and(|from| from <= offset.saturating_add(1))
+    }
+
     /// The instance's position. Unknown for a replica that has not received anything from a primary yet. A
     /// former primary (`was_primary`) that follows nowhere keeps its own history, so it always has a
     /// position.
@@ -273,11 +285,19 @@ pub(crate) fn is_failing_over(replication: &str) -> bool {
     state.is_some_and(|it| it != "no-failover")
 }
 
+/// The number of keys in each database that has any, by `INFO keyspace`.
+pub(crate) fn databases(keyspace: &str) -> BTreeMap<u32, u64> {
+    let database = |line: &str| {
+        let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
+        Some((number.parse().ok()?, rest.split(',').next()?.parse().ok()?))
+    };
+    keyspace.lines().filter_map(database).collect()
+}
+
 /// The number of keys in all databases, by `INFO keyspace`.
 pub(crate) fn keys(keyspace: &str) -> u64 {
-    let databases = keyspace.lines().filter_map(|line| line.strip_prefix("db"));
-    databases
-        .filter_map(|line| line.split_once("keys=")?.1.split(',').next()?.parse().ok())
+    databases(keyspace)
+        .into_values()
         .fold(0, u64::saturating_add)
 }
 

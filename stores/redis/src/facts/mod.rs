@@ -2,6 +2,7 @@
 //! `plan` sees nothing else. Nothing here reads a clock or a socket.
 
 pub(crate) mod account;
+pub(crate) mod history;
 pub(crate) mod info;
 pub(crate) mod members;
 pub(crate) mod notes;
@@ -11,8 +12,11 @@ pub(crate) mod tail;
 
 use std::time::Duration;
 
-use tenure_agent::driver::store::{OnDiverged, host_and_port};
-use tenure_core::agent::Observed;
+use tenure_agent::driver::LongStepState;
+use tenure_agent::driver::net::host_and_port;
+use tenure_agent::driver::process::StartFacts;
+use tenure_agent::driver::settings::OnDiverged;
+use tenure_core::store::{Observation, Observed};
 use tenure_core::{Endpoint, Epoch, Position};
 
 use account::PREFIX;
@@ -20,7 +24,7 @@ use info::{HistoryPosition, Replication};
 use members::{Admission, Attachments, Members};
 use notes::{Followed, Fork, Notes, Role};
 use status::Status;
-use tail::Tail;
+use tail::{DataMatch, DataPair, SaveOutcome};
 
 /// `min-replicas-to-write` of a fenced instance: the largest number that Redis takes.
 pub(crate) const FENCED: &str = "2147483647";
@@ -114,7 +118,7 @@ pub(crate) struct MoreClients {
 
 /// What only an observation reads.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Upkeep {
+pub(crate) struct Chores {
     pub(crate) file: ConfigFile,
     /// Set while few connections are free.
     pub(crate) more_clients: Option<MoreClients>,
@@ -122,6 +126,16 @@ pub(crate) struct Upkeep {
     pub(crate) has_old_clients: bool,
     /// The members, while the agent may begin to help those that are not attached.
     pub(crate) members_to_help: Members,
+    /// The former primary, if the latest attempt to fence it has failed and the next one is due.
+    pub(crate) to_depose: Option<FormerPrimary>,
+}
+
+/// The primary before this one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FormerPrimary {
+    pub(crate) endpoint: Endpoint,
+    /// The replication id of the epoch that has ended.
+    pub(crate) history: String,
 }
 
 /// What a primary says of itself.
@@ -131,6 +145,10 @@ pub(crate) struct Primary {
     pub(crate) replication: Replication,
     /// The user with which this instance logs in there. None until the primary's agent has made an account.
     pub(crate) user: Option<String>,
+    pub(crate) version: String,
+    pub(crate) keys: u64,
+    /// Whether a full resync makes it save its data to its disk, and its latest save has failed.
+    pub(crate) lacks_working_save: bool,
 }
 
 impl Primary {
@@ -154,8 +172,20 @@ pub(crate) struct PlanSettings {
     pub(crate) max_lag: String,
     pub(crate) link_within: Duration,
     pub(crate) on_diverged: OnDiverged,
+    pub(crate) save_dir: String,
 }
 
+/// What a reading has found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Found {
+    Running(Box<Facts>),
+    /// The process has exited. Only an observation finds this.
+    Stopped(StartFacts),
+    /// The instance cannot be read, and this is all that is known of it. Only an observation finds this.
+    Unanswered(Box<Observation>),
+}
+
+/// The facts of an instance that answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Facts {
     pub(crate) own: Status,
@@ -163,15 +193,20 @@ pub(crate) struct Facts {
     pub(crate) primary: Option<Primary>,
     /// Read before `own`, so that its position covers all that a replica outside this list has acknowledged.
     pub(crate) attachments: Option<Attachments>,
-    /// The writes beyond a fork, once they are saved.
-    pub(crate) tail: Option<(Fork, Tail)>,
+    /// The save of the writes beyond a fork.
+    pub(crate) saving: LongStepState<Fork, SaveOutcome>,
+    pub(crate) comparing: LongStepState<DataPair, DataMatch>,
+    /// The free bytes in `save_dir`. They are measured only if the instance may have writes of its own.
+    pub(crate) free_space: Option<u64>,
+    /// How long a failed save of Redis has kept the agent from asking for another one.
+    pub(crate) save_avoided_for: Duration,
     pub(crate) notes: Notes,
     pub(crate) settings: PlanSettings,
     pub(crate) is_managed: bool,
     /// Whether the process was restarted, and is not fenced yet.
     pub(crate) is_fence_due: bool,
     pub(crate) paused: Option<Paused>,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) chores: Chores,
 }
 
 impl Facts {
@@ -213,6 +248,13 @@ impl Facts {
             None if self.own.is_fenced() => Observed::Fenced,
             None => Observed::Writable,
         }
+    }
+
+    /// How the histories compare with those of a primary. None if they have nothing in common, or if the instance's data
+    /// belong to no history.
+    pub(crate) fn compared_with(&self, theirs: &Primary) -> Option<history::Comparison> {
+        self.replicated_position().history()?;
+        history::compare(&self.own.replication.track, &theirs.replication.track)
     }
 
     pub(crate) fn takes_writes(&self) -> bool {

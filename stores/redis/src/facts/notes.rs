@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tenure_agent::driver::store::PendingRejoin;
+use tenure_agent::driver::history::PendingRejoin;
 use tenure_core::{Endpoint, Epoch};
 
 use super::received::Received;

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use super::notes::Fork;
+
 /// The number of commands in a replication stream, by kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Counted {
@@ -31,4 +33,30 @@ impl Tail {
             counted: Some(Counted::default()),
         }
     }
+}
+
+/// How a save has ended without an error.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum SaveOutcome {
+    Saved(Tail),
+    /// Redis has offered all its data, and this many bytes do not fit into the directory. Nothing was written.
+    NoRoom {
+        bytes: u64,
+    },
+}
+
+/// Which data are compared key by key: those of a fork, with those of one process of the primary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DataPair {
+    pub(crate) fork: Fork,
+    pub(crate) primary_run: String,
+}
+
+/// The result of that comparison.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DataMatch {
+    /// The primary has every key with the same value and expiry, and no other key.
+    Same,
+    /// They differ, or could not be compared. The primary's own later writes are enough for that.
+    NotProven,
 }

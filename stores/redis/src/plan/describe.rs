@@ -14,6 +14,11 @@ impl Display for Step {
             Self::Detach => f.write_str("stopping replication"),
             Self::Fence => f.write_str("fencing Redis"),
             Self::RefuseWrites => f.write_str("making Redis refuse writes"),
+            Self::CompareData { primary, .. } => {
+                write!(f, "comparing the data with those of {primary}")
+            }
+            Self::Depose(former) => write!(f, "fencing the former primary {}", former.endpoint),
+            Self::Start => f.write_str("starting Redis"),
             Self::SaveTail(_) => f.write_str("saving the writes that the primary lacks"),
             Self::Attach { primary, .. } => write!(f, "setting up replication from {primary}"),
             Self::CloseLogin => f.write_str("disabling the login for replication"),

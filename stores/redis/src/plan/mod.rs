@@ -1,24 +1,24 @@
 //! Chooses each step from the facts. Nothing here reads a clock or a socket.
 
 mod describe;
-pub(crate) mod history;
+mod needs;
 mod rejoin;
 mod repairs;
 #[cfg(test)]
 mod tests;
 
-use tenure_agent::driver::reconcile::{Attempt, Next, StoreGoal};
-use tenure_agent::driver::store::RejoinResult;
-use tenure_core::agent::ActionResult;
+use tenure_agent::driver::history::RejoinResult;
+use tenure_core::store::{Aspect, Attempt, Goal, Next, PrimaryGoal, Proof, StepKind};
 use tenure_core::{Endpoint, Epoch, Millis};
 
 use crate::facts::members::{Admission, Members};
 use crate::facts::notes::Fork;
-use crate::facts::{Facts, MoreClients};
+use crate::facts::tail::DataPair;
+use crate::facts::{Facts, FormerPrimary, Found, MoreClients};
 use rejoin::as_replica;
 pub(crate) use repairs::repairs;
 
-/// How often one action detaches a replica that keeps reconnecting.
+/// How often one request detaches a replica that keeps reconnecting.
 const ADMISSIONS_MAX: usize = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +37,11 @@ pub(crate) enum Step {
     Fence,
     /// Only the settings of the fence. A primary stays one.
     RefuseWrites,
+    /// Compares all keys with those of the primary, because the histories cannot be compared.
+    CompareData {
+        pair: DataPair,
+        primary: Endpoint,
+    },
     SaveTail(Fork),
     /// Gives the replica a new login, and points it at the primary.
     Attach {
@@ -56,47 +61,70 @@ pub(crate) enum Step {
     RaiseMaxClients(MoreClients),
     /// Lends a login to each of these members, if its own agent is gone.
     Relink(Members),
+    /// Tries again to fence the primary before this one.
+    Depose(FormerPrimary),
+    /// Runs the start program.
+    Start,
 }
 
-pub(crate) fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>) -> Next<Step> {
-    let own = &facts.own;
-    let is_replica = own.replication.upstream.is_some();
-    let at = || Next::Reached(ActionResult::At(facts.position()));
-    // Redis does not show a pause. So a step that begins or ends one is taken once in any case.
-    let is_first = attempt.taken.is_empty();
-    match goal {
-        StoreGoal::Primary {
-            epoch,
-            write_acks,
-            strict,
-        } => {
-            let acks = if *strict { *write_acks } else { 0 };
-            let needed = if facts.is_waiting_for_replicas() {
-                0
-            } else {
-                acks
-            };
-            if is_first || is_replica || own.get("min-replicas-to-write") != needed.to_string() {
-                return Next::Step(Step::Promote {
-                    epoch: *epoch,
-                    acks,
-                });
-            }
-            Next::Reached(ActionResult::Done)
-        }
-        StoreGoal::Members(_) | StoreGoal::Paused(_) if is_replica => {
-            Next::Blocked("this instance is a replica, not the primary".to_owned())
-        }
-        StoreGoal::Members(_) => with_members_alone(facts, attempt),
-        StoreGoal::Paused(lasting) if is_first => Next::Step(Step::Pause(*lasting)),
-        StoreGoal::Resumed if is_first => Next::Step(Step::Unpause),
-        StoreGoal::Resumed => Next::Reached(ActionResult::Done),
+pub(crate) fn plan(found: &Found, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+    let Found::Running(facts) = found else {
+        return Next::NotYet("Redis does not answer".to_owned());
+    };
+    match (goal, attempt.aspect) {
+        (_, Aspect::Position) => reached(facts),
+        (Goal::Primary(goal), Aspect::Role) => as_primary(facts, goal, attempt),
+        (Goal::Primary(goal), Aspect::Pause) => with_pause(facts, goal.pause, attempt),
+        (Goal::Primary(_), Aspect::Members) => with_members_alone(facts, attempt),
+        (Goal::Replica { epoch, primary }, _) => as_replica(facts, *epoch, primary, attempt),
+        (Goal::Idle, _) if facts.own.follows() => Next::step(StepKind::Role, Step::Detach),
         // A primary has no link to cut. As a replica of nowhere it would look like a replica, whose data may be
         // discarded.
-        StoreGoal::Detached if own.follows() => Next::Step(Step::Detach),
-        StoreGoal::Paused(_) | StoreGoal::Detached | StoreGoal::Measured => at(),
-        StoreGoal::Replica { epoch, primary } => as_replica(facts, *epoch, primary, attempt),
+        (Goal::Idle, _) => reached(facts),
     }
+}
+
+fn reached(facts: &Facts) -> Next<Step> {
+    Next::Reached(Proof::at(facts.position()))
+}
+
+fn not_the_primary() -> Next<Step> {
+    Next::Blocked("this instance is a replica, not the primary".to_owned())
+}
+
+fn as_primary(facts: &Facts, goal: &PrimaryGoal, attempt: &Attempt<Step>) -> Next<Step> {
+    let own = &facts.own;
+    let acks = goal.acks.enforced();
+    let needed = if facts.is_waiting_for_replicas() {
+        0
+    } else {
+        acks
+    };
+    // A promotion ends a pause, which Redis does not show. So the step is taken once in any case.
+    if attempt.taken.is_empty()
+        || own.replication.upstream.is_some()
+        || own.get("min-replicas-to-write") != needed.to_string()
+    {
+        return Next::step(
+            StepKind::Role,
+            Step::Promote {
+                epoch: goal.epoch,
+                acks,
+            },
+        );
+    }
+    reached(facts)
+}
+
+fn with_pause(facts: &Facts, pause: Option<Millis>, attempt: &Attempt<Step>) -> Next<Step> {
+    if pause.is_some() && facts.own.replication.upstream.is_some() {
+        return not_the_primary();
+    }
+    // Redis does not show a pause. So a step that begins or ends one is taken once in any case.
+    if attempt.taken.is_empty() {
+        return Next::step(StepKind::Role, pause.map_or(Step::Unpause, Step::Pause));
+    }
+    reached(facts)
 }
 
 fn admission(facts: &Facts) -> Option<Admission> {
@@ -112,12 +140,15 @@ fn admission(facts: &Facts) -> Option<Admission> {
 }
 
 fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
+    if facts.own.replication.upstream.is_some() {
+        return not_the_primary();
+    }
     let admission = admission(facts).unwrap_or_default();
     if admission.is_done() {
-        return Next::Reached(ActionResult::Permits(facts.position()));
+        return reached(facts);
     }
     if attempt.taken.len() < ADMISSIONS_MAX {
-        return Next::Step(Step::Admit(admission));
+        return Next::step(StepKind::Fence, Step::Admit(admission));
     }
     let non_members = Vec::from_iter(admission.non_members).join(", ");
     Next::NotYet(format!(

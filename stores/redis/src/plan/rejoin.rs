@@ -1,5 +1,19 @@
-//! Makes an instance a replica, without losing writes that only it has.
+//! Makes an instance a replica. This is what happens to a former primary, or to a replica, that returns with writes of its
+//! own:
 //!
+//! 1. It is made to refuse writes, and waits until the primary's agent has made an account for it.
+//! 2. Its replication history is compared with the primary's (`facts/history.rs`). If it has nothing after the *fork*, the
+//!    last offset that both share, it is attached at once.
+//! 3. Without a common history, as after a restart from an append-only file, the keys themselves are compared
+//!    (`run/compare.rs`). If the primary has exactly the same ones, it is attached too.
+//! 4. Otherwise its *tail*, the commands after the fork, is saved to a file in `save_dir` (`run/tail.rs`). If the fork is
+//!    unknown or older than the backlog, all its data are saved. The step waits while there is no room (`needs.rs`).
+//! 5. A tail of nothing but pings and test writes is harmless, and the instance is attached. With real writes, it stays
+//!    fenced under `on_diverged = "block"`. By default it is attached in a destructive step, which the journal records,
+//!    and a full resync replaces its data.
+//! 6. The proof of the goal carries the comparison and the file's name into the receipt.
+//!
+//! The reverse case is a primary that has less than its replica.
 //! Redis reconnects a broken replication link by itself, and copies any data that it finds at the primary's
 //! address. If the primary was restarted empty, the replica would lose its data too. So the agent sets
 //! another login as soon as the link is up: [`CLOSED`](crate::facts::CLOSED), which every primary refuses. When the link
@@ -7,14 +21,17 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::reconcile::{Attempt, Intent, Next};
-use tenure_agent::driver::store::{OnDiverged, host_and_port};
+use tenure_agent::driver::LongStepState;
+use tenure_agent::driver::history::RejoinResult;
+use tenure_agent::driver::net::host_and_port;
+use tenure_agent::driver::settings::OnDiverged;
+use tenure_core::store::{Attempt, Intent, Next, Planned, StepKind};
 use tenure_core::{Endpoint, Epoch, Rejoin, wording};
 
-use super::Step;
-use super::history::{compare, has_lost};
+use super::{Step, needs};
+use crate::facts::history::has_lost;
 use crate::facts::notes::Fork;
-use crate::facts::tail::Tail;
+use crate::facts::tail::{DataMatch, DataPair, SaveOutcome, Tail};
 use crate::facts::{Facts, Primary};
 
 /// For this long the agent reads the link without a pause. A partial resync takes about a millisecond.
@@ -33,7 +50,7 @@ pub(super) fn as_replica(
 ) -> Next<Step> {
     let own = &facts.own;
     if !facts.refuses_writes() {
-        return Next::Step(Step::RefuseWrites);
+        return Next::step(StepKind::Fence, Step::RefuseWrites);
     }
     let attaches = attempt.count(|step| matches!(step, Step::Attach { .. }));
     let has_time = attempt.since_step < facts.settings.link_within;
@@ -45,10 +62,10 @@ pub(super) fn as_replica(
         // A full resync can take long, so the agent does not wait for its end.
         let is_coming_up = is_attached && !["connected", "sync"].contains(&own.link.as_str());
         if own.has_spare_login() {
-            return Next::Step(Step::CloseLogin);
+            return Next::step(StepKind::Fence, Step::CloseLogin);
         }
         if !is_coming_up || attaches == 0 || !has_time {
-            return Next::Reached(facts.notes.rejoin.result());
+            return Next::Reached(facts.notes.rejoin.proof());
         }
         if attempt.since_step < READ_AT_ONCE_FOR {
             return Next::Wait(Duration::ZERO);
@@ -57,13 +74,6 @@ pub(super) fn as_replica(
     }
     if attaches > 0 && attempt.since_step < ATTACH_AGAIN_AFTER {
         return Next::Wait(READ_EVERY);
-    }
-    if attempt.in_maintenance && own.replication.upstream.is_none() && !facts.was_primary() {
-        return Next::Blocked(
-            "replication was stopped, and stays stopped while the node is in maintenance. `tenure node activate NODE` \
-             ends the maintenance"
-                .to_owned(),
-        );
     }
     match &facts.primary {
         Some(theirs) if theirs.replication.upstream.is_none() => {
@@ -75,7 +85,7 @@ pub(super) fn as_replica(
     }
 }
 
-/// Compares the histories, and saves the writes that exist only here.
+/// Checks the primary, and compares the histories.
 fn before_attach(
     facts: &Facts,
     epoch: Epoch,
@@ -100,17 +110,15 @@ fn before_attach(
              to the replica, or discard the replica's data by running REPLICAOF {host} {port} on it"
         ));
     }
-    let attaching = |rejoin, said: &str| Step::Attach {
-        epoch,
-        primary: primary.clone(),
-        compared: (rejoin, said.to_owned()),
-    };
-    let attach = |rejoin, said| Next::Step(attaching(rejoin, said));
     let own = &facts.own.replication.track;
-    let track = &theirs.replication.track;
-    let noted = noted_fork(facts, epoch);
-    let found = compare(own, track).filter(|_| facts.replicated_position().history().is_some());
-    let fork = match (noted, found) {
+    let target = Target {
+        epoch,
+        primary,
+        theirs,
+    };
+    let attach =
+        |rejoin, said: &str| target.attach(facts, harmless_kind(facts), (rejoin, said.to_owned()));
+    let fork = match (noted_fork(facts, epoch), facts.compared_with(theirs)) {
         (Some(noted), _) => noted.clone(),
         (None, Some(found)) if own.offset <= found.fork => {
             return attach(found.rejoin, "it has no extra writes");
@@ -126,30 +134,120 @@ fn before_attach(
             offset: found.map(|it| it.fork),
         },
     };
-    let Some((_, tail)) = facts.tail.as_ref().filter(|(saved, _)| *saved == fork) else {
-        // Saving may ask the instance for all its data, which only its own failover justifies in maintenance.
-        if attempt.in_maintenance && !facts.was_primary() {
-            return Next::NotYet(format!(
-                "comparing {here} with the primary {primary} is postponed until the node leaves maintenance"
-            ));
-        }
-        return Next::Step(Step::SaveTail(fork));
+    match &facts.saving {
+        LongStepState::Done {
+            key,
+            output: SaveOutcome::Saved(tail),
+        } if *key == fork => after_save(facts, &target, &fork, tail),
+        LongStepState::Idle
+        | LongStepState::Running { .. }
+        | LongStepState::Done { .. }
+        | LongStepState::Failed { .. } => before_save(facts, &target, fork),
+    }
+}
+
+/// The primary that the instance is to follow.
+struct Target<'a> {
+    epoch: Epoch,
+    primary: &'a Endpoint,
+    theirs: &'a Primary,
+}
+
+impl Target<'_> {
+    fn attach(&self, facts: &Facts, kind: StepKind, compared: RejoinResult) -> Next<Step> {
+        let step = Step::Attach {
+            epoch: self.epoch,
+            primary: self.primary.clone(),
+            compared,
+        };
+        Next::Take(Planned::new(kind, step).needing(needs::of_attach(
+            facts,
+            self.primary,
+            self.theirs,
+        )))
+    }
+}
+
+/// The kind of an attach that destroys nothing. If an operator has stopped a replica's replication, attaching it again is
+/// no part of a change of role.
+fn harmless_kind(facts: &Facts) -> StepKind {
+    if facts.own.replication.upstream.is_none() && !facts.was_primary() {
+        return StepKind::Routine;
+    }
+    StepKind::Role
+}
+
+/// Saves the writes that may exist only here, unless a comparison of the keys proves that there are none.
+fn before_save(facts: &Facts, target: &Target<'_>, fork: Fork) -> Next<Step> {
+    // Saving may ask the instance for all its data, which only its own failover makes urgent.
+    let kind = if facts.was_primary() {
+        StepKind::Role
+    } else {
+        StepKind::Routine
     };
+    if fork.offset.is_none() && facts.own.keys == target.theirs.keys {
+        let pair = DataPair {
+            fork: fork.clone(),
+            primary_run: target.theirs.run.clone(),
+        };
+        match &facts.comparing {
+            LongStepState::Done {
+                key,
+                output: DataMatch::Same,
+            } if *key == pair => {
+                let said = "all its keys have the same values on the primary".to_owned();
+                return target.attach(facts, harmless_kind(facts), (Rejoin::Identical, said));
+            }
+            LongStepState::Done {
+                key,
+                output: DataMatch::NotProven,
+            } if *key == pair => {}
+            LongStepState::Idle
+            | LongStepState::Running { .. }
+            | LongStepState::Done { .. }
+            | LongStepState::Failed { .. } => {
+                let primary = target.primary.clone();
+                return Next::step(kind, Step::CompareData { pair, primary });
+            }
+        }
+    }
+    let needs = needs::of_save(facts, &fork);
+    Next::Take(Planned::new(kind, Step::SaveTail(fork)).needing(needs))
+}
+
+fn after_save(facts: &Facts, target: &Target<'_>, fork: &Fork, tail: &Tail) -> Next<Step> {
     let is_harmless = tail.counted.is_some_and(|counted| counted.changes == 0);
     if !is_harmless && facts.settings.on_diverged == OnDiverged::Block {
-        let what = extra_writes(tail);
+        let here = &facts.settings.endpoint;
+        let primary = target.primary;
+        let (host, port) = host_and_port(primary);
+        let finding = match fork.offset {
+            Some(_) => format!(
+                "{here} has {} that the primary {primary} lacks",
+                extra_writes(tail)
+            ),
+            None => format!(
+                "{here} has data that could not be compared with those of the primary {primary}"
+            ),
+        };
         return Next::Blocked(format!(
-            "{here} has {what} that the primary {primary} lacks, and on_diverged is \"block\". Save what you need, \
-             then discard the rest by running REPLICAOF {host} {port} on {here}, or set on_diverged = \
-             \"save-and-resync\""
+            "{finding}, and on_diverged is \"block\". Save what you need, then discard the rest by running REPLICAOF \
+             {host} {port} on {here}, or set on_diverged = \"save-and-resync\""
         ));
     }
-    let has_moved_on = fork.offset.is_none_or(|fork| track.offset > fork);
-    let step = attaching(rejoin(is_harmless, has_moved_on), &said_of(tail));
-    if is_harmless {
-        return Next::Step(step);
-    }
-    Next::Destroy(resync(epoch), step)
+    let has_moved_on = fork
+        .offset
+        .is_none_or(|fork| target.theirs.replication.track.offset > fork);
+    let kind = if is_harmless {
+        harmless_kind(facts)
+    } else {
+        StepKind::Destructive(resync(target.epoch))
+    };
+    target.attach(
+        facts,
+        kind,
+        (rejoin(is_harmless, has_moved_on), said_of(fork, tail)),
+    )
 }
 
 /// The fork that an earlier comparison with this epoch's primary has found, if it is about the present data.
@@ -210,11 +308,16 @@ fn has_lost_data(
     (lost && !is_checked && !facts.own.is_empty()).then_some(why)
 }
 
-fn said_of(tail: &Tail) -> String {
+fn said_of(fork: &Fork, tail: &Tail) -> String {
     match (&tail.path, tail.counted) {
         (Some(path), Some(counted)) => format!(
             "{} ({}) saved to {}",
             wording::counted(counted.changes, "change"),
+            wording::size(tail.bytes),
+            path.display()
+        ),
+        (Some(path), None) if fork.offset.is_none() => format!(
+            "its data could not be compared with the primary's, so all its data ({}) were saved to {}",
             wording::size(tail.bytes),
             path.display()
         ),
@@ -237,6 +340,6 @@ fn extra_writes(tail: &Tail) -> String {
             wording::counted(counted.changes, "change"),
             wording::size(tail.bytes)
         ),
-        None => "data from another replication history".to_owned(),
+        None => "writes".to_owned(),
     }
 }

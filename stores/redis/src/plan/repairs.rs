@@ -1,14 +1,36 @@
 //! Restores what somebody has changed, and what the agent relies on. No step here lets writes in.
 
-use tenure_agent::driver::reconcile::Repair;
-
 use super::{Step, admission};
 use crate::facts::members::Members;
-use crate::facts::{FENCED, Facts, Paused};
+use crate::facts::{FENCED, Facts, Found, Paused};
+use tenure_core::store::{Planned, Repair, Repairs, StepKind};
 
-pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
+pub(crate) fn repairs(found: &Found) -> Repairs<Step> {
+    match found {
+        Found::Running(facts) => Repairs {
+            steps: of_running(facts),
+            // The only destructive act is a full resync, and a link proves its end.
+            closes_intent: facts.is_managed && facts.own.is_linked(),
+        },
+        Found::Stopped(start) => Vec::from_iter(start.repair(Step::Start)).into(),
+        Found::Unanswered(_) => Vec::new().into(),
+    }
+}
+
+fn fence(step: Step) -> Planned<Step> {
+    Planned::new(StepKind::Fence, step)
+}
+
+fn routine(step: Step) -> Planned<Step> {
+    Planned::new(StepKind::Routine, step)
+}
+
+fn of_running(facts: &Facts) -> Vec<Repair<Step>> {
     if facts.is_fence_due {
-        return vec![Repair::new("Redis was restarted and is not fenced", Step::Fence).of_fence()];
+        return vec![Repair::new(
+            "Redis was restarted and is not fenced",
+            fence(Step::Fence),
+        )];
     }
     if !facts.is_managed {
         return Vec::new();
@@ -22,15 +44,16 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
         is_ready && !admission(facts).is_some_and(|it| facts.would_lose_adopted_links(&it));
     if is_ready || (facts.is_waiting_for_replicas() && facts.paused.is_some_and(Paused::is_overdue))
     {
-        repairs.push(
-            Repair::new("writes are still paused after the promotion", Step::Unpause).of_fence(),
-        );
+        repairs.push(Repair::new(
+            "writes are still paused after the promotion",
+            fence(Step::Unpause),
+        ));
     }
     if facts.own.is_failing_over {
         let message =
             "the agent has aborted a FAILOVER command. Use `tenure switchover` instead".to_owned();
-        let abort = Repair::new("a FAILOVER command is pausing writes", Step::AbortFailover);
-        repairs.push(abort.of_fence().telling([message]));
+        let abort = fence(Step::AbortFailover).telling([message]);
+        repairs.push(Repair::new("a FAILOVER command is pausing writes", abort));
     }
     if let Some(admission) = admission(facts).filter(|it| !it.is_done() || !it.accounts.is_empty())
     {
@@ -42,26 +65,19 @@ pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
                 an agent for it")
         });
         let message: Vec<String> = missing.chain(non_members).collect();
-        repairs.push(
-            Repair::new(
-                "replicas that are not members of the service could acknowledge writes",
-                Step::Admit(admission),
-            )
-            .of_fence()
-            .telling(message),
-        );
+        repairs.push(Repair::new(
+            "replicas that are not members of the service could acknowledge writes",
+            fence(Step::Admit(admission)).telling(message),
+        ));
     }
     if facts.own.has_spare_login() {
-        repairs.push(
-            Repair::new(
-                "this replica could resynchronize from a restarted, empty primary by itself",
-                Step::CloseLogin,
-            )
-            .of_fence(),
-        );
+        repairs.push(Repair::new(
+            "this replica could resynchronize from a restarted, empty primary by itself",
+            fence(Step::CloseLogin),
+        ));
     }
     repairs.extend(of_settings(facts));
-    repairs.extend(upkeep(facts));
+    repairs.extend(chores(facts));
     repairs
 }
 
@@ -72,47 +88,55 @@ fn of_settings(facts: &Facts) -> Vec<Repair<Step>> {
         if found != wanted {
             let found = if found.is_empty() { "empty" } else { found };
             let message = format!("{name} was {found}, so the agent set it back to {wanted}");
-            let repair = Repair::new(
-                format!("{name} is {found} and must be {wanted}"),
-                Step::Set(name, wanted),
-            );
-            repairs.push(Repair {
-                is_fence: !name.contains("announce"),
-                ..repair.telling([message])
-            });
+            let problem = format!("{name} is {found} and must be {wanted}");
+            let step = Step::Set(name, wanted);
+            let planned = if name.contains("announce") {
+                routine(step)
+            } else {
+                fence(step)
+            };
+            repairs.push(Repair::new(problem, planned.telling([message])));
         }
     }
     repairs
 }
 
-fn upkeep(facts: &Facts) -> Vec<Repair<Step>> {
-    let upkeep = &facts.upkeep;
+fn chores(facts: &Facts) -> Vec<Repair<Step>> {
+    let chores = &facts.chores;
     let mut repairs = Vec::new();
     let unfenced = "a restart without the agent would lift the fence";
-    if upkeep.file.is_edit_due {
-        repairs.push(Repair::new(unfenced, Step::EditFile).of_fence());
+    if chores.file.is_edit_due {
+        repairs.push(Repair::new(unfenced, fence(Step::EditFile)));
     }
     // A file from the time of an orderly fence would have no fence.
-    if upkeep.file.is_rewrite_due && facts.own.get("min-replicas-max-lag") != "0" {
-        repairs.push(Repair::new(unfenced, Step::RewriteFile).of_fence());
+    if chores.file.is_rewrite_due && facts.own.get("min-replicas-max-lag") != "0" {
+        repairs.push(Repair::new(unfenced, fence(Step::RewriteFile)));
     }
-    if let Some(more) = upkeep.more_clients {
+    if let Some(more) = chores.more_clients {
         repairs.push(Repair::new(
             "few connections are free",
-            Step::RaiseMaxClients(more),
+            routine(Step::RaiseMaxClients(more)),
         ));
     }
-    if upkeep.has_old_clients {
+    // A drain puts the node into maintenance, and the clients of its former primary must leave all the same.
+    if chores.has_old_clients {
         let stay = "clients are still connected to this former primary";
-        repairs.push(Repair::new(stay, Step::DisconnectClients).of_fence());
+        repairs.push(Repair::new(stay, fence(Step::DisconnectClients)));
     }
-    let mut away: Members = upkeep.members_to_help.clone();
+    if let Some(former) = &chores.to_depose {
+        let unfenced = "the former primary may still take writes";
+        repairs.push(Repair::new(unfenced, fence(Step::Depose(former.clone()))));
+    }
+    let mut away: Members = chores.members_to_help.clone();
     away.remove(&facts.settings.announced);
     for attached in &facts.own.replication.attached {
         away.remove(&attached.address());
     }
     if facts.takes_writes() && !away.is_empty() {
-        repairs.push(Repair::new("a member is not attached", Step::Relink(away)));
+        repairs.push(Repair::new(
+            "a member is not attached",
+            routine(Step::Relink(away)),
+        ));
     }
     repairs
 }

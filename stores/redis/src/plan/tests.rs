@@ -1,17 +1,21 @@
-//! Each row is a state of Redis, a goal, and the step that follows.
+//! Each row is a state of Redis, and the step that follows for a goal or as a repair.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tenure_agent::driver::store::OnDiverged;
+use tenure_agent::driver::LongStepState;
+use tenure_agent::driver::process::StartFacts;
+use tenure_agent::driver::settings::OnDiverged;
+use tenure_core::Timestamp;
+use tenure_core::store::{AckSettings, Intents, Maintenance};
 
 use super::*;
 use crate::facts::info::{Attached, HistoryPosition, Memory, Process, Replication, Upstream};
 use crate::facts::members::{Attachments, clients};
 use crate::facts::notes::{Followed, Notes, Role};
 use crate::facts::status::Status;
-use crate::facts::tail::{Counted, Tail};
-use crate::facts::{CLOSED, FENCED, PlanSettings, Primary, Upkeep};
+use crate::facts::tail::{Counted, DataMatch, SaveOutcome, Tail};
+use crate::facts::{CLOSED, Chores, FENCED, Pause, Paused, PlanSettings, Primary};
 
 fn endpoint(host: &str) -> Endpoint {
     Endpoint::new(&format!("{host}:1")).unwrap()
@@ -45,6 +49,7 @@ fn facts() -> Facts {
         own: Status {
             process: Process {
                 run: "r".to_owned(),
+                version: "7.0.15".to_owned(),
                 ..Process::default()
             },
             replication: at("a", 100, None),
@@ -62,9 +67,15 @@ fn facts() -> Facts {
             run: "p".to_owned(),
             replication: at("b", 120, Some(("a", 100))),
             user: Some("u".to_owned()),
+            version: "7.0.15".to_owned(),
+            keys: 6,
+            lacks_working_save: false,
         }),
         attachments: None,
-        tail: None,
+        saving: LongStepState::Idle,
+        comparing: LongStepState::Idle,
+        free_space: Some(1_000),
+        save_avoided_for: Duration::ZERO,
         notes: Notes {
             role: Some(Role::Primary {
                 epoch: Epoch(1),
@@ -79,11 +90,12 @@ fn facts() -> Facts {
             max_lag: "3".to_owned(),
             link_within: Duration::from_millis(100),
             on_diverged: OnDiverged::SaveAndResync,
+            save_dir: "tails".to_owned(),
         },
         is_managed: true,
         is_fence_due: false,
         paused: None,
-        upkeep: Upkeep::default(),
+        chores: Chores::default(),
     }
 }
 
@@ -116,38 +128,115 @@ fn saved(facts: &mut Facts, changes: u64) {
         offset: Some(100),
     };
     let counted = Some(Counted { changes, others: 1 });
-    facts.tail = Some((
-        fork,
-        Tail {
-            path: None,
-            bytes: 10,
-            counted,
-        },
-    ));
+    let tail = Tail {
+        path: None,
+        bytes: 10,
+        counted,
+    };
+    facts.saving = LongStepState::Done {
+        key: fork,
+        output: SaveOutcome::Saved(tail),
+    };
+}
+
+/// Restarts the instance from an append-only file, which has no history. Returns the fork that the plan finds then.
+fn without_history(facts: &mut Facts) -> Fork {
+    facts.own.replication = at("x", 9, None);
+    Fork {
+        epoch: Epoch(2),
+        history: "x".to_owned(),
+        offset: None,
+    }
+}
+
+fn compared(facts: &mut Facts, output: DataMatch) {
+    let key = DataPair {
+        fork: without_history(facts),
+        primary_run: "p".to_owned(),
+    };
+    theirs(facts).keys = facts.own.keys;
+    facts.comparing = LongStepState::Done { key, output };
+}
+
+fn has_offered(facts: &mut Facts, bytes: u64) {
+    let key = without_history(facts);
+    facts.saving = LongStepState::Done {
+        key,
+        output: SaveOutcome::NoRoom { bytes },
+    };
+}
+
+fn saved_whole(facts: &mut Facts) {
+    let key = without_history(facts);
+    let tail = Tail {
+        path: Some("all.rdb".into()),
+        bytes: 10,
+        counted: None,
+    };
+    facts.saving = LongStepState::Done {
+        key,
+        output: SaveOutcome::Saved(tail),
+    };
 }
 
 type Change = fn(&mut Facts);
 
-fn check(goal: &StoreGoal, attempt: &Attempt<Step>, rows: &[(&str, Change)]) {
+fn changed(change: Change) -> Found {
+    let mut facts = facts();
+    change(&mut facts);
+    Found::Running(Box::new(facts))
+}
+
+/// Each row has a part of the plan's answer, or of the reason why the loop withholds the step.
+fn check_in(
+    maintenance: Maintenance,
+    goal: &Goal,
+    attempt: &Attempt<Step>,
+    rows: &[(&str, Change)],
+) {
     for (row, (expected, change)) in rows.iter().enumerate() {
-        let mut facts = facts();
-        change(&mut facts);
-        let next = format!("{:?}", next_step(&facts, goal, attempt));
-        assert!(next.contains(expected), "row {row}: {next}");
+        let next = plan(&changed(*change), goal, attempt);
+        let mut said = format!("{next:?}");
+        if let Next::Take(planned) = &next
+            && let Err(withheld) = planned.admit(maintenance, &mut Intents::default(), Timestamp(0))
+        {
+            said = format!("Withheld: {withheld}");
+        }
+        assert!(said.contains(expected), "row {row}: {said}");
     }
 }
 
-fn replica() -> StoreGoal {
-    StoreGoal::Replica {
+fn check(goal: &Goal, attempt: &Attempt<Step>, rows: &[(&str, Change)]) {
+    check_in(Maintenance::Off, goal, attempt, rows);
+}
+
+fn first() -> Attempt<Step> {
+    Attempt::new(Aspect::Role)
+}
+
+fn replica() -> Goal {
+    Goal::Replica {
         epoch: Epoch(2),
         primary: endpoint("new"),
     }
 }
 
+fn primary(pause: Option<Millis>) -> Goal {
+    Goal::Primary(PrimaryGoal {
+        epoch: Epoch(2),
+        acks: AckSettings {
+            write_acks: 1,
+            strict: true,
+        },
+        members: Default::default(),
+        pause,
+    })
+}
+
 #[test]
 #[rustfmt::skip]
 fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
-    check(&replica(), &Attempt::default(), &[
+    check(&replica(), &first(), &[
         ("(Behind, \"it has no extra", |_| ()),
         ("RefuseWrites", |it| set(it, "min-replicas-to-write", "0")),
         ("RefuseWrites", |it| set(it, "min-replicas-max-lag", "0")),
@@ -156,25 +245,28 @@ fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
         ("not promoted", |it| { follow(it, "connect", CLOSED); theirs(it).replication = it.own.replication.clone(); }),
         ("SaveTail", |it| it.own.replication.track.offset = 110),
         ("Diverged", |it| saved(it, 1)),
-        ("Destroy", |it| saved(it, 1)),
-        ("Step(Attach", |it| saved(it, 0)),
+        ("Destructive", |it| saved(it, 1)),
+        ("kind: Role", |it| saved(it, 0)),
         ("Behind", |it| saved(it, 0)),
         ("Blocked", |it| { saved(it, 1); it.settings.on_diverged = OnDiverged::Block; }),
         ("offset: None", |it| it.own.replication = at("x", 9, None)),
-        ("it has no data", |it| (it.own.replication, it.own.keys) = (at("x", 9, None), 1)),
-        ("SaveTail", |it| (it.own.replication, it.notes.role) = (at("x", 9, None), Some(Role::Replica))),
+        ("it has no data", |it| { without_history(it); it.own.keys = 1; }),
+        ("SaveTail", |it| { without_history(it); it.notes.role = Some(Role::Replica); }),
         ("a replica before", |it| {
-            (it.own.replication, it.notes.role) = (at("x", 9, None), Some(Role::Replica));
+            it.own.replication = at("x", 9, None);
+            it.notes.role = Some(Role::Replica);
             it.notes.followed = Some(Followed { epoch: Epoch(2), primary: endpoint("new"), run: "p".to_owned() });
         }),
         // Reading the tail has replaced the only id that the primary knows. Then the agent has restarted.
         ("SaveTail", |it| {
-            (it.own.replication, it.notes.role) = (at("y", 110, Some(("x", 110))), Some(Role::Replica));
+            it.own.replication = at("y", 110, Some(("x", 110)));
+            it.notes.role = Some(Role::Replica);
             it.notes.fork = Some(Fork { epoch: Epoch(2), history: "x".to_owned(), offset: Some(100) });
         }),
         ("was restarted and has less", |it| {
             it.notes.followed = Some(Followed { epoch: Epoch(2), primary: endpoint("new"), run: "old".to_owned() });
-            (theirs(it).replication, it.settings.shared_user) = (at("z", 0, None), Some("all".to_owned()));
+            theirs(it).replication = at("z", 0, None);
+            it.settings.shared_user = Some("all".to_owned());
         }),
     ]);
 }
@@ -183,7 +275,7 @@ fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
 #[rustfmt::skip]
 fn a_login_is_open_only_while_a_link_needs_it() {
     const OWN: &str = "tenure-replica@own";
-    check(&replica(), &Attempt::default(), &[
+    check(&replica(), &first(), &[
         ("Reached", |it| follow(it, "connected", CLOSED)),
         ("CloseLogin", |it| follow(it, "connected", OWN)),
         ("CloseLogin", |it| follow(it, "sync", OWN)),
@@ -193,21 +285,103 @@ fn a_login_is_open_only_while_a_link_needs_it() {
         ("Attach", |it| follow(it, "connect", OWN)),
         ("Attach", |it| follow(it, "connected", "by-hand")),
     ]);
-    let in_maintenance = Attempt { in_maintenance: true, ..Attempt::default() };
-    check(&replica(), &in_maintenance, &[("Attach", |_| ()), ("Blocked", |it| it.notes.role = Some(Role::Replica))]);
+    }
+
+#[test]
+#[rustfmt::skip]
+fn data_without_a_common_history_are_replaced_unsaved_only_if_the_primary_has_the_same() {
+    check(&replica(), &first(), &[
+        ("SaveTail", |it| { without_history(it); }),
+        ("CompareData", |it| { without_history(it); theirs(it).keys = 5; }),
+        ("(Identical, \"all its keys", |it| compared(it, DataMatch::Same)),
+        ("SaveTail", |it| compared(it, DataMatch::NotProven)),
+        // The comparison was with a process that may have had more than the present one.
+        ("CompareData", |it| { compared(it, DataMatch::Same); theirs(it).run = "restarted".to_owned(); }),
+        ("could not be compared", saved_whole),
+        ("Destructive", saved_whole),
+        ("could not be compared", |it| { saved_whole(it); it.settings.on_diverged = OnDiverged::Block; }),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_save_is_not_tried_without_room_or_a_working_disk() {
+    const NO_ROOM: &str = "in tails, where only";
+    const NO_SAVE: &str = "own:1 would have to save";
+    check(&replica(), &first(), &[
+        ("SaveTail", |it| it.own.replication.track.offset = 1_100),
+        (NO_ROOM, |it| it.own.replication.track.offset = 1_101),
+        ("cannot measure", |it| { it.own.replication.track.offset = 110; it.free_space = None; }),
+        ("SaveTail", |it| { it.own.replication.track.offset = 1_101; it.settings.on_diverged = OnDiverged::Block; }),
+        // Redis is not asked for all its data again before they fit.
+        (NO_ROOM, |it| has_offered(it, 1_001)),
+        ("SaveTail", |it| has_offered(it, 1_000)),
+        (NO_ROOM, |it| { without_history(it); it.free_space = Some(0); }),
+        ("SaveTail", |it| { it.saving = LongStepState::Running { key: without_history(it), bytes: 9 }; it.free_space = Some(0); }),
+        // Only all data need a save. The backlog decides whether it is those or the tail.
+        ("SaveTail", |it| { it.own.replication.track.offset = 110; it.own.persistence.has_save_failed = true; }),
+        (NO_SAVE, |it| { it.own.replication.track.offset = 110; it.own.persistence.has_save_failed = true; it.own.replication.backlog_from = Some(102); }),
+        ("SaveTail", |it| { without_history(it); it.own.persistence.has_save_failed = true; it.save_avoided_for = Duration::from_secs(60); }),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_full_resync_needs_a_primary_that_can_save_and_a_replica_that_can_load() {
+    fn newer(facts: &mut Facts, version: &str) {
+        theirs(facts).replication.backlog_from = Some(102);
+        theirs(facts).version = version.to_owned();
+    }
+    check(&replica(), &first(), &[
+        ("Attach", |it| theirs(it).version = "8.0.2".to_owned()),
+        ("needs version 7.4 or later at own:1", |it| newer(it, "8.0.2")),
+        ("Attach", |it| { newer(it, "8.0.2"); it.own.process.version = "7.4.1".to_owned(); }),
+        ("Attach", |it| { newer(it, "8.0.2"); it.own.process.is_valkey = true; }),
+        ("Attach", |it| newer(it, "6.2.14")),
+        ("needs version 7.2", |it| { saved(it, 1); theirs(it).version = "7.2.4".to_owned(); }),
+        ("Attach", |it| theirs(it).lacks_working_save = true),
+        ("new:1 would have to save", |it| { newer(it, "7.0.15"); theirs(it).lacks_working_save = true; }),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn maintenance_delays_all_but_the_fence_and_a_change_of_role() {
+    const WAITS: &str = "postponed until the node leaves maintenance";
+    check_in(Maintenance::On, &replica(), &first(), &[
+        ("RefuseWrites", |it| set(it, "min-replicas-to-write", "0")),
+        ("Attach", |_| ()),
+        ("Attach", |it| { it.notes.role = Some(Role::Replica); follow(it, "connect", CLOSED); }),
+        // An operator has stopped its replication.
+        (WAITS, |it| it.notes.role = Some(Role::Replica)),
+        ("SaveTail", |it| it.own.replication.track.offset = 110),
+        (WAITS, |it| { it.own.replication.track.offset = 110; it.notes.role = Some(Role::Replica); follow(it, "connect", CLOSED); }),
+        (WAITS, |it| saved(it, 1)),
+    ]);
 }
 
 #[test]
 #[rustfmt::skip]
 fn an_answered_step_proves_nothing() {
-    let after = |step| Attempt { taken: vec![step], ..Attempt::default() };
-    let primary = StoreGoal::Primary { epoch: Epoch(2), write_acks: 1, strict: true };
-    check(&primary, &after(Step::Promote { epoch: Epoch(2), acks: 1 }), &[
+    let after = |step| Attempt { taken: vec![step], ..first() };
+    check(&primary(None), &after(Step::Promote { epoch: Epoch(2), acks: 1 }), &[
         ("Promote", |_| ()),
         ("Promote", |it| { set(it, "min-replicas-to-write", "1"); follow(it, "connected", CLOSED); }),
         ("Reached", |it| set(it, "min-replicas-to-write", "1")),
     ]);
-    check(&StoreGoal::Detached, &after(Step::Detach), &[("Step(Detach", |it| follow(it, "connect", CLOSED)), ("Reached", |_| ())]);
+    check(&Goal::Idle, &after(Step::Detach), &[("step: Detach", |it| follow(it, "connect", CLOSED)), ("Reached", |_| ())]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_goal_leaves_an_instance_of_the_other_role_as_it_is() {
+    const REFUSED: &str = "Blocked(\"this instance is a replica";
+    let as_replica: Change = |it| follow(it, "connected", CLOSED);
+    let pause = Attempt::new(Aspect::Pause);
+    check(&primary(Some(Millis(9))), &pause, &[("step: Pause", |_| ()), (REFUSED, as_replica)]);
+    check(&primary(None), &pause, &[("step: Unpause", |_| ()), ("step: Unpause", as_replica)]);
+    check(&primary(None), &Attempt::new(Aspect::Members), &[(REFUSED, as_replica)]);
+    check(&Goal::Idle, &first(), &[("offset: 100", |it| set(it, "min-replicas-to-write", "1"))]);
 }
 
 fn attached(facts: &mut Facts, host: &str, user: &str, users: &[&str]) {
@@ -233,7 +407,7 @@ fn attached(facts: &mut Facts, host: &str, user: &str, users: &[&str]) {
 fn only_members_stay_attached() {
     const ONE: &str = "tenure-replica@one:1/r";
     const TWO: &str = "tenure-replica@two:1/r";
-    check(&StoreGoal::Members(Default::default()), &Attempt::default(), &[
+    check(&primary(None), &Attempt::new(Aspect::Members), &[
         ("Reached", |it| attached(it, "one", ONE, &[ONE])),
         ("missing: [\"one:1\"]", |it| attached(it, "one", ONE, &[])),
         ("stale: [\"tenure-replica@two:1/r\"], kill: [7]", |it| attached(it, "two", TWO, &[ONE, TWO])),
@@ -245,18 +419,78 @@ fn only_members_stay_attached() {
     ]);
 }
 
+/// The repairs as their kinds and steps.
+fn repairs_of(found: &Found) -> String {
+    let repairs = repairs(found).steps.into_iter();
+    Vec::from_iter(repairs.map(|it| format!("{:?} {:?}", it.planned.kind, it.planned.step)))
+        .join(", ")
+}
+
+fn check_repairs(rows: &[(&str, Change)]) {
+    for (row, (expected, change)) in rows.iter().enumerate() {
+        assert_eq!(repairs_of(&changed(*change)), *expected, "row {row}");
+    }
+}
+
+fn as_linked_replica(facts: &mut Facts) {
+    follow(facts, "connected", CLOSED);
+    facts.notes.role = Some(Role::Replica);
+    facts.notes.followed = Some(Followed {
+        epoch: Epoch(2),
+        primary: endpoint("new"),
+        run: "p".to_owned(),
+    });
+    set(facts, "replica-announce-ip", "own");
+    set(facts, "replica-announce-port", "1");
+}
+
 #[test]
-fn no_repair_lifts_a_fence() {
-    let mut facts = facts();
-    assert_eq!(repairs(&facts), []);
-    set(&mut facts, "min-replicas-to-write", "0");
-    assert_eq!(
-        repairs(&facts)[0].step,
-        Step::Set("min-replicas-to-write", "1".to_owned())
-    );
-    facts.is_fence_due = true;
-    assert_eq!(
-        Vec::from_iter(repairs(&facts).into_iter().map(|it| it.step)),
-        [Step::Fence]
-    );
+#[rustfmt::skip]
+fn settings_are_restored_and_no_repair_lifts_a_fence() {
+    check_repairs(&[
+        ("", |_| ()),
+        (r#"Fence Set("min-replicas-to-write", "1")"#, |it| set(it, "min-replicas-to-write", "0")),
+        (r#"Fence Set("min-replicas-max-lag", "3")"#, |it| set(it, "min-replicas-max-lag", "0")),
+        ("Fence Fence", |it| { set(it, "min-replicas-to-write", "0"); it.is_fence_due = true; }),
+        ("", |it| { set(it, "min-replicas-to-write", "0"); it.is_managed = false; }),
+        ("", as_linked_replica),
+        (r#"Fence Set("min-replicas-to-write", "2147483647")"#, |it| { as_linked_replica(it); set(it, "min-replicas-to-write", "0"); }),
+        (r#"Fence Set("replica-read-only", "yes")"#, |it| { as_linked_replica(it); set(it, "replica-read-only", "no"); }),
+        (r#"Routine Set("replica-announce-port", "1")"#, |it| { as_linked_replica(it); set(it, "replica-announce-port", "9"); }),
+        ("Fence CloseLogin", |it| { as_linked_replica(it); set(it, "masteruser", "default"); }),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn each_chore_is_a_step_of_its_kind() {
+    fn lacks_a_member(facts: &mut Facts) {
+        facts.chores.members_to_help = [("own".to_owned(), 1), ("one".to_owned(), 1)].into();
+        set(facts, "min-replicas-to-write", "1");
+    }
+    fn paused(facts: &mut Facts, pause: Pause, lasted: u64) {
+        facts.paused = Some(Paused { pause, lasted: Duration::from_millis(lasted) });
+    }
+    check_repairs(&[
+        ("Fence EditFile", |it| it.chores.file.is_edit_due = true),
+        ("Fence RewriteFile", |it| it.chores.file.is_rewrite_due = true),
+        ("", |it| { it.chores.file.is_rewrite_due = true; set(it, "min-replicas-max-lag", "0"); paused(it, Pause::SwitchoverFence, 0); }),
+        ("Fence DisconnectClients", |it| it.chores.has_old_clients = true),
+        ("Routine RaiseMaxClients(MoreClients { from: 1, to: 2 })", |it| it.chores.more_clients = Some(MoreClients { from: 1, to: 2 })),
+        (r#"Routine Relink({("one", 1)})"#, lacks_a_member),
+        ("", |it| { lacks_a_member(it); set(it, "min-replicas-to-write", FENCED); }),
+        ("", |it| { lacks_a_member(it); it.own.replication.attached = vec![Attached { host: "one".to_owned(), port: 1, waits: false }]; }),
+        ("", |it| paused(it, Pause::WaitingForReplicas, 499)),
+        ("Fence Unpause", |it| paused(it, Pause::WaitingForReplicas, 500)),
+    ]);
+    let deposing = changed(|it| it.chores.to_depose = Some(FormerPrimary { endpoint: endpoint("old"), history: "a".to_owned() }));
+    assert!(repairs_of(&deposing).starts_with("Fence Depose"));
+    assert_eq!(repairs_of(&Found::Stopped(StartFacts { is_due: true })), "Routine Start");
+    assert_eq!(repairs_of(&Found::Stopped(StartFacts { is_due: false })), "");
+}
+
+#[test]
+fn only_a_link_ends_a_resync_in_the_journal() {
+    assert!(repairs(&changed(as_linked_replica)).closes_intent);
+    assert!(!repairs(&changed(|it| follow(it, "sync", CLOSED))).closes_intent);
 }

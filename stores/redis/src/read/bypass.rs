@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tenure_agent::driver::store::Every;
-
 use crate::commands::{self, BARRIER_NAME};
 use crate::connection::connections::Connections;
 use crate::facts::members::{Client, clients};
+use tenure_agent::driver::health::Every;
 
 /// How often a primary's agent lists all clients, if a durable proxy is in use. Redis serves nobody meanwhile.
 const CLIENTS_EVERY: Duration = Duration::from_secs(5);
@@ -24,12 +23,15 @@ pub(crate) struct Bypass {
 }
 
 impl Bypass {
-    /// The warning about clients of this primary that do not use a durable proxy.
-    pub(crate) async fn warning(&mut self, connections: &mut Connections) -> Option<String> {
+    pub(crate) async fn look(&mut self, connections: &mut Connections) {
         if self.listing.is_due(CLIENTS_EVERY) {
             let now = list(connections).await.unwrap_or_default();
             self.before = std::mem::replace(&mut self.now, now);
         }
+    }
+
+    /// The warning about clients of this primary that do not use a durable proxy.
+    pub(crate) fn warning(&self) -> Option<String> {
         let named = Vec::from_iter(
             self.before
                 .intersection(&self.now)

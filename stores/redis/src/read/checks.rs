@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use redis::Value;
-use tenure_agent::driver::store::{
-    ConnectionLimit, Every, LimitAction, MARK, Supervisor, TlsCheck, warn,
-};
-use tenure_core::agent::Observation;
+use tenure_agent::driver::health::{ConnectionLimit, Every, LimitAction, MARK};
+use tenure_agent::driver::process::Supervisor;
+use tenure_agent::driver::settings::TlsCheck;
+use tenure_client::store::warn;
+use tenure_core::store::Observation;
 use tokio::time::Instant;
 
 use super::bypass::Bypass;
@@ -33,6 +34,8 @@ pub(crate) struct Checks {
     pub(crate) attachments: Every,
     pub(super) bypass: Bypass,
     missing_commands: Vec<String>,
+    /// How long the instance was busy, until the agent has asked with what.
+    pub(super) was_busy: Option<Duration>,
     /// Why the instance recently did not answer, and when it answered again.
     slow: Option<(String, Instant)>,
     tls: TlsCheck,
@@ -49,14 +52,8 @@ impl Checks {
         }
     }
 
-    /// Makes the checks that are due, and adds all warnings to the observation.
-    pub(crate) async fn run(
-        &mut self,
-        connections: &mut Connections,
-        settings: &Settings,
-
-        seen: &mut Observation,
-    ) {
+    /// Adds all warnings to the observation.
+    pub(crate) fn report(&mut self, seen: &mut Observation) {
         self.slow.take_if(|(_, at)| at.elapsed() > NAMED_FOR);
         warn(seen, self.slow.as_ref().map(|(said, _)| said.clone()));
         for name in &self.missing_commands {
@@ -67,7 +64,6 @@ impl Checks {
             warn(seen, Some(said));
         }
         if seen.health.serves() {
-            self.check_tls(connections, settings).await;
             warn(seen, self.tls.said());
         }
 
@@ -102,11 +98,10 @@ impl Checks {
     }
 
     /// Notes which command has kept the instance from answering. Its arguments may be private.
-    pub(crate) async fn name_slow_command(
-        &mut self,
-        connections: &mut Connections,
-        busy: Duration,
-    ) {
+    pub(crate) async fn name_slow_command(&mut self, connections: &mut Connections) {
+        let Some(busy) = self.was_busy.take() else {
+            return;
+        };
         let answers = connections
             .query_within(&commands::slow_log(), connections.within.max(NAMED_WITHIN))
             .await;
@@ -123,7 +118,7 @@ impl Checks {
     }
 
     /// Checks the certificates, and that the instance would use TLS as a replica.
-    async fn check_tls(&mut self, connections: &mut Connections, settings: &Settings) {
+    pub(crate) async fn check_tls(&mut self, connections: &mut Connections, settings: &Settings) {
         if !self.tls.begin(settings.tls.as_ref()) {
             return;
         }

@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tenure_agent::driver::pid::LocalProcess;
+use tenure_agent::driver::process::pid::LocalProcess;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

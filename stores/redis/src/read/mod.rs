@@ -14,22 +14,24 @@ pub(crate) mod status;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::pid::{LocalProcess, has_run_for};
-use tenure_agent::driver::reconcile::StoreGoal;
-use tenure_agent::driver::store::host_and_port;
-use tenure_core::agent::Observation;
+use tenure_agent::driver::net::host_and_port;
+use tenure_agent::driver::process::StartFacts;
+use tenure_agent::driver::process::pid::{LocalProcess, has_run_for};
+use tenure_agent::driver::{LongStepState, disk};
+use tenure_client::store::StoreError;
+use tenure_core::store::{Aspect, Goal};
 use tenure_core::{Endpoint, Epoch};
+use tokio::time::Instant;
 
 use crate::Redis;
 use crate::commands::{self, Query};
 use crate::connection::answer::{AnswerError, another_run};
 use crate::facts::account::{PREFIX, account_of};
-use crate::facts::info::{Attached, Process};
+use crate::facts::info::{Attached, Persistence, Process, keys};
 use crate::facts::members::{Attachments, Members, clients};
 use crate::facts::notes::{CHANGED, Former, Role};
 use crate::facts::status::Status;
-use crate::facts::{CLOSED, FENCED, Facts, Pause, Paused, PlanSettings, Primary, Upkeep};
+use crate::facts::{CLOSED, Chores, FENCED, Facts, Found, Pause, Paused, PlanSettings, Primary};
 use checks::Checks;
 use old_clients::OldClients;
 
@@ -70,7 +72,10 @@ impl Redis {
             own,
             primary: None,
             attachments: None,
-            tail: self.saving.saved(),
+            saving: self.saving.state(),
+            comparing: self.comparing.state(),
+            free_space: None,
+            save_avoided_for: Duration::ZERO,
             notes: self.journal.notes().clone(),
             settings: PlanSettings {
                 endpoint: self.settings.endpoint.clone(),
@@ -79,6 +84,7 @@ impl Redis {
                 max_lag: self.settings.min_replicas_max_lag.to_string(),
                 link_within: self.settings.link_within,
                 on_diverged: self.settings.on_diverged,
+                save_dir: self.settings.save_dir.display().to_string(),
             },
             is_managed: self.supervisor.managed,
             is_fence_due: self.supervisor.fence_due,
@@ -86,19 +92,23 @@ impl Redis {
                 pause,
                 lasted: since.elapsed(),
             }),
-            upkeep: Upkeep::default(),
+            chores: Chores::default(),
         }
     }
 
-    pub(crate) async fn read_for(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
+    pub(crate) async fn read_for(
+        &mut self,
+        goal: &Goal,
+        aspect: Aspect,
+    ) -> Result<Facts, StoreError> {
         let mut query = status::query();
         let mut attachments = None;
-        match goal {
-            StoreGoal::Members(members) => {
-                self.members = Some(members.values().map(host_and_port).collect());
+        match (goal, aspect) {
+            (Goal::Primary(goal), Aspect::Members) => {
+                self.members = Some(goal.members.values().map(host_and_port).collect());
                 attachments = self.read_attachments().await?;
             }
-            StoreGoal::Replica { epoch, .. } => {
+            (Goal::Replica { epoch, .. }, Aspect::Role) => {
                 self.supervisor.probe().turn(None);
                 self.members = None;
                 let followed = self.journal.notes().followed.as_ref();
@@ -107,11 +117,7 @@ impl Redis {
                 }
                 query.push(commands::has_probe_key(&self.instance.service));
             }
-            StoreGoal::Primary { .. }
-            | StoreGoal::Paused(_)
-            | StoreGoal::Resumed
-            | StoreGoal::Detached
-            | StoreGoal::Measured => {}
+            (Goal::Primary(_) | Goal::Replica { .. } | Goal::Idle, _) => {}
         }
         let own = status::parse(&self.connections.query_after_steps(&query).await?)?;
         match &self.journal.notes().run {
@@ -127,16 +133,39 @@ impl Redis {
             attachments,
             ..self.facts(own)
         };
-        match goal {
-            StoreGoal::Primary { .. } | StoreGoal::Detached | StoreGoal::Measured => {
-                self.recovery.check_reported(self.run_number())?
+        match (goal, aspect) {
+            (Goal::Primary(_), Aspect::Role) | (Goal::Idle, _) | (_, Aspect::Position) => {
+                self.recovery.check_reported(self.run_number())?;
             }
-            StoreGoal::Replica { epoch, primary } => {
-                facts.primary = self.read_primary_for(&facts, *epoch, primary).await?
+            (Goal::Replica { epoch, primary }, _) => {
+                facts.primary = self.read_primary_for(&facts, *epoch, primary).await?;
+                self.read_costs(&mut facts).await;
             }
-            StoreGoal::Members(_) | StoreGoal::Paused(_) | StoreGoal::Resumed => {}
+            (Goal::Primary(_), Aspect::Pause | Aspect::Members) => {}
         }
         Ok(facts)
+    }
+
+    /// Adds what the preconditions of a save and of a full resync need. A replica that can continue costs no time here.
+    async fn read_costs(&mut self, facts: &mut Facts) {
+        let Some(theirs) = &facts.primary else {
+            return;
+        };
+        if theirs.lacks_working_save || facts.own.persistence.has_save_failed {
+            facts.save_avoided_for = self
+                .save_avoided_since
+                .get_or_insert_with(Instant::now)
+                .elapsed();
+        } else {
+            self.save_avoided_since = None;
+        }
+        let offset = facts.own.replication.track.offset;
+        let may_have_more = facts
+            .compared_with(theirs)
+            .is_none_or(|it| offset > it.fork);
+        if may_have_more || facts.notes.fork.is_some() {
+            facts.free_space = disk::free_space(&self.settings.save_dir).await;
+        }
     }
 
     /// Reads the primary if the next step can depend on it.
@@ -145,7 +174,7 @@ impl Redis {
         facts: &Facts,
         epoch: Epoch,
         primary: &Endpoint,
-    ) -> Result<Option<Primary>, DriverError> {
+    ) -> Result<Option<Primary>, StoreError> {
         if !facts.refuses_writes() {
             return Ok(None);
         }
@@ -179,32 +208,40 @@ impl Redis {
         Ok(None)
     }
 
-    async fn read_primary(&mut self, primary: &Endpoint) -> Result<Primary, DriverError> {
-        let mut query = commands::info("server").and(commands::info("replication"));
+    async fn read_primary(&mut self, primary: &Endpoint) -> Result<Primary, StoreError> {
+        let mut query = commands::info("server")
+            .and(commands::info("replication"))
+            .and(commands::info("keyspace"))
+            .and(commands::info("persistence"))
+            .and(commands::get_parameter("repl-diskless-sync"));
         let shared = self.settings.replication.username.clone();
         if shared.is_none() {
             query.push(commands::list_users());
         }
         let answers = self.connections.query_primary(primary, &query).await?;
-        let run = Process::read(&answers.text(0)?).run;
+        let Process { run, version, .. } = Process::read(&answers.text(0)?);
         let (host, port) = host_and_port(&self.instance.endpoint);
         let account = account_of(&host, port, &run);
         let user = match shared {
             Some(user) => Some(user),
             None => answers
-                .texts::<Vec<_>>(2)?
+                .texts::<Vec<_>>(5)?
                 .contains(&account)
                 .then_some(account),
         };
+        let needs_disk = answers.parameter(4).is_ok_and(|it| it == "no");
         Ok(Primary {
             run,
+            version,
+            keys: keys(&answers.text(2)?),
+            lacks_working_save: needs_disk && Persistence::read(&answers.text(3)?).has_save_failed,
             replication: answers.replication(1)?,
             user,
         })
     }
 
     /// Reads the connections and accounts of replicas. None while the members are unknown.
-    pub(crate) async fn read_attachments(&mut self) -> Result<Option<Attachments>, DriverError> {
+    pub(crate) async fn read_attachments(&mut self) -> Result<Option<Attachments>, StoreError> {
         let Some(members): Option<Members> = self.members.clone() else {
             return Ok(None);
         };
@@ -227,25 +264,27 @@ impl Redis {
         }))
     }
 
-    pub(crate) async fn look_at(&mut self) -> Result<Facts, Box<Observation>> {
+    pub(crate) async fn observe(&mut self) -> Found {
         self.supervisor.probe();
+        // The loop reads again right after the step. If it found the new process, it would report it without a fence.
+        if std::mem::take(&mut self.has_just_started) {
+            return Found::Stopped(StartFacts::default());
+        }
         let mut query = status::query();
         // The leader needs the test write only in a failover, and no candidate takes writes then.
         if self.supervisor.managed && !self.supervisor.writable {
             query.push(commands::get_probe_key(&self.instance.service));
         }
-        let seen = match self
+        match self
             .connections
             .query(&query)
             .await
             .map(|it| status::parse(&it))
         {
-            Ok(Ok(own)) => return Ok(self.answered(own).await),
+            Ok(Ok(own)) => Found::Running(Box::new(self.answered(own).await)),
             Ok(Err(error)) => self.unread(&error).await,
             Err(error) => self.unseen(error).await,
-        };
-        self.supervisor.saw(&seen, None);
-        Err(Box::new(seen))
+        }
     }
 
     async fn answered(&mut self, own: Status) -> Facts {
@@ -258,9 +297,9 @@ impl Redis {
             // no accounts there yet.
             self.members = None;
             self.paused = None;
-            self.deposing = None;
+            self.deposing.forget();
             self.received.forget();
-            self.saving.forget();
+            self.forget_tail();
             self.journal.note(|notes| {
                 notes.run = Some(own.process.run.clone());
                 notes.fork = None;
@@ -290,7 +329,6 @@ impl Redis {
             }
         });
         if own.is_linked() && self.supervisor.managed {
-            self.journal.close();
             self.journal.note(|notes| {
                 notes.role = Some(Role::Replica);
                 notes.fork = None;
@@ -304,29 +342,53 @@ impl Redis {
             // The next observation retries.
             facts.attachments = self.read_attachments().await.ok().flatten();
         }
-        facts.upkeep = self.read_upkeep(&facts).await;
+        // Nothing may delay the fence of a restarted process. The reading after that step has these.
+        if !facts.is_fence_due {
+            facts.chores = self.read_chores(&facts).await;
+            self.check(&facts).await;
+        }
         facts
     }
 
-    async fn read_upkeep(&mut self, facts: &Facts) -> Upkeep {
-        let mut upkeep = Upkeep::default();
-        if let Some(old) = &mut self.old_clients {
-            upkeep.has_old_clients = old.are_connected(&mut self.connections).await;
+    /// Makes the checks that are due. They keep their results for the report.
+    async fn check(&mut self, facts: &Facts) {
+        if facts.takes_writes() && facts.is_managed {
+            self.checks.bypass.look(&mut self.connections).await;
         }
-        if self.relinking.is_due() {
-            upkeep.members_to_help = self.members.clone().unwrap_or_default();
+        self.checks.name_slow_command(&mut self.connections).await;
+        self.checks
+            .check_tls(&mut self.connections, &self.settings)
+            .await;
+        checks::check_readiness(&mut self.connections, &mut self.supervisor).await;
+    }
+
+    async fn read_chores(&mut self, facts: &Facts) -> Chores {
+        let mut chores = Chores::default();
+        if let Some(old) = &mut self.old_clients {
+            chores.has_old_clients = old.are_connected(&mut self.connections).await;
+        }
+        if let LongStepState::Failed {
+            key,
+            is_retry_due: true,
+            ..
+        } = self.deposing.state()
+        {
+            chores.to_depose = Some(key);
+        }
+        if self.relinking.is_due(&()) {
+            chores.members_to_help = self.members.clone().unwrap_or_default();
         }
         if facts.is_managed {
             self.connections.warm_up().await;
             let process = self.supervisor.process();
             let file = &facts.own.process.file;
-            upkeep.file = self
+            chores.file = self
                 .restart
                 .look(&mut self.connections, process, file)
                 .await;
-            upkeep.more_clients = self.checks.look_at_clients(&mut self.connections).await;
+            chores.more_clients = self.checks.look_at_clients(&mut self.connections).await;
         }
-        upkeep
+        chores
     }
 
     /// An earlier agent may have ended during an endless pause. The settings show which one.
@@ -337,7 +399,7 @@ impl Redis {
         }
         self.supervisor.fence_due |= own.is_fenced() && own.get("min-replicas-max-lag") == "0";
         let is_waiting = acks > Some(0) && own.get("min-replicas-to-write") == "0";
-        self.paused = is_waiting.then(|| (Pause::WaitingForReplicas, tokio::time::Instant::now()));
+        self.paused = is_waiting.then(|| (Pause::WaitingForReplicas, Instant::now()));
     }
 
     fn are_attachments_due(&mut self, facts: &Facts) -> bool {
@@ -361,7 +423,7 @@ impl Redis {
         let is_local = |id: &i32| found.is_some() || has_run_for(*id, process.uptime_s);
         self.checks = Checks::of(process.id.filter(is_local));
         self.restart.forget();
-        self.relinking = Default::default();
+
         self.supervisor.watch(found);
     }
 

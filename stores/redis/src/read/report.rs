@@ -2,37 +2,48 @@
 
 use std::collections::BTreeMap;
 
-use tenure_agent::driver::store::{Denial, StoreError, warn};
-use tenure_core::agent::{Observation, Observed};
+use tenure_agent::driver::net::{ConnectionError, Denial};
+use tenure_client::store::warn;
+use tenure_core::store::{Observation, Observed};
 use tenure_core::{
     Attributes, Epoch, Health, InstanceFacts, MemoryLimit, Millis, Note, Presence, Unfit, Unmanaged,
 };
 
 use crate::Redis;
 use crate::connection::answer::{AnswerError, Refusal};
-use crate::facts::Facts;
+use crate::facts::{Facts, Found};
 
 const SCRIPT_RUNS: &str = "Redis replies BUSY, because a script is running. If the script has written, only killing Redis stops it (see \
      kill_when_stuck)";
 pub(crate) const MEMORY_FULL: &str = "Redis has reached maxmemory, so as a primary it refuses writes (OOM) or evicts keys. Raise maxmemory";
 
 impl Redis {
-    /// Reports the instance after a failed observation.
-    pub(super) async fn unseen(&mut self, error: StoreError) -> Observation {
-        let error = self.connections.connector.explained(error).await;
-        if error != StoreError::Refused {
-            return self.supervisor.unseen(self.run_number(), &error);
-        }
-        self.supervisor.note_exit();
-        // The former primary may get its role back now.
-        self.deposing = None;
-        self.supervisor.start_if_due().await;
-        self.supervisor.exited()
+    pub(crate) fn report_of(&mut self, found: Found) -> Observation {
+        let seen = match found {
+            Found::Running(facts) => return self.observation(&facts),
+            Found::Stopped(_) => self.supervisor.exited(),
+            Found::Unanswered(seen) => *seen,
+        };
+        self.supervisor.saw(&seen, None);
+        seen
     }
 
-    /// Reports the instance after an answer that lacks something, for example because the agent has no right
+    /// What is known of the instance after a failed observation.
+    pub(super) async fn unseen(&mut self, error: ConnectionError) -> Found {
+        let error = self.connections.connector.explained(error).await;
+        if error == ConnectionError::Refused
+            && let Some(start) = self.supervisor.note_refusal().await
+        {
+            // The former primary may get its role back now.
+            self.deposing.forget();
+            return Found::Stopped(start);
+        }
+        Found::Unanswered(Box::new(self.supervisor.unseen(self.run_number(), &error)))
+    }
+
+    /// The same after an answer that lacks something, for example because the agent has no right
     /// to it.
-    pub(super) async fn unread(&mut self, error: &AnswerError) -> Observation {
+    pub(super) async fn unread(&mut self, error: &AnswerError) -> Found {
         let said = error.to_string();
         let refusal = error.refusal();
         let denial = if refusal.is_some_and(Refusal::is_too_many_clients) {
@@ -43,20 +54,21 @@ impl Redis {
             Denial::Rights(said)
         } else if error.has_code(&["BUSY"]) {
             // A script gets the timeout of any long command. Redis only answers during it.
-            let silence = StoreError::Timeout(self.connections.within);
+            let silence = ConnectionError::Timeout(self.connections.within);
             let mut seen = self.supervisor.unseen(self.run_number(), &silence);
             warn(&mut seen, Some(SCRIPT_RUNS.to_owned()));
-            return seen;
+            return Found::Unanswered(Box::new(seen));
         } else {
-            return self
+            let seen = self
                 .supervisor
                 .unanswered(self.run_number(), Presence::Running, &said);
+            return Found::Unanswered(Box::new(seen));
         };
         self.connections.log_out();
-        self.unseen(StoreError::Denied(denial)).await
+        self.unseen(ConnectionError::Denied(denial)).await
     }
 
-    pub(crate) async fn observation(&mut self, facts: &Facts) -> Observation {
+    fn observation(&mut self, facts: &Facts) -> Observation {
         let epoch = facts
             .notes
             .as_primary()
@@ -69,10 +81,10 @@ impl Redis {
         let mut attributes = BTreeMap::new();
         let mut remarks = Vec::new();
         if facts.takes_writes() && facts.is_managed {
-            remarks.extend(self.checks.bypass.warning(&mut self.connections).await);
+            remarks.extend(self.checks.bypass.warning());
         }
         if facts.is_managed {
-            let restart = &facts.upkeep.file.restart;
+            let restart = &facts.chores.file.restart;
             attributes.insert("restart".to_owned(), restart.name().to_owned());
             remarks.extend(self.restart.warning(restart, &facts.own.process.file));
             reported.warning = remarks.last().map(|it| Note::truncated(it));
@@ -88,14 +100,9 @@ impl Redis {
             // The probe's write has waited for the same command.
             self.supervisor.probe().reset();
             seen.stalled = Millis(0);
-            self.checks
-                .name_slow_command(&mut self.connections, busy)
-                .await;
+            self.checks.was_busy = Some(busy);
         }
-        self.checks
-            .run(&mut self.connections, &self.settings, &mut seen)
-            .await;
-        super::checks::check_readiness(&mut self.connections, &mut self.supervisor).await;
+        self.checks.report(&mut seen);
         self.supervisor.readiness.report(&mut seen);
         seen
     }

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::pid::LocalProcess;
+use tenure_agent::driver::process::pid::LocalProcess;
+use tenure_client::store::StoreError;
 use tokio::time::Instant;
 
 use super::config_file::FileWatch;
@@ -29,7 +29,7 @@ const WRITTEN: &str = "cmdstat_config|rewrite:calls=";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RewriteError {
     #[error(transparent)]
-    Unanswered(#[from] DriverError),
+    Unanswered(#[from] StoreError),
     #[error(transparent)]
     Transaction(#[from] AnswerError),
     #[error("{0}")]

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::store::Every;
+use tenure_agent::driver::health::Every;
 use tokio::time::Instant;
 
 use crate::facts::info::{Replication, Upstream};

@@ -9,7 +9,8 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
 use redis::Value;
-use tenure_agent::driver::pid::LocalProcess;
+use tenure_agent::driver::process::pid::LocalProcess;
+use tenure_client::store::WriteAccess;
 use tokio::task::JoinHandle;
 
 use crate::commands::{self, REWRITE_IN_TRANSACTION, REWRITE_TRANSACTION};
@@ -24,15 +25,20 @@ use crate::read::restart::RewriteError;
 const HEADING: &str = "# By the agent of Tenure: without its agent, this instance takes no writes.";
 
 /// Adds the missing lines in the background, so that a slow disk never delays the agent.
-pub(super) fn begin_edit(process: Option<&LocalProcess>, file: &str) -> JoinHandle<FileCheck> {
+pub(super) fn begin_edit(
+    process: Option<&LocalProcess>,
+    file: &str,
+    access: &WriteAccess,
+) -> JoinHandle<FileCheck> {
     let path = path(process, file);
+    let access = access.clone();
     tokio::task::spawn_blocking(move || match path {
-        Ok(path) => add_missing_lines(&path),
+        Ok(path) => add_missing_lines(&path, &access),
         Err(why) => FileCheck::failed(&why, None),
     })
 }
 
-fn add_missing_lines(path: &Path) -> FileCheck {
+fn add_missing_lines(path: &Path, access: &WriteAccess) -> FileCheck {
     let stamp = FileStamp::of(path);
     let content = match Content::read(path) {
         Ok(content) => content,
@@ -47,6 +53,7 @@ fn add_missing_lines(path: &Path) -> FileCheck {
         path,
         &content.bytes,
         &[&content.bytes, block.as_bytes()].concat(),
+        access,
     ) {
         // An operator may have replaced the file during the append. Without a stamp, the next check reads it again.
         Ok(()) => FileCheck::now(Restart::Fenced, None),
@@ -55,7 +62,10 @@ fn add_missing_lines(path: &Path) -> FileCheck {
 }
 
 /// Makes Redis write the fence into the file, for when the agent cannot.
-pub(super) async fn rewrite(connections: &mut Connections) -> Result<(), RewriteError> {
+pub(super) async fn rewrite(
+    connections: &mut Connections,
+    access: &WriteAccess,
+) -> Result<(), RewriteError> {
     // Read this setting again: an earlier step may have repaired it since the facts were read.
     let setting = commands::get_parameter("min-replicas-to-write");
     let acks = connections
@@ -63,7 +73,7 @@ pub(super) async fn rewrite(connections: &mut Connections) -> Result<(), Rewrite
         .await?
         .parameter(0)?;
     let answers = connections
-        .execute(&commands::write_fence_into_file(&acks))
+        .execute(&commands::write_fence_into_file(&acks), access)
         .await?;
     let done = answers.get(REWRITE_TRANSACTION)?;
     match done
@@ -82,6 +92,7 @@ pub(crate) fn clean(
     file: &str,
     primary: Option<(&str, u16)>,
     settings: &BTreeMap<&str, String>,
+    access: &WriteAccess,
 ) -> Result<(), FileError> {
     let path = path(process, file)?;
     let old = std::fs::read(&path).map_err(FileError::Unreadable)?;
@@ -94,7 +105,7 @@ pub(crate) fn clean(
     if new == old {
         return Ok(());
     }
-    replace(&path, &old, &new).map_err(FileError::Unchangeable)
+    replace(&path, &old, &new, access).map_err(FileError::Unchangeable)
 }
 
 fn cleaned(old: &[u8], primary: Option<(&str, u16)>, settings: &BTreeMap<&str, String>) -> Vec<u8> {
@@ -166,7 +177,7 @@ fn quoted(value: &str) -> String {
 }
 
 /// Replaces the file as a whole. An append to a full disk would leave half a line, and Redis would not start again.
-fn replace(path: &Path, old: &[u8], content: &[u8]) -> io::Result<()> {
+fn replace(path: &Path, old: &[u8], content: &[u8], _: &WriteAccess) -> io::Result<()> {
     let about = std::fs::symlink_metadata(path)?;
     if !about.is_file() {
         return Err(io::Error::other("it is a symbolic link"));
@@ -213,12 +224,18 @@ mod tests {
         assert!(matches!(left_alone(&path), Restart::Unfenced(why) if why.contains("on_restart")));
         assert!(look_at(&path, OnRestart::Fence, None).is_edit_due);
         assert_eq!(std::fs::read(&path).unwrap(), own);
-        assert_eq!(add_missing_lines(&path).restart, Restart::Fenced);
+        assert_eq!(
+            add_missing_lines(&path, &WriteAccess::for_operator()).restart,
+            Restart::Fenced
+        );
         let text = std::fs::read(&path).unwrap();
         assert!(text.starts_with(own), "{text:?}");
         assert!(String::from_utf8_lossy(&text).contains("\nreplicaof 127.0.0.1 1\n"));
         assert!(!look_at(&path, OnRestart::Fence, None).is_edit_due);
-        assert_eq!(add_missing_lines(&path).restart, Restart::Fenced);
+        assert_eq!(
+            add_missing_lines(&path, &WriteAccess::for_operator()).restart,
+            Restart::Fenced
+        );
         assert_eq!(std::fs::read(&path).unwrap(), text);
         let included = [&text[..], b"include other.conf\n"].concat();
         std::fs::write(&path, included).unwrap();
@@ -228,7 +245,8 @@ mod tests {
         std::os::unix::fs::symlink(&path, &link).unwrap();
         std::fs::write(&path, own).unwrap();
         assert!(is_fragile(&link));
-        let missing = add_missing_lines(&directory.path().join("none")).restart;
+        let missing =
+            add_missing_lines(&directory.path().join("none"), &WriteAccess::for_operator()).restart;
         assert!(matches!(missing, Restart::Unfenced(why) if why.starts_with("cannot be read")));
     }
 
@@ -237,12 +255,15 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("redis.conf");
         std::fs::write(&path, "port 6379\n").unwrap();
-        add_missing_lines(&path);
+        add_missing_lines(&path, &WriteAccess::for_operator());
         let first = look_at(&path, OnRestart::Fence, None);
         assert_eq!(first.restart, Restart::Fenced);
         std::fs::write(&path, "port 6379\nmin-replicas-to-write 1\n").unwrap();
         assert!(look_at(&path, OnRestart::Fence, Some(first)).is_edit_due);
-        assert_eq!(add_missing_lines(&path).restart, Restart::Fenced);
+        assert_eq!(
+            add_missing_lines(&path, &WriteAccess::for_operator()).restart,
+            Restart::Fenced
+        );
         let text = std::fs::read_to_string(&path).unwrap();
         assert!(refuses_writes(&text), "{text}");
     }

@@ -1,53 +1,55 @@
 //! Fences a former primary whose own agent has not done so, and ends the connections of its clients.
+//!
+//! Without this, a client that is connected there would stay for ever. Where writes need no replica, it would go on
+//! writing. The leader does not count on this fence: the instance may be out of reach.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_agent::driver::store::{Deposing, StoreError};
+use tenure_agent::driver::net::ConnectionError;
+use tenure_client::store::{StoreError, WriteAccess};
 use tokio::time::sleep;
 
 use crate::commands::{self, Change};
+use crate::connection::Connection;
 use crate::connection::answer::AnswerError;
 use crate::connection::connections::Connections;
-use crate::connection::{Connection, Connector};
 use crate::facts::Pause;
 use crate::read::status;
 
-/// What every attempt needs.
-struct Target {
+/// Makes one attempt. `history` is the replication id of the epoch that has ended. An instance with any other is left
+/// alone.
+pub(super) async fn attempt(
     connections: Connections,
     history: String,
-    fence: Change,
-}
-
-/// `history` is the replication id of the epoch that has ended. The task leaves any other alone.
-pub(crate) fn start(
-    former: Connector,
-    within: Duration,
-    history: String,
     max_lag_s: u64,
-) -> Deposing {
-    // Before the fence ends a pause, so that no client gets an error.
+    access: WriteAccess,
+) -> Result<(), StoreError> {
+    // The clients are disconnected before the fence ends a pause, so that none of them gets an error.
     let fence = commands::disconnect_clients()
         .and(commands::disconnect_subscribers())
         .and(commands::fence(max_lag_s));
-    let endpoint = former.endpoint.clone();
-    let shared = Arc::new(Target {
-        connections: Connections::new(former, within),
-        history,
-        fence,
-    });
-    Deposing::start(endpoint, move || {
-        let shared = shared.clone();
-        async move { depose(&shared.connections, &shared.history, &shared.fence).await }
-    })
+    let former = &connections.connector.endpoint;
+    match depose(&connections, &history, &fence, &access).await {
+        Ok(false) | Err(ConnectionError::Refused) => Ok(()),
+        Ok(true) => {
+            tracing::warn!(%former, "fenced the former primary, because its own agent had not done so");
+            Ok(())
+        }
+        Err(why) => {
+            tracing::warn!(%former, %why, "cannot check that the former primary is fenced; the agent keeps \
+                trying. If this lasts, check that the database there is down or takes no writes");
+            Err(why.about(former, "the fence"))
+        }
+    }
 }
 
+/// Returns whether the instance had to be fenced.
 async fn depose(
     connections: &Connections,
     history: &str,
     fence: &Change,
-) -> Result<bool, StoreError> {
+    access: &WriteAccess,
+) -> Result<bool, ConnectionError> {
     // The claim would disturb an agent that is at work there. So look first.
     let mut conn = connections.connector.open().await?;
     let found = read(&mut conn, history, connections.within).await?;
@@ -67,7 +69,7 @@ async fn depose(
     if read(&mut conn, history, connections.within).await? == Former::Ended {
         return Ok(false);
     }
-    let answers = conn.execute(fence, connections.within).await?;
+    let answers = conn.execute(fence, connections.within, access).await?;
     answers.all_done().map(|()| true).map_err(refused)
 }
 
@@ -83,7 +85,7 @@ async fn read(
     conn: &mut Connection,
     history: &str,
     within: Duration,
-) -> Result<Former, StoreError> {
+) -> Result<Former, ConnectionError> {
     let now = status::parse(&conn.query(&status::query(), within).await?).map_err(refused)?;
     if now.replication.upstream.is_some() || now.replication.track.history != history {
         return Ok(Former::Ended);
@@ -97,7 +99,7 @@ async fn read(
     Ok(Former::Ended)
 }
 
-fn refused(why: AnswerError) -> StoreError {
+fn refused(why: AnswerError) -> ConnectionError {
     let message = why.to_string();
-    StoreError::Server { code: 0, message }
+    ConnectionError::Server { code: 0, message }
 }

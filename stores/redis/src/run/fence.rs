@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::StoreError;
+use tenure_agent::driver::net::ConnectionError;
+use tenure_client::store::{StoreError, WriteAccess};
 use tokio::time::{Instant, sleep};
 
 use crate::commands::{self, Change, FENCE_REPLICATION, FENCE_SETTING, PROBE_NAME};
@@ -26,11 +26,13 @@ const CLOSED_MAX: usize = 1_000;
 pub(super) async fn whole(
     connections: &mut Connections,
     settings: &Settings,
-) -> Result<Option<Replication>, DriverError> {
+    access: &WriteAccess,
+) -> Result<Option<Replication>, StoreError> {
     send(
         connections,
         settings,
         &commands::fence(settings.min_replicas_max_lag),
+        access,
     )
     .await
 }
@@ -39,21 +41,29 @@ pub(super) async fn whole(
 pub(super) async fn orderly(
     connections: &mut Connections,
     settings: &Settings,
-) -> Result<Option<Replication>, DriverError> {
+    access: &WriteAccess,
+) -> Result<Option<Replication>, StoreError> {
     let fence = commands::orderly_fence(settings.min_replicas_max_lag);
-    let fenced = send(connections, settings, &fence).await?;
-    if let_replicas_confirm(connections, settings).await.is_none() {
+    let fenced = send(connections, settings, &fence, access).await?;
+    if let_replicas_confirm(connections, settings, access)
+        .await
+        .is_none()
+    {
         return Ok(fenced);
     }
     // After the pause, the primary asks its replicas for the acknowledgements that clients wait for.
     // This request moves its position. If a replica has the request and the successor does not, the
     // replica needs a resync. So the agent reads the position once more, after the request.
-    send(connections, settings, &fence).await
+    send(connections, settings, &fence, access).await
 }
 
 /// Ends the pause of an orderly fence, if somebody waits for replicas to confirm a write that is done. Redis asks
 /// them only while it is not paused. None if the pause goes on.
-async fn let_replicas_confirm(connections: &mut Connections, settings: &Settings) -> Option<()> {
+async fn let_replicas_confirm(
+    connections: &mut Connections,
+    settings: &Settings,
+    access: &WriteAccess,
+) -> Option<()> {
     let list = connections
         .query_after_steps(&commands::list_clients())
         .await
@@ -72,7 +82,7 @@ async fn let_replicas_confirm(connections: &mut Connections, settings: &Settings
         change.push(commands::disconnect(writer.id));
     }
     change.push(commands::unpause());
-    let _proven_by_the_next_fence = connections.execute(&change).await;
+    let _proven_by_the_next_fence = connections.execute(&change, access).await;
     Some(())
 }
 
@@ -80,28 +90,29 @@ async fn send(
     connections: &mut Connections,
     settings: &Settings,
     fence: &Change,
-) -> Result<Option<Replication>, DriverError> {
+    access: &WriteAccess,
+) -> Result<Option<Replication>, StoreError> {
     let until = Instant::now() + settings.fence_within;
     // The open connection may be dead without an error. So one attempt gets only half of the time.
     let half = settings.fence_within / 2;
     loop {
-        let answered = connections.execute_within(fence, half).await;
+        let answered = connections.execute_within(fence, half, access).await;
         let is_over = Instant::now() >= until;
         match answered {
-            Err(StoreError::Refused) => return Ok(None),
+            Err(ConnectionError::Refused) => return Ok(None),
             Err(error) if is_over => {
                 return Err(error.about(&settings.endpoint, "the fence"));
             }
-            Err(StoreError::Timeout(_)) => continue,
-            Err(StoreError::Unreachable(_) | StoreError::Denied(_)) => {}
+            Err(ConnectionError::Timeout(_)) => continue,
+            Err(ConnectionError::Unreachable(_) | ConnectionError::Denied(_)) => {}
             Ok(Ok(answers)) if is_over || !answers.has("BUSY") => {
                 return proven(&answers).map(Some);
             }
             // Redis obeys no other command while a script runs. A script that has written cannot be ended. The
             // answer to the next attempt shows whether this has worked.
-            Ok(_) | Err(StoreError::Server { .. }) => {
+            Ok(_) | Err(ConnectionError::Server { .. }) => {
                 let _ = connections
-                    .execute_unclaimed(&commands::kill_scripts(), half)
+                    .execute_unclaimed(&commands::kill_scripts(), half, access)
                     .await;
             }
         }
@@ -110,7 +121,7 @@ async fn send(
 }
 
 /// Checks the instance's answers to a fence. Returns its replication state.
-pub(super) fn proven(answers: &Answers) -> Result<Replication, DriverError> {
+pub(super) fn proven(answers: &Answers) -> Result<Replication, StoreError> {
     // An instance that still loads its data takes no writes. It also refuses to become a replica, which
     // does no harm.
     if !answers.has("LOADING") {
@@ -118,7 +129,7 @@ pub(super) fn proven(answers: &Answers) -> Result<Replication, DriverError> {
     }
     let set = answers.parameter(FENCE_SETTING)?;
     if set != FENCED {
-        return Err(DriverError::Refused {
+        return Err(StoreError::Refused {
             what: "CONFIG SET min-replicas-to-write".to_owned(),
             answer: format!("the value is still {set} instead of {FENCED}"),
         });

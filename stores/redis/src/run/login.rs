@@ -1,20 +1,19 @@
 //! Gives a replica the login for one attempt to attach. [`crate::facts::account`] says why.
 
-use tenure_agent::driver::DriverError;
-
 use crate::settings::Login;
+use tenure_client::store::StoreError;
 
 const SECRET_BYTES: usize = 32;
 
 /// The operator's password for replication, or else a new one.
-pub(super) fn password(shared: &Login) -> Result<String, DriverError> {
+pub(super) fn password(shared: &Login) -> Result<String, StoreError> {
     shared.secret().map_or_else(fresh_secret, Ok)
 }
 
 /// A random password of 256 bits, in hexadecimal.
-fn fresh_secret() -> Result<String, DriverError> {
+fn fresh_secret() -> Result<String, StoreError> {
     let mut bytes = [0; SECRET_BYTES];
-    getrandom::fill(&mut bytes).map_err(|error| DriverError::Local {
+    getrandom::fill(&mut bytes).map_err(|error| StoreError::Local {
         what: "cannot generate a password for the replica".to_owned(),
         why: error.to_string(),
     })?;

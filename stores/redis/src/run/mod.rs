@@ -1,5 +1,6 @@
 //! Takes steps. With the fence, the test writes and the barrier, these are all that the agent changes in Redis.
 
+mod compare;
 pub(crate) mod config_file;
 mod depose;
 mod fence;
@@ -13,106 +14,156 @@ pub(crate) mod tail;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::{OnDiverged, RejoinResult, host_and_port};
+use tenure_agent::driver::LongStepState;
+use tenure_agent::driver::history::RejoinResult;
+use tenure_agent::driver::net::host_and_port;
+use tenure_agent::driver::process::KillOrder;
+use tenure_agent::driver::settings::OnDiverged;
+use tenure_client::store::{StoreError, WriteAccess};
+use tenure_core::store::FenceKind;
 use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
 
 use crate::Redis;
 use crate::commands::{self, Change, ENDLESS};
 use crate::connection::answer::AnswerError;
+use crate::connection::connections::Connections;
 use crate::facts::members::Admission;
 use crate::facts::notes::{Fork, Notes, Role};
-use crate::facts::tail::Tail;
-use crate::facts::{CLOSED, Facts, MoreClients, Pause};
+use crate::facts::tail::{DataPair, SaveOutcome, Tail};
+use crate::facts::{CLOSED, Facts, FormerPrimary, Found, MoreClients, Pause};
 use crate::plan::Step;
 use tail::TailSpec;
 
-/// How long one step waits until the tail is saved.
+/// How long one step waits for a comparison, or until the tail is saved.
 const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Redis {
     /// Notes come before the commands, because those may take effect without an answer.
-    pub(crate) async fn take(&mut self, step: &Step, facts: &Facts) -> Result<(), DriverError> {
+    #[expect(clippy::too_many_lines, reason = "a table with one row for each step")]
+    pub(crate) async fn take(
+        &mut self,
+        step: &Step,
+        found: &Found,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        if *step == Step::Start {
+            self.supervisor.start(access);
+            self.has_just_started = true;
+        }
+        // Every other step is planned from an answer of Redis.
+        let Found::Running(facts) = found else {
+            return Ok(());
+        };
+        let max_lag = self.settings.min_replicas_max_lag;
         match step {
-            Step::Promote { epoch, acks } => self.promote(*epoch, *acks, facts).await,
-            Step::Admit(admission) => self.admit(admission, facts).await,
+            Step::Start => {}
+            Step::Promote { epoch, acks } => self.promote(*epoch, *acks, facts, access).await?,
+            Step::Admit(admission) => self.admit(admission, facts, access).await?,
             Step::Pause(lasting) => {
-                pause::announce(&self.connections.connector).await;
+                pause::announce(&self.connections.connector, access).await;
                 let pause = self.pause(Duration::from_millis(lasting.0));
-                self.replace_pause(pause, facts).await
+                self.replace_pause(pause, facts, access).await?;
             }
             Step::Unpause => {
                 self.supervisor.quiesced_until = None;
                 self.supervisor.probe().reset();
-                self.replace_pause(commands::unpause(), facts).await
+                self.replace_pause(commands::unpause(), facts, access)
+                    .await?;
             }
-            Step::AbortFailover => self.apply(&commands::abort_failover(), facts).await,
-            Step::Detach => self.apply(&commands::detach(), facts).await,
+            Step::AbortFailover => {
+                self.apply(&commands::abort_failover(), facts, access)
+                    .await?
+            }
+            Step::Detach => self.apply(&commands::detach(), facts, access).await?,
             Step::Fence => {
                 self.paused = None;
-                self.deposing = None;
-                let fence = commands::fence(self.settings.min_replicas_max_lag);
-                fence::proven(&self.connections.execute(&fence).await?)?;
+                self.deposing.forget();
+                fence::proven(
+                    &self
+                        .connections
+                        .execute(&commands::fence(max_lag), access)
+                        .await?,
+                )?;
                 self.note_fenced();
-                Ok(())
             }
             Step::RefuseWrites => {
                 // Clients may have written since the tail was saved.
-                self.saving.forget();
-                let refuse = commands::refuse_writes(self.settings.min_replicas_max_lag);
-                self.apply(&refuse, facts).await
+                self.forget_tail();
+                self.apply(&commands::refuse_writes(max_lag), facts, access)
+                    .await?;
             }
-            Step::SaveTail(fork) => self.save_tail(fork, facts).await,
+            Step::CompareData { pair, primary } => self.compare_data(pair, primary, access).await?,
+            Step::SaveTail(fork) => self.save_tail(fork, facts, access).await?,
             Step::Attach {
                 epoch,
                 primary,
                 compared,
-            } => self.attach(*epoch, primary, compared, facts).await,
+            } => {
+                self.attach(*epoch, primary, compared, facts, access)
+                    .await?
+            }
             Step::CloseLogin => {
-                self.apply(&commands::close_replication_login(), facts)
-                    .await
+                self.apply(&commands::close_replication_login(), facts, access)
+                    .await?
             }
             Step::Set(name, value) => {
-                self.apply(&commands::set_parameter(name, value), facts)
-                    .await
+                self.apply(&commands::set_parameter(name, value), facts, access)
+                    .await?
             }
             Step::EditFile => {
                 let process = self.supervisor.process();
-                let edit = config_file::begin_edit(process.as_ref(), &facts.own.process.file);
+                let edit =
+                    config_file::begin_edit(process.as_ref(), &facts.own.process.file, access);
                 self.restart.disk.await_edit(edit);
-                Ok(())
             }
             Step::RewriteFile => {
                 // The report has a failure, together with the reason why the agent cannot edit the file.
-                let result = config_file::rewrite(&mut self.connections).await;
+                let result = config_file::rewrite(&mut self.connections, access).await;
                 self.restart
                     .note_rewrite(&mut self.connections, result)
                     .await;
-                Ok(())
             }
-            Step::DisconnectClients => self.disconnect_clients().await,
-            Step::RaiseMaxClients(more) => self.raise_max_clients(*more).await,
+            Step::DisconnectClients => self.disconnect_clients(access).await?,
+            Step::RaiseMaxClients(more) => self.raise_max_clients(*more, access).await,
             Step::Relink(away) => {
                 let run = &facts.own.process.run;
-                self.relinking
-                    .begin(away, &self.connections, run, &self.settings.replication);
-                Ok(())
+                self.relinking.begin((), access, |_, access| {
+                    relink::help(
+                        away,
+                        &self.connections,
+                        run,
+                        &self.settings.replication,
+                        access,
+                    )
+                });
             }
+            Step::Depose(former) => self.depose(former.clone(), access),
         }
+        Ok(())
     }
 
     /// Sends a change to the process from which the facts were read.
-    async fn apply(&mut self, change: &Change, facts: &Facts) -> Result<(), DriverError> {
+    async fn apply(
+        &mut self,
+        change: &Change,
+        facts: &Facts,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let answers = self
             .connections
-            .execute_in_run(&facts.own.process.run, change)
+            .execute_in_run(&facts.own.process.run, change, access)
             .await?;
         Ok(answers.all_done()?)
     }
 
     /// Sends a change that ends the agent's pause, or begins another. Redis must count replicas again before that.
-    async fn replace_pause(&mut self, change: Change, facts: &Facts) -> Result<(), DriverError> {
+    async fn replace_pause(
+        &mut self,
+        change: Change,
+        facts: &Facts,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let max_lag = self.settings.min_replicas_max_lag;
         let counting = match (self.paused, facts.notes.as_primary()) {
             (Some((Pause::WaitingForReplicas, _)), Some((_, acks))) => {
@@ -121,18 +172,31 @@ impl Redis {
             (Some(_), _) => commands::refuse_writes(max_lag),
             (None, _) => Change::default(),
         };
-        self.apply(&counting.and(change), facts).await?;
+        self.apply(&counting.and(change), facts, access).await?;
         self.paused = None;
         Ok(())
     }
 
-    async fn promote(&mut self, epoch: Epoch, acks: u32, facts: &Facts) -> Result<(), DriverError> {
+    async fn promote(
+        &mut self,
+        epoch: Epoch,
+        acks: u32,
+        facts: &Facts,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         // After each promotion, the agent gets a new list of members.
         self.members = None;
         self.old_clients = None;
         self.supervisor.quiesced_until = None;
-        self.depose_former(facts);
-        self.saving.forget();
+        let is_replica = facts.own.replication.upstream.is_some();
+        if let Some(followed) = facts.notes.followed.as_ref().filter(|_| is_replica) {
+            let former = FormerPrimary {
+                endpoint: followed.primary.clone(),
+                history: facts.own.replication.track.history.clone(),
+            };
+            self.depose(former, access);
+        }
+        self.forget_tail();
         self.received.forget();
         self.recovery.end();
         self.probe_acks.store(acks, Ordering::Relaxed);
@@ -152,13 +216,18 @@ impl Redis {
             commands::require_replicas(&acks.to_string(), self.settings.min_replicas_max_lag)
                 .and(commands::become_primary())
                 .and(commands::unpause());
-        if acks > 0 && facts.own.replication.upstream.is_some() {
+        if acks > 0 && is_replica {
             change.push(self.await_replicas());
         }
-        self.apply(&change, facts).await
+        self.apply(&change, facts, access).await
     }
 
-    async fn admit(&mut self, admission: &Admission, facts: &Facts) -> Result<(), DriverError> {
+    async fn admit(
+        &mut self,
+        admission: &Admission,
+        facts: &Facts,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let mut change = Change::default();
         let is_paused =
             self.paused.is_some() || self.supervisor.quiesced_until > Some(Instant::now());
@@ -179,7 +248,7 @@ impl Redis {
         }
         let answers = self
             .connections
-            .execute_in_run(&facts.own.process.run, &change)
+            .execute_in_run(&facts.own.process.run, &change, access)
             .await?;
         answers.all_done().map_err(AnswerError::about_accounts)
     }
@@ -198,16 +267,15 @@ impl Redis {
         commands::pause(lasting)
     }
 
-    fn depose_former(&mut self, facts: &Facts) {
-        let is_replica = facts.own.replication.upstream.is_some();
-        if let Some(followed) = facts.notes.followed.as_ref().filter(|_| is_replica) {
-            self.deposing = Some(depose::start(
-                self.connections.connector.to(&followed.primary),
-                self.connections.within,
-                facts.own.replication.track.history.clone(),
-                self.settings.min_replicas_max_lag,
-            ));
-        }
+    /// Begins an attempt to fence the former primary. The promotion does not wait for it.
+    fn depose(&mut self, former: FormerPrimary, access: &WriteAccess) {
+        let connector = self.connections.connector.to(&former.endpoint);
+        let connections = Connections::new(connector, self.connections.within);
+        let history = former.history.clone();
+        let max_lag = self.settings.min_replicas_max_lag;
+        self.deposing.begin(former, access, |_, access| {
+            depose::attempt(connections, history, max_lag, access)
+        });
     }
 
     /// Attaches the instance to a primary. An account gets a new password each time.
@@ -217,7 +285,8 @@ impl Redis {
         primary: &Endpoint,
         compared: &RejoinResult,
         facts: &Facts,
-    ) -> Result<(), DriverError> {
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let Some(theirs) = &facts.primary else {
             return Ok(());
         };
@@ -229,7 +298,7 @@ impl Redis {
         if shared.username.is_none() {
             let renew = commands::set_account_password(user, &secret);
             self.connections
-                .execute_at_primary(primary, &renew)
+                .execute_at_primary(primary, &renew, access)
                 .await?
                 .all_done()?;
         }
@@ -252,29 +321,53 @@ impl Redis {
         change.push(commands::unpause());
         self.recovery.aim_at(theirs.replication.track.offset);
         self.resync.begin();
-        self.deposing = None;
+        self.save_avoided_since = None;
+        self.deposing.forget();
         self.supervisor.quiesced_until = None;
         self.journal.note(|notes| {
             notes.followed = Some(theirs.followed(epoch, primary));
             notes.rejoin.note(compared.clone(), facts.was_primary());
         });
-        self.replace_pause(change, facts).await
+        self.replace_pause(change, facts, access).await
+    }
+
+    async fn compare_data(
+        &mut self,
+        pair: &DataPair,
+        primary: &Endpoint,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let own = self.connections.connector.clone();
+        let primary = own.to(primary);
+        let run = pair.primary_run.clone();
+        let work = |_, _| async move { Ok(compare::compare(&own, &primary, &run).await) };
+        self.comparing.begin(pair.clone(), access, work);
+        if matches!(
+            self.comparing.wait(SAVE_TIMEOUT).await,
+            LongStepState::Running { .. }
+        ) {
+            let what = "the agent is comparing this instance's keys with the primary's".to_owned();
+            return Err(StoreError::UnderWay { what });
+        }
+        Ok(())
     }
 
     /// Saves the writes after the fork to a file. With `on_diverged = "block"` it only counts them.
-    async fn save_tail(&mut self, fork: &Fork, facts: &Facts) -> Result<(), DriverError> {
+    async fn save_tail(
+        &mut self,
+        fork: &Fork,
+        facts: &Facts,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         self.journal.note(|notes| notes.fork = Some(fork.clone()));
         let own = &facts.own.replication;
         if own.upstream.is_some() {
             // A replica without a link refuses to send its replication stream. As a primary it stays fenced.
             self.journal.flush().await?;
-            return self.apply(&commands::become_primary(), facts).await;
+            return self.apply(&commands::become_primary(), facts, access).await;
         }
-        let reaches = |fork: u64| {
-            own.backlog_from
-                .is_some_and(|from| from <= fork.saturating_add(1))
-        };
-        let has_nothing = facts.own.is_empty() && !fork.offset.is_some_and(reaches);
+        let has_nothing =
+            facts.own.is_empty() && !fork.offset.is_some_and(|it| own.has_backlog_after(it));
         let stem = format!(
             "{}.epoch-{}.{}",
             self.instance.service, fork.epoch, own.track.history
@@ -288,26 +381,37 @@ impl Redis {
             history: own.track.history.clone(),
         };
         let connector = self.connections.connector.clone();
-        let spawn = |_, bytes| {
+        let work = |progress, access| async move {
             if has_nothing {
-                tokio::spawn(async { Ok(Tail::nothing()) })
-            } else {
-                tokio::spawn(tail::read(connector, wanted, bytes))
+                return Ok(SaveOutcome::Saved(Tail::nothing()));
             }
+            tail::read(connector, wanted, progress, access).await
         };
+        // The step's precondition says that there is room now.
+        if matches!(
+            facts.saving,
+            LongStepState::Done {
+                output: SaveOutcome::NoRoom { .. },
+                ..
+            }
+        ) {
+            self.saving.forget();
+        }
+        self.save_avoided_since = None;
+        let activity = "saving the writes that exist only on this instance";
         self.saving
-            .tail(fork.clone(), SAVE_TIMEOUT, spawn)
+            .run(fork.clone(), activity, SAVE_TIMEOUT, access, work)
             .await
             .map(drop)
     }
 
-    async fn disconnect_clients(&mut self) -> Result<(), DriverError> {
+    async fn disconnect_clients(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
         // Redis walks all clients for each `CLIENT KILL`. One command for each client would stall it.
         // Replicas and the connection for steps stay. The agent opens its other connections again.
         let change = commands::disconnect_clients()
             .and(commands::disconnect_subscribers())
             .and(commands::info("errorstats"));
-        let answers = self.connections.execute(&change).await?;
+        let answers = self.connections.execute(&change, access).await?;
         answers.all_done()?;
         if let Some(old) = &mut self.old_clients {
             old.note_ended(&answers.text(2)?);
@@ -318,35 +422,40 @@ impl Redis {
         Ok(())
     }
 
-    async fn raise_max_clients(&mut self, more: MoreClients) -> Result<(), DriverError> {
+    /// A failure needs no report of its own, because the agent warns anyway while few connections are free.
+    async fn raise_max_clients(&mut self, more: MoreClients, access: &WriteAccess) {
         self.checks.note_raising();
         let raise = commands::set_parameter("maxclients", &more.to.to_string());
         // There may be no room for the connection for steps.
         let answers = self
             .connections
-            .execute_unclaimed(&raise, self.connections.within)
+            .execute_unclaimed(&raise, self.connections.within, access)
             .await;
-        let answers =
-            answers.map_err(|error| error.about(&self.settings.endpoint, "raising maxclients"))?;
-        answers.all_done()?;
-        self.checks.note_raised(more);
-        Ok(())
+        if answers.is_ok_and(|it| it.all_done().is_ok()) {
+            self.checks.note_raised(more);
+        }
     }
 
-    pub(crate) async fn fence_or_kill(&mut self, orderly: bool) -> Result<Position, DriverError> {
+    pub(crate) async fn fence_or_kill(
+        &mut self,
+        kind: FenceKind,
+        access: &WriteAccess,
+    ) -> Result<Position, StoreError> {
         self.supervisor.probe().turn(None);
         // After this, the former primary may get its role back.
         self.members = None;
-        self.deposing = None;
+        self.deposing.forget();
         self.paused = None;
-        let fenced = if orderly {
-            fence::orderly(&mut self.connections, &self.settings).await
-        } else {
-            fence::whole(&mut self.connections, &self.settings).await
+        let fenced = match kind {
+            FenceKind::Switchover => {
+                fence::orderly(&mut self.connections, &self.settings, access).await
+            }
+            FenceKind::Full => fence::whole(&mut self.connections, &self.settings, access).await,
         };
         match fenced {
             Ok(own) => {
-                self.paused = orderly.then(|| (Pause::SwitchoverFence, Instant::now()));
+                self.paused = (kind == FenceKind::Switchover)
+                    .then(|| (Pause::SwitchoverFence, Instant::now()));
                 let Some(own) = own else {
                     return Ok(Position::Unknown);
                 };
@@ -354,7 +463,9 @@ impl Redis {
                 Ok(own.position(self.journal.notes().as_primary().is_some()))
             }
             Err(failed) => {
-                self.supervisor.last_resort(failed, false).await?;
+                self.supervisor
+                    .stop(failed, KillOrder::Last, access)
+                    .await?;
                 Ok(Position::Unknown)
             }
         }
@@ -363,6 +474,6 @@ impl Redis {
     fn note_fenced(&mut self) {
         self.supervisor.fence_due = false;
         // Clients may have written since the tail was saved. The fence also cuts a running save off.
-        self.saving.forget();
+        self.forget_tail();
     }
 }

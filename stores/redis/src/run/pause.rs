@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use redis::Value;
+use tenure_client::store::WriteAccess;
 use tokio::time::{sleep, timeout};
 
 use crate::commands;
@@ -13,7 +14,7 @@ const READY_WITHIN: Duration = Duration::from_millis(200);
 const ASK_EVERY: Duration = Duration::from_millis(1);
 
 /// Lets the durable proxies get their last answers confirmed. A failure only leaves some of these answers in doubt.
-pub(super) async fn announce(connector: &Connector) {
+pub(super) async fn announce(connector: &Connector, access: &WriteAccess) {
     let announcing = async {
         // During another pause `PUBLISH` would block the agent's own connection.
         let mut conn = connector.open().await.ok()?;
@@ -26,7 +27,7 @@ pub(super) async fn announce(connector: &Connector) {
             };
             match publish.take() {
                 Some(publish) => conn
-                    .execute(&publish, READY_WITHIN)
+                    .execute(&publish, READY_WITHIN, access)
                     .await
                     .ok()?
                     .all_done()

@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use redis::Value;
-use tenure_core::{Epoch, ServiceName};
+use tenure_agent::driver::health::{CONFIRMED_WITHIN, ProbeOutcome, ProbeWriter};
+use tenure_agent::driver::net::ConnectionError;
+use tenure_core::{Epoch, Millis, ServiceName};
 
 use crate::commands::{self, PROBE_NAME};
 use crate::connection::answer::Refusal;
 use crate::connection::{Connection, Connector};
 use crate::read::acknowledgers::Acknowledgers;
 use crate::settings::Settings;
-use tenure_agent::driver::millis;
-use tenure_agent::driver::store::{CONFIRMED_WITHIN, ProbeOutcome, ProbeWriter, StoreError};
 
 /// Redis checks the timeout of `WAIT` only ten times a second.
 const ANSWER_SPARE: Duration = Duration::from_millis(300);
@@ -96,7 +96,7 @@ impl ProbeWriter for KeyWriter {
 
     type Connection = Connection;
 
-    async fn connect(&self) -> Result<Connection, StoreError> {
+    async fn connect(&self) -> Result<Connection, ConnectionError> {
         let mut conn = self.connector.open().await?;
         conn.query(
             &commands::name_connection(PROBE_NAME),
@@ -115,14 +115,14 @@ impl ProbeWriter for KeyWriter {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        self.number = millis(now).0.max(self.number.saturating_add(1));
+        self.number = Millis::from(now).0.max(self.number.saturating_add(1));
         let write = commands::set_probe_key(&self.service, &format!("{epoch}:{}", self.number));
-        match conn.execute(&write, Duration::MAX).await {
+        match conn.signal(&write, Duration::MAX).await {
             Ok(answers) => (classify(answers.refusal(0)), Some(conn)),
             Err(error) => {
                 let error = self.connector.explained(error).await;
                 let said = format!("the test write gets no reply ({error})");
-                let outcome = if matches!(error, StoreError::Denied(_)) {
+                let outcome = if matches!(error, ConnectionError::Denied(_)) {
                     ProbeOutcome::Untested(said)
                 } else {
                     ProbeOutcome::Stuck(said)

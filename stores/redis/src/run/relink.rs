@@ -6,9 +6,10 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::{MARK, StoreError, endpoint_of, host_and_port};
-use tokio::task::JoinHandle;
+use tenure_agent::driver::health::MARK;
+use tenure_agent::driver::net::{ConnectionError, endpoint_of, host_and_port};
+use tenure_client::store::{StoreError, WriteAccess};
+
 use tokio::time::{Instant, sleep};
 
 use super::login::password;
@@ -21,53 +22,47 @@ use crate::facts::members::{Members, clients};
 use crate::read::status;
 use crate::settings::Login;
 
-const TRY_EVERY: Duration = Duration::from_millis(500);
+/// The pause between two rounds of help.
+pub(crate) const TRY_EVERY: Duration = Duration::from_millis(500);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Redis tries to connect once a second.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(2);
 /// A full resync may need the login until its end.
 const LENT_FOR: Duration = Duration::from_secs(60);
 
-/// The latest round of help. Its task outlives a change of role, because it must take the login back.
-#[derive(Debug, Default)]
-pub(crate) struct Relinking {
-    began: Option<Instant>,
-    tasks: Vec<JoinHandle<()>>,
-}
-
-impl Relinking {
-    /// Whether another round may begin.
-    pub(crate) fn is_due(&self) -> bool {
-        self.tasks.iter().all(JoinHandle::is_finished)
-            && self.began.is_none_or(|at| at.elapsed() >= TRY_EVERY)
+/// Helps each of these members. `run` is the primary's run id.
+///
+/// Each loan has a task of its own that nothing stops, not even a change of role, because it must take the login back.
+pub(super) fn help(
+    away: &Members,
+    primary: &Connections,
+    run: &str,
+    shared: &Login,
+    access: WriteAccess,
+) -> impl Future<Output = Result<(), StoreError>> + use<> {
+    let mut loans = Vec::new();
+    for (host, port) in away {
+        let Some(replica) = endpoint_of(host, *port) else {
+            continue;
+        };
+        let loan = Loan {
+            primary: Connections::new(primary.connector.clone(), primary.within),
+            replica: Connections::new(primary.connector.to(&replica), primary.within),
+            account: account_of(host, *port, run),
+            shared: shared.clone(),
+        };
+        let access = access.clone();
+        loans.push(tokio::spawn(async move {
+            if let Err(why) = loan.run(&access).await {
+                tracing::debug!(%replica, %why, "cannot help a replica to reconnect");
+            }
+        }));
     }
-
-    /// Begins to help each of these members. `run` is the primary's run id.
-    pub(super) fn begin(
-        &mut self,
-        away: &Members,
-        primary: &Connections,
-        run: &str,
-        shared: &Login,
-    ) {
-        self.began = Some(Instant::now());
-        self.tasks.clear();
-        for (host, port) in away {
-            let Some(replica) = endpoint_of(host, *port) else {
-                continue;
-            };
-            let loan = Loan {
-                primary: Connections::new(primary.connector.clone(), primary.within),
-                replica: Connections::new(primary.connector.to(&replica), primary.within),
-                account: account_of(host, *port, run),
-                shared: shared.clone(),
-            };
-            self.tasks.push(tokio::spawn(async move {
-                if let Err(why) = loan.run().await {
-                    tracing::debug!(%replica, %why, "cannot help a replica to reconnect");
-                }
-            }));
+    async {
+        for loan in loans {
+            let _logged_by_itself = loan.await;
         }
+        Ok(())
     }
 }
 
@@ -78,22 +73,26 @@ struct Loan {
     shared: Login,
 }
 
-async fn query(connections: &mut Connections, query: &Query) -> Result<Answers, DriverError> {
+async fn query(connections: &mut Connections, query: &Query) -> Result<Answers, StoreError> {
     let answers = connections.query(query).await;
     answers.map_err(|error| failed(error, connections))
 }
 
 /// Sends a change on the connection for observations. That for steps belongs to the instance's own agent.
-async fn execute(connections: &mut Connections, change: &Change) -> Result<Answers, DriverError> {
+async fn execute(
+    connections: &mut Connections,
+    change: &Change,
+    access: &WriteAccess,
+) -> Result<Answers, StoreError> {
     let answers = connections
-        .execute_unclaimed(change, connections.within)
+        .execute_unclaimed(change, connections.within, access)
         .await;
     let answers = answers.map_err(|error| failed(error, connections))?;
     answers.all_done()?;
     Ok(answers)
 }
 
-fn failed(error: StoreError, connections: &Connections) -> DriverError {
+fn failed(error: ConnectionError, connections: &Connections) -> StoreError {
     error.about(
         &connections.connector.endpoint,
         "reconnecting a replica that has no agent",
@@ -109,12 +108,12 @@ fn may_reconnect(replica: &Replication, primary: &Replication) -> bool {
 }
 
 impl Loan {
-    async fn run(mut self) -> Result<(), DriverError> {
+    async fn run(mut self, access: &WriteAccess) -> Result<(), StoreError> {
         let asking = commands::info("replication");
         let theirs = query(&mut self.replica, &asking).await?.replication(0)?;
         let own = query(&mut self.primary, &asking).await?.replication(0)?;
         let is_ours = theirs.upstream.is_some() && theirs.track.history == own.track.history;
-        if (is_ours && self.announce().await?) || !may_reconnect(&theirs, &own) {
+        if (is_ours && self.announce(access).await?) || !may_reconnect(&theirs, &own) {
             return Ok(());
         }
         let list = query(&mut self.replica, &commands::list_clients())
@@ -126,17 +125,21 @@ impl Loan {
         {
             return Ok(());
         }
-        let lent = self.lend().await;
-        execute(&mut self.replica, &commands::close_replication_login())
-            .await
-            .and(lent)
+        let lent = self.lend(access).await;
+        execute(
+            &mut self.replica,
+            &commands::close_replication_login(),
+            access,
+        )
+        .await
+        .and(lent)
     }
 
     /// Makes a replica that an operator has attached announce its endpoint. Returns whether it had announced another.
     ///
     /// Otherwise the primary takes it for a non-member, which reconnects at once after each detach. And its own agent gets
     /// no role before the primary is rid of non-members.
-    async fn announce(&mut self) -> Result<bool, DriverError> {
+    async fn announce(&mut self, access: &WriteAccess) -> Result<bool, StoreError> {
         let (host, port) = host_and_port(&self.replica.connector.endpoint);
         let wanted = [
             ("replica-announce-ip", host),
@@ -147,23 +150,25 @@ impl Loan {
             change.push(commands::get_parameter(name));
             change.push(commands::set_parameter(name, value));
         }
-        let answers = execute(&mut self.replica, &change).await?;
+        let answers = execute(&mut self.replica, &change, access).await?;
         Ok([answers.parameter(0)?, answers.parameter(2)?] != wanted.map(|it| it.1))
     }
 
-    async fn lend(&mut self) -> Result<(), DriverError> {
+    async fn lend(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
         let secret = password(&self.shared)?;
         let user = self.shared.username.clone().unwrap_or(self.account.clone());
         if self.shared.username.is_none() {
             execute(
                 &mut self.primary,
                 &commands::set_account_password(&user, &secret),
+                access,
             )
             .await?;
         }
         execute(
             &mut self.replica,
             &commands::set_replication_login(&user, &secret),
+            access,
         )
         .await?;
         let began = Instant::now();

@@ -9,10 +9,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use tenure_agent::driver::net::{ConnectionError, Denial};
+use tenure_agent::driver::{StepProgress, disk};
+use tenure_client::store::{StoreError, WriteAccess};
 use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
@@ -21,9 +22,7 @@ use super::stream::{Counter, database_at_end, database_of};
 use crate::commands;
 use crate::connection::{Connector, RawConnection};
 use crate::facts::KEY_PREFIX;
-use crate::facts::tail::Tail;
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::{Denial, StoreError};
+use crate::facts::tail::{SaveOutcome, Tail};
 
 /// How long the instance may send nothing. While Redis prepares its data, it sends an empty line each second.
 const SILENT_MOST: Duration = Duration::from_secs(30);
@@ -56,12 +55,13 @@ pub(crate) struct TailSpec {
 /// Reads the tail. `done` counts the bytes that were read so far.
 ///
 /// # Errors
-/// [`DriverError`]. A retry is safe: it starts from the beginning and overwrites the incomplete file.
+/// [`StoreError`]. A retry is safe: it starts from the beginning and overwrites the incomplete file.
 pub(crate) async fn read(
     connector: Connector,
     wanted: TailSpec,
-    done: Arc<AtomicU64>,
-) -> Result<Tail, DriverError> {
+    done: StepProgress,
+    access: WriteAccess,
+) -> Result<SaveOutcome, StoreError> {
     let mut source = Source::open(&connector).await?;
     let from = match (wanted.fork, wanted.backlog_from) {
         (Some(fork), Some(oldest)) if oldest <= fork.saturating_add(1) => {
@@ -71,29 +71,44 @@ pub(crate) async fn read(
         (Some(_) | None, _) => None,
     };
     let offered = source
-        .psync(from.map(|(_, begin)| (wanted.history.as_str(), begin)))
+        .psync(
+            from.map(|(_, begin)| (wanted.history.as_str(), begin)),
+            &access,
+        )
         .await?;
     match (from, offered.as_str()) {
         (Some((fork, begin)), "+CONTINUE") => {
             let before = fork.saturating_add(1).saturating_sub(begin);
             let earlier = source.exactly(before).await?;
-            source.commands(&wanted, fork, earlier, &done).await
+            let tail = source
+                .commands(&wanted, fork, earlier, &done, &access)
+                .await?;
+            Ok(SaveOutcome::Saved(tail))
         }
         (_, "+FULLRESYNC") => {
             let Some(stem) = wanted.stem.as_deref() else {
-                return Ok(Tail {
+                return Ok(SaveOutcome::Saved(Tail {
                     path: None,
                     bytes: 0,
                     counted: None,
-                });
+                }));
             };
             let length = source.length().await?;
-            let mut sink = Sink::new(Some(stem)).await?;
-            source.pour(length, &mut sink, &done).await?;
-            sink.close(length, &format!("0-{}.rdb", wanted.to), false)
+            // The directory may be on the disk of the journal, or of a server. It must not run full.
+            if disk::free_space(stem)
                 .await
+                .is_some_and(|free| free < length)
+            {
+                return Ok(SaveOutcome::NoRoom { bytes: length });
+            }
+            let mut sink = Sink::new(Some(stem), &access).await?;
+            source.pour(length, &mut sink, &done).await?;
+            let tail = sink
+                .close(length, &format!("0-{}.rdb", wanted.to), false)
+                .await?;
+            Ok(SaveOutcome::Saved(tail))
         }
-        (_, other) => Err(DriverError::Refused {
+        (_, other) => Err(StoreError::Refused {
             what: format!("PSYNC at {}", connector.endpoint),
             answer: other.to_owned(),
         }),
@@ -107,9 +122,9 @@ struct Source {
 }
 
 impl Source {
-    async fn open(connector: &Connector) -> Result<Self, DriverError> {
+    async fn open(connector: &Connector) -> Result<Self, StoreError> {
         let name = format!("the replication stream of {}", connector.endpoint);
-        let about = |error: StoreError| {
+        let about = |error: ConnectionError| {
             error.about(
                 &connector.endpoint,
                 "reading the writes that the primary lacks",
@@ -123,7 +138,7 @@ impl Source {
             bounded(&source.name, source.connection.query(&auth)).await?;
             let said = source.line().await?;
             if said != "+OK" {
-                return Err(about(StoreError::Denied(Denial::Login(said))));
+                return Err(about(ConnectionError::Denied(Denial::Login(said))));
             }
         }
         Ok(source)
@@ -131,10 +146,15 @@ impl Source {
 
     /// Sends `PSYNC`. Returns the first word of the answer if Redis accepts, and the whole answer if it
     /// refuses.
-    async fn psync(&mut self, from: Option<(&str, u64)>) -> Result<String, DriverError> {
+    async fn psync(
+        &mut self,
+        from: Option<(&str, u64)>,
+        access: &WriteAccess,
+    ) -> Result<String, StoreError> {
         bounded(
             &self.name,
-            self.connection.execute(&commands::request_stream(from)),
+            self.connection
+                .execute(&commands::request_stream(from), access),
         )
         .await?;
         let said = self.line().await?;
@@ -146,7 +166,7 @@ impl Source {
     }
 
     /// Reads a line. Skips empty lines, which Redis sends to keep the connection alive.
-    async fn line(&mut self) -> Result<String, DriverError> {
+    async fn line(&mut self) -> Result<String, StoreError> {
         loop {
             let mut line = Vec::new();
 
@@ -163,18 +183,18 @@ impl Source {
     }
 
     /// Reads the length of the data that follow.
-    async fn length(&mut self) -> Result<u64, DriverError> {
+    async fn length(&mut self) -> Result<u64, StoreError> {
         let line = self.line().await?;
         let length = line
             .strip_prefix('$')
             .and_then(|digits| digits.parse().ok());
-        length.ok_or_else(|| DriverError::Unreadable {
+        length.ok_or_else(|| StoreError::Unreadable {
             what: self.name.clone(),
             why: format!("expected the length of the data, found {line:?}"),
         })
     }
 
-    async fn exactly(&mut self, length: u64) -> Result<Vec<u8>, DriverError> {
+    async fn exactly(&mut self, length: u64) -> Result<Vec<u8>, StoreError> {
         let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
 
         bounded(&self.name, self.connection.reader().read_exact(&mut bytes)).await?;
@@ -187,14 +207,15 @@ impl Source {
         wanted: &TailSpec,
         fork: u64,
         earlier: Vec<u8>,
-        done: &AtomicU64,
-    ) -> Result<Tail, DriverError> {
+        done: &StepProgress,
+        access: &WriteAccess,
+    ) -> Result<Tail, StoreError> {
         let length = wanted.to.saturating_sub(fork);
         let start = self.exactly(length.min(START_BYTES)).await?;
         let database = database_at_end(&earlier, KEY_PREFIX);
         let database = database.or_else(|| database_of(&start, KEY_PREFIX));
         drop(earlier);
-        let mut sink = Sink::new(wanted.stem.as_deref()).await?;
+        let mut sink = Sink::new(wanted.stem.as_deref(), access).await?;
         let kind = match database {
             Some(database) => {
                 sink.select(database).await?;
@@ -216,8 +237,8 @@ impl Source {
         &mut self,
         length: u64,
         sink: &mut Sink,
-        done: &AtomicU64,
-    ) -> Result<(), DriverError> {
+        done: &StepProgress,
+    ) -> Result<(), StoreError> {
         let mut left = length;
         let mut chunk = vec![0; CHUNK];
         while left > 0 {
@@ -233,14 +254,14 @@ impl Source {
             }
             sink.put(&chunk[..count]).await?;
             left = left.saturating_sub(u64::try_from(count).unwrap_or(left));
-            done.store(length.saturating_sub(left), Ordering::Relaxed);
+            done.set(length.saturating_sub(left));
         }
         Ok(())
     }
 }
 
-fn ended(name: &str) -> DriverError {
-    DriverError::Unreachable {
+fn ended(name: &str) -> StoreError {
+    StoreError::Unreachable {
         endpoint: name.to_owned(),
         why: "the connection closed before all writes were read".to_owned(),
     }
@@ -249,14 +270,14 @@ fn ended(name: &str) -> DriverError {
 async fn bounded<T>(
     name: &str,
     doing: impl Future<Output = io::Result<T>>,
-) -> Result<T, DriverError> {
+) -> Result<T, StoreError> {
     match timeout(SILENT_MOST, doing).await {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(error)) => Err(DriverError::Unreachable {
+        Ok(Err(error)) => Err(StoreError::Unreachable {
             endpoint: name.to_owned(),
             why: error.to_string(),
         }),
-        Err(_) => Err(DriverError::timed_out(name, SILENT_MOST)),
+        Err(_) => Err(StoreError::timed_out(name, SILENT_MOST)),
     }
 }
 
@@ -276,7 +297,7 @@ struct PartFile {
 }
 
 impl Sink {
-    async fn new(stem: Option<&Path>) -> Result<Self, DriverError> {
+    async fn new(stem: Option<&Path>, access: &WriteAccess) -> Result<Self, StoreError> {
         let counter = Counter::new(KEY_PREFIX);
         let Some(stem) = stem else {
             return Ok(Self {
@@ -285,8 +306,8 @@ impl Sink {
             });
         };
         if let Some(directory) = stem.parent() {
-            tenure_agent::driver::store::create_private_directory(directory).map_err(|error| {
-                DriverError::file("cannot create the directory", directory, error)
+            disk::create_private_directory(directory, access).map_err(|error| {
+                StoreError::file("cannot create the directory", directory, error)
             })?;
         }
         let part = ending(stem, "part");
@@ -296,7 +317,7 @@ impl Sink {
         let file = options
             .open(&part)
             .await
-            .map_err(|error| DriverError::file("cannot create", &part, error))?;
+            .map_err(|error| StoreError::file("cannot create", &part, error))?;
         Ok(Self {
             counter,
             file: Some(PartFile {
@@ -308,7 +329,7 @@ impl Sink {
     }
 
     /// Writes a `SELECT`. Without it, a replay of the file would write to the wrong database.
-    async fn select(&mut self, database: u32) -> Result<(), DriverError> {
+    async fn select(&mut self, database: u32) -> Result<(), StoreError> {
         let database = database.to_string();
         let text = format!(
             "*2\r\n$6\r\nSELECT\r\n${}\r\n{database}\r\n",
@@ -317,23 +338,23 @@ impl Sink {
         self.write(text.as_bytes()).await
     }
 
-    async fn put(&mut self, bytes: &[u8]) -> Result<(), DriverError> {
+    async fn put(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.counter.feed(bytes);
         self.write(bytes).await
     }
 
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), DriverError> {
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         if let Some(PartFile { file, part, .. }) = &mut self.file {
             file.write_all(bytes)
                 .await
-                .map_err(|error| DriverError::file("cannot write to", part, error))?;
+                .map_err(|error| StoreError::file("cannot write to", part, error))?;
         }
         Ok(())
     }
 
     /// Saves the file durably under its final name. Deletes it if it holds `commands` and none of them
     /// changes data.
-    async fn close(self, bytes: u64, end: &str, commands: bool) -> Result<Tail, DriverError> {
+    async fn close(self, bytes: u64, end: &str, commands: bool) -> Result<Tail, StoreError> {
         let counted = commands.then(|| self.counter.counted());
         let worthless = counted.is_some_and(|counted| counted.changes == 0);
         let Some(PartFile {
@@ -367,7 +388,7 @@ impl Sink {
         };
         durable
             .await
-            .map_err(|error: io::Error| DriverError::file("cannot save", &path, error))?;
+            .map_err(|error: io::Error| StoreError::file("cannot save", &path, error))?;
         Ok(Tail {
             path: Some(path),
             bytes,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tenure_agent::driver::store::{Denial, StoreError, endpoint_of};
+use tenure_agent::driver::net::{ConnectionError, Denial, endpoint_of};
 use tenure_agent::driver::{Inspection, InspectionFinding};
 use tenure_core::Endpoint;
 
@@ -160,14 +160,14 @@ fn of_info(info: &str, process: &Process, release: (u32, u32)) -> Vec<Inspection
     lacks
 }
 
-fn unreadable(error: StoreError) -> InspectionFinding {
+fn unreadable(error: ConnectionError) -> InspectionFinding {
     InspectionFinding::critical(match error {
-        StoreError::Denied(Denial::Login(_)) => error.to_string(),
-        StoreError::Refused
-        | StoreError::Unreachable(_)
-        | StoreError::Timeout(_)
-        | StoreError::Denied(_)
-        | StoreError::Server { .. } => {
+        ConnectionError::Denied(Denial::Login(_)) => error.to_string(),
+        ConnectionError::Refused
+        | ConnectionError::Unreachable(_)
+        | ConnectionError::Timeout(_)
+        | ConnectionError::Denied(_)
+        | ConnectionError::Server { .. } => {
             format!(
                 "cannot connect to Redis ({error}). Check that it is running, and check its `bind` setting and the \
                  firewall"

@@ -1,7 +1,7 @@
 //! The settings of Redis that change who may acknowledge, follow or be promoted, and what the agent does about each.
 
-use tenure_agent::driver::store::Treatment::{self, Honoured, Named, Repaired};
-use tenure_agent::driver::store::{self, StoreSetting};
+use tenure_agent::driver::settings::Treatment::{self, Honoured, Named, Repaired};
+use tenure_agent::driver::settings::{self, StoreSetting};
 
 #[rustfmt::skip]
 const SETTINGS: [(&str, Treatment, &str); 17] = [
@@ -27,7 +27,7 @@ const SETTINGS: [(&str, Treatment, &str); 17] = [
 /// The table of these settings in `docs/guides/redis.md`, as Markdown.
 #[must_use]
 pub fn settings_table() -> String {
-    store::settings_table(SETTINGS.map(|(name, treatment, what)| StoreSetting {
+    settings::settings_table(SETTINGS.map(|(name, treatment, what)| StoreSetting {
         name,
         treatment,
         what,

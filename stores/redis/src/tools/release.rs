@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tenure_agent::driver::pid::LocalProcess;
-use tenure_agent::driver::store::{DESERTED, MARK, endpoint_of, host_and_port};
-use tenure_agent::driver::{DriverError, InstanceAt};
+use tenure_agent::driver::health::MARK;
+use tenure_agent::driver::net::{endpoint_of, host_and_port};
+use tenure_agent::driver::process::pid::LocalProcess;
+use tenure_agent::driver::{DESERTED, InstanceAt};
+use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep};
 
@@ -29,26 +31,27 @@ pub(crate) struct Release<'a> {
     pub(crate) instance: &'a InstanceAt,
     pub(crate) settings: &'a Settings,
     pub(crate) former: &'a Former,
-    pub(crate) connections: &'a mut Connections,
+    pub(crate) connections: Connections,
+    pub(crate) access: &'a WriteAccess,
 }
 
 impl Release<'_> {
     /// Returns sentences on what was done, and on what is left for the operator.
-    pub(crate) async fn run(mut self) -> Result<Vec<String>, DriverError> {
+    pub(crate) async fn run(mut self) -> Result<Vec<String>, StoreError> {
         let own = status::parse(&self.connections.query_after_steps(&status::query()).await?)?;
         let upstream = own.replication.upstream.as_ref();
         let primary = upstream
             .filter(|_| own.follows())
             .and_then(|it| endpoint_of(&it.host, it.port));
         if primary.is_none() && (upstream.is_some() || own.is_fenced()) {
-            return Err(DriverError::Blocked(
+            return Err(StoreError::Blocked(
                 "this instance is fenced and replicates from no primary. Run the agent until `tenure status` shows \
                  the instance's role, then try again".to_owned(),
             ));
         }
         let needed = own.get("min-replicas-to-write").parse().unwrap_or(0);
         if primary.is_none() && !own.has_replicas(needed) {
-            return Err(DriverError::Blocked(DESERTED.to_owned()));
+            return Err(StoreError::Blocked(DESERTED.to_owned()));
         }
         let account = match &primary {
             Some(primary) => Some(self.account_at(primary).await?),
@@ -59,12 +62,15 @@ impl Release<'_> {
         for (name, value) in &settings {
             restore.push(commands::set_parameter(name, value));
         }
-        self.connections.execute(&restore).await?.all_done()?;
+        self.connections
+            .execute(&restore, self.access)
+            .await?
+            .all_done()?;
         match primary.as_ref().zip(account) {
             Some((primary, account)) => self.relink(primary, &account).await?,
             None => {
                 let expire = commands::expire_probe_key(&self.instance.service);
-                let _stays_otherwise = self.connections.execute(&expire).await;
+                let _stays_otherwise = self.connections.execute(&expire, self.access).await;
             }
         }
         said.push(self.clean_file(&own, &settings).await?);
@@ -106,11 +112,11 @@ impl Release<'_> {
     }
 
     /// This replica's account at a primary that no agent manages any more.
-    async fn account_at(&mut self, primary: &Endpoint) -> Result<String, DriverError> {
+    async fn account_at(&mut self, primary: &Endpoint) -> Result<String, StoreError> {
         let asking = commands::info("server").and(commands::list_clients());
         let answers = self.connections.query_primary(primary, &asking).await?;
         if clients(&answers.text(1)?).iter().any(|it| it.name == MARK) {
-            return Err(DriverError::Blocked(format!(
+            return Err(StoreError::Blocked(format!(
                 "the agent of the primary {primary} is still running, and would detach this replica. Stop that agent \
                  and release the primary first"
             )));
@@ -124,15 +130,15 @@ impl Release<'_> {
     }
 
     /// Only a new link proves that the former login works.
-    async fn relink(&mut self, primary: &Endpoint, account: &str) -> Result<(), DriverError> {
+    async fn relink(&mut self, primary: &Endpoint, account: &str) -> Result<(), StoreError> {
         if self.settings.replication.username.is_none() {
             self.connections
-                .execute_at_primary(primary, &commands::delete_account(account))
+                .execute_at_primary(primary, &commands::delete_account(account), self.access)
                 .await?
                 .all_done()?;
         }
         self.connections
-            .execute(&commands::disconnect_primary())
+            .execute(&commands::disconnect_primary(), self.access)
             .await?
             .all_done()?;
         let until = Instant::now() + LINKED_WITHIN;
@@ -147,7 +153,7 @@ impl Release<'_> {
             }
             sleep(LOOK_EVERY).await;
         }
-        Err(DriverError::Blocked(format!(
+        Err(StoreError::Blocked(format!(
             "this replica cannot connect to {primary} with its former login; the Redis log says why. Allow that \
              login on the primary, then try again"
         )))
@@ -157,7 +163,7 @@ impl Release<'_> {
         &mut self,
         own: &Status,
         settings: &BTreeMap<&str, String>,
-    ) -> Result<String, DriverError> {
+    ) -> Result<String, StoreError> {
         let file = &own.process.file;
         if file.is_empty() {
             return Ok(
@@ -174,11 +180,11 @@ impl Release<'_> {
             .upstream
             .as_ref()
             .map(|it| (it.host.as_str(), it.port));
-        match config_file::clean(process.as_ref(), file, primary, settings) {
+        match config_file::clean(process.as_ref(), file, primary, settings, self.access) {
             Ok(()) => Ok(format!(
                 "{file} now has the instance's role, and the agent's lines are removed"
             )),
-            Err(why) => Err(DriverError::Blocked(format!(
+            Err(why) => Err(StoreError::Blocked(format!(
                 "Redis runs with its former settings again, but {file} {why}. Try again as a user who may change the \
                  file, or run CONFIG REWRITE"
             ))),

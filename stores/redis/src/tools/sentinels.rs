@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
-use tenure_agent::driver::store::{StoreError, endpoint_of};
-use tenure_agent::driver::{DriverError, SettingsError};
+use tenure_agent::driver::SettingsError;
+use tenure_agent::driver::net::{ConnectionError, endpoint_of};
+use tenure_client::store::StoreError;
 use tenure_core::Endpoint;
 
 use crate::commands;
@@ -35,10 +36,10 @@ pub enum AskSentinelError {
     Login(#[from] SettingsError),
     /// The Sentinel does not answer, or refuses the login.
     #[error(transparent)]
-    Unanswered(#[from] StoreError),
+    Unanswered(#[from] ConnectionError),
     /// The Sentinel refuses a question, for example because it does not know the name.
     #[error(transparent)]
-    Refused(#[from] DriverError),
+    Refused(#[from] StoreError),
     /// The Sentinel's reply has no address of a primary.
     #[error("the Sentinel's reply names no primary")]
     NoPrimary,
@@ -59,7 +60,7 @@ pub async fn ask_sentinel(
     let answers = connector
         .query_once(&commands::sentinel_view(name), WITHIN)
         .await?;
-    answers.all_done().map_err(DriverError::from)?;
+    answers.all_done().map_err(StoreError::from)?;
     let list = |index| {
         let records = answers.get(index).ok().and_then(Value::as_sequence);
         records

@@ -2,7 +2,7 @@
 
 use tenure_core::Rejoin;
 
-use crate::facts::info::HistoryPosition;
+use super::info::HistoryPosition;
 
 /// How an instance's data compare with those of a primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

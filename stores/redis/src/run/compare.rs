@@ -1,0 +1,115 @@
+//! Compares the keys of an instance with those of its primary, where their histories cannot be compared.
+//!
+//! An append-only file has no replication id. So a primary that was restarted from one, as by a package upgrade, cannot
+//! show that it has no writes of its own. But if its successor has exactly the same keys, values and times of expiry, then
+//! replacing its data destroys nothing. That is the only conclusion drawn here. Any difference or error proves nothing,
+//! and the data are saved.
+
+use std::time::Duration;
+
+use redis::Value;
+use tokio::time::timeout;
+
+use crate::commands::{self, Query};
+use crate::connection::answer::{Answers, text};
+use crate::connection::{Connection, Connector};
+use crate::facts::KEY_PREFIX;
+use crate::facts::info::{Process, databases};
+use crate::facts::tail::DataMatch;
+
+/// Saving all data is faster than a comparison that takes longer.
+const COMPARED_WITHIN: Duration = Duration::from_secs(30);
+/// The primary serves nobody while it serializes values. So the agent asks it for at most this many bytes at once.
+const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The instance must refuse writes meanwhile. `primary_run` is the run id of the primary's process.
+pub(super) async fn compare(own: &Connector, primary: &Connector, primary_run: &str) -> DataMatch {
+    let comparing = async {
+        let mut sides = Sides {
+            own: own.open().await.ok()?,
+            primary: primary.open().await.ok()?,
+        };
+        sides.all_match(primary_run).await
+    };
+    match timeout(COMPARED_WITHIN, comparing).await {
+        Ok(Some(())) => DataMatch::Same,
+        Ok(None) | Err(_) => DataMatch::NotProven,
+    }
+}
+
+/// The methods return None at the first difference or error.
+struct Sides {
+    own: Connection,
+    primary: Connection,
+}
+
+async fn ask(connection: &mut Connection, query: &Query) -> Option<Answers> {
+    let answers = connection.query(query, COMPARED_WITHIN).await.ok()?;
+    answers.all_done().is_ok().then_some(answers)
+}
+
+impl Sides {
+    async fn all_match(&mut self, primary_run: &str) -> Option<()> {
+        let query = commands::info("keyspace").and(commands::info("server"));
+        let own = databases(&ask(&mut self.own, &query).await?.text(0).ok()?);
+        let theirs = ask(&mut self.primary, &query).await?;
+        // A key that only the primary has may be one that the instance has deleted.
+        if own != databases(&theirs.text(0).ok()?)
+            || Process::read(&theirs.text(1).ok()?).run != primary_run
+        {
+            return None;
+        }
+        self.same_answers(&commands::dump_functions()).await?;
+        for database in own.into_keys() {
+            self.same_answers(&commands::select(database)).await?;
+            self.keys_match().await?;
+        }
+        Some(())
+    }
+
+    async fn keys_match(&mut self) -> Option<()> {
+        let mut cursor = "0".to_owned();
+        loop {
+            let page = ask(&mut self.own, &commands::scan(&cursor)).await?;
+            let [next, keys] = page.get(0).ok()?.as_sequence()? else {
+                return None;
+            };
+            let mut query = Query::default();
+            for key in keys.as_sequence()? {
+                let Value::BulkString(key) = key else {
+                    return None;
+                };
+                // A key that is no text would be asked for under another name, which is missing on both sides.
+                let key = str::from_utf8(key).ok()?;
+                query.push(commands::get_expiry(key));
+                // The test writes of the new primary have replaced the value of the probe's key.
+                if !key.starts_with(KEY_PREFIX) {
+                    query.push(commands::dump_key(key));
+                }
+            }
+            if !query.commands().is_empty() {
+                self.same_answers(&query).await?;
+            }
+            cursor = text(next)?;
+            if cursor == "0" {
+                return Some(());
+            }
+        }
+    }
+
+    async fn same_answers(&mut self, query: &Query) -> Option<()> {
+        let own = ask(&mut self.own, query).await?;
+        let size = |value: &Value| {
+            if let Value::BulkString(bytes) = value {
+                bytes.len()
+            } else {
+                0
+            }
+        };
+        if own.values().iter().map(size).sum::<usize>() > BATCH_BYTES_MAX {
+            return None;
+        }
+        let theirs = ask(&mut self.primary, query).await?;
+        (own.values() == theirs.values()).then_some(())
+    }
+}
