@@ -53,7 +53,7 @@ async fn a_restarted_agent_leaves_its_primary_alone() {
     let mut deployment = Deployment::with_production_timing().await;
     let (primary, epoch) = deployment.primary().await;
     let member = deployment.agent(primary).member().await;
-    let message = deployment.stores[&primary].message();
+    let received = deployment.stores[&primary].received();
     deployment.stop_agent(primary).await;
     deployment.start_agent(primary).await;
     let again = timeout(BOUND, deployment.agent(primary).member()).await;
@@ -65,7 +65,7 @@ async fn a_restarted_agent_leaves_its_primary_alone() {
     .await;
     assert_eq!(deployment.write(primary).await, Outcome::Acknowledged);
     assert_eq!(deployment.primary().await, (primary, epoch));
-    assert_eq!(deployment.stores[&primary].message(), message);
+    assert_eq!(deployment.stores[&primary].received(), received);
     deployment.stop().await;
 }
 

@@ -8,8 +8,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tenure_agent::driver::{self, Driver, InstanceAt};
-use tenure_core::agent::{Action, ActionResult, Observed};
+use tenure_agent::driver::{self, InstanceAt};
+use tenure_client::store::Reconciler;
+use tenure_core::store::{
+    AckSettings, Aspect, FenceKind, Goal, Observed, PrimaryGoal, Proof, StoreRequest,
+};
 use tenure_core::{Endpoint, Epoch, Millis, NodeId, ServiceName};
 use testkit::deployment::config::STORES;
 use testkit::failover::trace::Outcome;
@@ -24,10 +27,12 @@ const SAMPLE_EVERY: usize = 9;
 /// The probe writes once after each promotion, so that its requests are few among the counted ones.
 const SETTINGS: &str =
     "probe_every = '60s'\nanswer_within = '5s'\nconnect_within = '5s'\nfence_within = '2s'";
-const QUIESCE: Action = Action::Quiesce {
-    lasting: Millis(60_000),
+const PAUSE_FOR: Millis = Millis(60_000);
+const FENCE: StoreRequest = StoreRequest::Fence(FenceKind::Full);
+const DETACH: StoreRequest = StoreRequest::Reach {
+    goal: Goal::Idle,
+    aspect: Aspect::Role,
 };
-const FENCE: Action = Action::Fence { orderly: false };
 
 /// What a store says of itself to an oracle that shares no code with the driver.
 #[derive(Debug)]
@@ -39,6 +44,39 @@ pub struct Truth {
     pub replicas: u64,
     /// How much it has of all writes, in the unit of its positions.
     pub offset: u64,
+}
+
+impl Truth {
+    fn fulfils(&self, request: &StoreRequest) -> bool {
+        match request {
+            StoreRequest::Fence(_) => !self.takes_writes,
+            StoreRequest::Probe(_) => true,
+            StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
+                (_, Aspect::Position) => true,
+                (Goal::Primary(_), Aspect::Role | Aspect::Pause) => {
+                    self.takes_writes && !self.receives
+                }
+                (Goal::Primary(goal), Aspect::Members) => {
+                    self.replicas <= goal.members.len() as u64
+                }
+                (Goal::Replica { .. }, _) => !self.takes_writes && self.receives,
+                (Goal::Idle, _) => !self.takes_writes && !self.receives,
+            },
+        }
+    }
+}
+
+/// Whether the leader relies on the position in the proof of a request.
+fn has_position(request: &StoreRequest) -> bool {
+    match request {
+        StoreRequest::Fence(_) => true,
+        StoreRequest::Probe(_) => false,
+        StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
+            (_, Aspect::Position | Aspect::Members) | (Goal::Idle, _) => true,
+            (Goal::Primary(goal), Aspect::Pause) => goal.pause.is_some(),
+            (Goal::Primary(_), Aspect::Role) | (Goal::Replica { .. }, _) => false,
+        },
+    }
 }
 
 pub trait Conforms: Kind {
@@ -59,7 +97,7 @@ enum Disruption {
 }
 
 struct Node<S> {
-    driver: Box<dyn Driver>,
+    driver: Reconciler,
     proxy: FaultyProxy,
     store: S,
 }
@@ -80,7 +118,7 @@ fn endpoint(address: SocketAddr) -> Endpoint {
     Endpoint::new(&address.to_string()).expect("an endpoint")
 }
 
-fn driver_of<S: Kind>(store: &S, proxy: &FaultyProxy, directory: &TempDir) -> Box<dyn Driver> {
+fn driver_of<S: Kind>(store: &S, proxy: &FaultyProxy, directory: &TempDir) -> Reconciler {
     let config: toml::Table = store.agent_config(S::SERVICE).parse().expect("TOML");
     let service = &config["services"][0];
     let mut settings: toml::Table = format!("{SETTINGS}\nendpoint = '{}'", proxy.address)
@@ -109,6 +147,7 @@ fn driver_of<S: Kind>(store: &S, proxy: &FaultyProxy, directory: &TempDir) -> Bo
         settings,
     )
     .expect("valid")
+    .reconciler
 }
 
 impl<S: Conforms> Trio<S> {
@@ -153,49 +192,80 @@ impl<S: Conforms> Trio<S> {
         [(self.primary + 1) % 3, (self.primary + 2) % 3]
     }
 
-    fn promotion(&self) -> Action {
-        Action::Promote {
-            epoch: self.epoch,
-            write_acks: 1,
-            strict: true,
-        }
-    }
-
-    fn following(&self) -> Action {
-        Action::Follow {
-            epoch: self.epoch,
-            primary: endpoint(self.nodes[self.primary].store.address()),
-        }
-    }
-
-    fn permission(&self, members: &[usize]) -> Action {
+    fn primary_goal(&self, members: &[usize]) -> PrimaryGoal {
         let member = |at: &usize| {
             (
                 NodeId(*at as u64 + 1),
                 endpoint(self.nodes[*at].store.address()),
             )
         };
-        Action::Permit {
+        PrimaryGoal {
+            epoch: self.epoch,
+            acks: AckSettings {
+                write_acks: 1,
+                strict: true,
+            },
             members: members.iter().map(member).collect(),
+            pause: None,
         }
     }
 
-    /// Tries an action once, with the trouble of this lap. None unless it has succeeded.
-    async fn attempt(&mut self, at: usize, action: &Action) -> Option<ActionResult> {
+    /// The promotion of a store, whose members are the two others.
+    fn promotion(&self, at: usize) -> StoreRequest {
+        StoreRequest::Reach {
+            goal: Goal::Primary(self.primary_goal(&[(at + 1) % 3, (at + 2) % 3])),
+            aspect: Aspect::Role,
+        }
+    }
+
+    fn permission(&self, members: &[usize]) -> StoreRequest {
+        StoreRequest::Reach {
+            goal: Goal::Primary(self.primary_goal(members)),
+            aspect: Aspect::Members,
+        }
+    }
+
+    fn pausing(&self, pause: Option<Millis>) -> StoreRequest {
+        let goal = PrimaryGoal {
+            pause,
+            ..self.primary_goal(&self.others())
+        };
+        StoreRequest::Reach {
+            goal: Goal::Primary(goal),
+            aspect: Aspect::Pause,
+        }
+    }
+
+    fn following(&self, aspect: Aspect) -> StoreRequest {
+        let goal = Goal::Replica {
+            epoch: self.epoch,
+            primary: endpoint(self.nodes[self.primary].store.address()),
+        };
+        StoreRequest::Reach { goal, aspect }
+    }
+
+    /// Tries a request once, with the trouble of this lap. None unless it has succeeded.
+    async fn attempt(&mut self, at: usize, request: &StoreRequest) -> Option<Proof> {
         let node = &mut self.nodes[at];
         let (fault, passing) = match self.disruption {
             Some(Disruption::Request(fault, passing)) => (fault, passing),
             Some(Disruption::Restart(passing)) => (Fault::Delay, passing),
             Some(Disruption::ByHand(commands))
-                if matches!(action, Action::Promote { .. } | Action::Follow { .. }) =>
+                if matches!(
+                    request,
+                    StoreRequest::Reach {
+                        goal: Goal::Primary(_) | Goal::Replica { .. },
+                        aspect: Aspect::Role
+                    }
+                ) =>
             {
                 for command in commands {
                     node.store.type_in(command).await;
                 }
-                return node.driver.act(action.clone()).await.ok();
+                return node.driver.carry_out(request.clone(), None).await.ok();
             }
             Some(Disruption::ByHand(_)) | None => {
-                return node.driver.act(action.clone()).await.ok();
+                return node.driver.carry_out(request.clone(), None).await.ok();
             }
         };
         node.proxy.arm(fault, passing);
@@ -203,7 +273,7 @@ impl<S: Conforms> Trio<S> {
         let result = tokio::select! {
             biased;
             () = node.proxy.struck(), if fault == Fault::Delay => None,
-            result = node.driver.act(action.clone()) => result.ok(),
+            result = node.driver.carry_out(request.clone(), None) => result.ok(),
         };
         let is_struck = node.proxy.disarm();
         self.struck += usize::from(is_struck);
@@ -216,18 +286,18 @@ impl<S: Conforms> Trio<S> {
     }
 
     /// Reaches a goal, and checks it after all delayed requests have arrived.
-    async fn reach(&mut self, at: usize, action: Action) {
+    async fn reach(&mut self, at: usize, request: StoreRequest) {
         let before = self.nodes[at].store.truth().await.offset;
-        let result = self.attempt(at, &action).await;
+        let result = self.attempt(at, &request).await;
         let (node, disruption) = (&mut self.nodes[at], self.disruption);
         let retry = async || {
             node.driver.observe().await;
             node.driver
-                .act(action.clone())
+                .carry_out(request.clone(), None)
                 .await
                 .map_err(|error| error.to_string())
         };
-        let what = format!("{action:?} after {disruption:?}");
+        let what = format!("{request:?} after {disruption:?}");
         let result = match result {
             Some(result) => result,
             None => S::WAIT
@@ -237,20 +307,14 @@ impl<S: Conforms> Trio<S> {
         };
         node.proxy.release().await;
         let truth = node.store.truth().await;
-        let holds = match &action {
-            Action::Promote { .. } | Action::Resume | Action::Quiesce { .. } => {
-                truth.takes_writes && !truth.receives
-            }
-            Action::Fence { .. } => !truth.takes_writes,
-            Action::Follow { .. } => !truth.takes_writes && truth.receives,
-            Action::Detach => !truth.takes_writes && !truth.receives,
-            Action::Permit { members } => truth.replicas <= members.len() as u64,
-            Action::Measure | Action::Probe { .. } => true,
-        };
-        assert!(holds, "{action:?} after {disruption:?}: {truth:?}");
-        if let ActionResult::At(position) | ActionResult::Permits(position) = result {
+        assert!(
+            truth.fulfils(&request),
+            "{request:?} after {disruption:?}: {truth:?}"
+        );
+        if has_position(&request) {
+            let position = result.position;
             // A position that is too low is the dangerous one: a failover passes over the instance that has the writes.
-            let is_quiet = matches!(action, Action::Detach | Action::Fence { orderly: false });
+            let is_quiet = request == DETACH || request == FENCE;
             // MySQL logs this statement as a transaction of the replica, which is none of the service's writes.
             let is_errant = matches!(disruption, Some(Disruption::ByHand(typed)) if typed.contains(&"FLUSH PRIVILEGES"));
             let least = if is_quiet { truth.offset } else { before } - u64::from(is_errant);
@@ -258,10 +322,10 @@ impl<S: Conforms> Trio<S> {
                 position
                     .offset()
                     .is_some_and(|it| (least..=truth.offset).contains(&it)),
-                "{action:?} after {disruption:?}: {position:?}, but {truth:?}, and offset {before} before"
+                "{request:?} after {disruption:?}: {position:?}, but {truth:?}, and offset {before} before"
             );
         }
-        if action == QUIESCE {
+        if request == self.pausing(Some(PAUSE_FOR)) {
             assert!(
                 !self.writes_within(Duration::from_millis(30)).await,
                 "a write during a pause, after {disruption:?}"
@@ -286,17 +350,24 @@ impl<S: Conforms> Trio<S> {
     /// Does what the core would do, until both replicas are linked.
     async fn link(&mut self) -> Result<(), String> {
         if self.nodes[self.primary].driver.observe().await.role == Observed::Fenced {
-            for action in [self.promotion(), self.permission(&self.others())] {
-                let done = self.nodes[self.primary].driver.act(action).await;
+            for request in [
+                self.promotion(self.primary),
+                self.permission(&self.others()),
+            ] {
+                let done = self.nodes[self.primary]
+                    .driver
+                    .carry_out(request, None)
+                    .await;
                 done.map_err(|error| error.to_string())?;
             }
         }
         for at in self.others() {
-            let (seen, following) = (self.nodes[at].driver.observe().await, self.following());
+            let seen = self.nodes[at].driver.observe().await;
+            let following = self.following(Aspect::Role);
             if seen.role != (Observed::Following { linked: true }) {
                 return Err(format!(
                     "{:?} after {seen:?}",
-                    self.nodes[at].driver.act(following).await
+                    self.nodes[at].driver.carry_out(following, None).await
                 ));
             }
         }
@@ -333,10 +404,10 @@ impl<S: Conforms> Trio<S> {
 
     async fn hand_over_to(&mut self, next: usize) {
         (self.primary, self.epoch) = (next, self.epoch.next());
-        self.reach(next, self.promotion()).await;
+        self.reach(next, self.promotion(next)).await;
         self.reach(next, self.permission(&self.others())).await;
         for at in self.others() {
-            self.reach(at, self.following()).await;
+            self.reach(at, self.following(Aspect::Role)).await;
         }
         self.settle().await;
     }
@@ -345,25 +416,26 @@ impl<S: Conforms> Trio<S> {
         self.disruption = Some(disruption);
         // A switchover is cancelled, and a replica is left out for a while.
         let (primary, [next, third]) = (self.primary, self.others());
-        self.attempt(primary, &QUIESCE).await;
-        self.reach(primary, Action::Resume).await;
+        self.attempt(primary, &self.pausing(Some(PAUSE_FOR))).await;
+        self.reach(primary, self.pausing(None)).await;
         self.reach(primary, self.permission(&[next])).await;
         self.reach(primary, self.permission(&[next, third])).await;
         self.settle().await;
         // A switchover.
-        self.reach(primary, QUIESCE).await;
-        self.reach(next, Action::Measure).await;
-        self.reach(primary, Action::Fence { orderly: true }).await;
+        self.reach(primary, self.pausing(Some(PAUSE_FOR))).await;
+        self.reach(next, self.following(Aspect::Position)).await;
+        self.reach(primary, StoreRequest::Fence(FenceKind::Switchover))
+            .await;
         self.hand_over_to(next).await;
         // A failover, with goals that the core gives up halfway.
         let (primary, [next, third]) = (self.primary, self.others());
-        self.reach(next, Action::Detach).await;
-        self.attempt(next, &self.following()).await;
-        self.reach(next, Action::Detach).await;
+        self.reach(next, DETACH).await;
+        self.attempt(next, &self.following(Aspect::Role)).await;
+        self.reach(next, DETACH).await;
         self.reach(primary, FENCE).await;
-        self.reach(third, Action::Detach).await;
+        self.reach(third, DETACH).await;
         self.epoch = self.epoch.next();
-        self.attempt(third, &self.promotion()).await;
+        self.attempt(third, &self.promotion(third)).await;
         self.reach(third, FENCE).await;
         self.hand_over_to(third).await;
     }
@@ -385,7 +457,7 @@ pub async fn a_driver_reaches_each_goal_whichever_request_is_corrupted<S: Confor
     ];
     for (kind, disruption) in disruptions.into_iter().enumerate() {
         let (first, before) = (kind % every, trio.struck);
-        // Beyond this, an action only repeats its reads while it waits for a link.
+        // Beyond this, a driver only repeats its reads while it waits for a link.
         for k in (first..32).step_by(every) {
             let struck = trio.struck;
             trio.lap(disruption(k)).await;

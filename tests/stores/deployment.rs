@@ -71,7 +71,8 @@ pub fn log() {
     let shown = fmt::layer()
         .with_test_writer()
         .with_filter(level.unwrap_or(LevelFilter::WARN));
-    let instances = Targets::new().with_target("tenure_agent::instance", LevelFilter::DEBUG);
+    let instances =
+        Targets::new().with_target("tenure_client::runner::instance", LevelFilter::DEBUG);
     let shapes = fmt::layer()
         .with_ansi(false)
         .with_writer(|| ShapesWriter)

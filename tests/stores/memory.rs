@@ -1,14 +1,18 @@
 //! A store in memory that replicates as directed, with its driver and its writers. It needs no outside program.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
-use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
+
 use tenure_agent::{AgentConfig, Launch};
-use tenure_core::agent::{Action, ActionResult, Observation, Observed};
+use tenure_client::store::{
+    Aspect, Attempt, FenceKind, FenceResult, Goal, Next, Observation, Observed, PresenceSender,
+    Proof, Purpose, Reconciler, StepKind, StoreError, StoreRequest, WriteAccess,
+};
 use tenure_core::{Endpoint, Health, Millis, Note, Position, Presence, Rejoin, Writes};
 use testkit::deployment::config;
 use testkit::failover::{network::Host, trace::Outcome, writer::Protocol};
@@ -28,7 +32,9 @@ struct Running {
     frozen_since: Option<Instant>,
     follows: Option<SocketAddr>,
     permitted: Option<BTreeSet<SocketAddr>>,
-    message: Vec<Action>,
+    /// How its history compared with its primary's when it attached last.
+    rejoin: Option<(Rejoin, Note)>,
+    received: Vec<StoreRequest>,
 }
 
 type Stores = BTreeMap<SocketAddr, Running>;
@@ -52,12 +58,22 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// The actions that the store received, except those that change nothing for a primary that serves.
-    pub fn message(&self) -> Vec<Action> {
-        use Action::{Measure, Permit, Probe};
-        let mut message = stores()[&self.at].message.clone();
-        message.retain(|it| !matches!(it, Measure | Probe { .. } | Permit { .. }));
-        message
+    /// The requests that have changed the store, except those that change nothing for a primary that serves.
+    pub fn received(&self) -> Vec<StoreRequest> {
+        let mut received = stores()[&self.at].received.clone();
+        received.retain(|it| !matches!(it.of_primary(), Some((_, Aspect::Members))));
+        received
+    }
+
+    /// The store, if it answers.
+    fn reach<'a>(&self, stores: &'a mut Stores) -> Result<&'a mut Running, StoreError> {
+        let store = stores
+            .get_mut(&self.at)
+            .filter(|it| it.frozen_since.is_none());
+        store.ok_or_else(|| StoreError::Unreachable {
+            endpoint: self.at.to_string(),
+            why: "it does not answer".to_owned(),
+        })
     }
 
     fn set_frozen(&self, since: Option<Instant>) -> Result<(), ProcessError> {
@@ -80,7 +96,8 @@ impl Kind for Memory {
 
     fn launch(&self, config: AgentConfig) -> Launch {
         let service = Self::SERVICE.parse().expect("a name");
-        Launch::new(config).with_driver(service, Box::new(self.clone()))
+        let reconciler = Reconciler::new(self.clone()).with_presence(self.presence.watch());
+        Launch::new(config).with_driver(service, reconciler.into())
     }
 
     async fn contents(&self) -> Option<String> {
@@ -211,100 +228,160 @@ fn position(store: &Running) -> Position {
     )
 }
 
-impl Driver for Memory {
-    fn observe(&mut self) -> DriverFuture<'_, Observation> {
-        Box::pin(async {
-            let stores = stores();
-            let Some(store) = stores.get(&self.at) else {
-                return Observation {
-                    presence: Presence::Exited,
-                    ..Observation::nothing()
-                };
-            };
-            let role = match store.follows {
-                Some(primary) => Observed::Following {
-                    linked: stores.contains_key(&primary),
-                },
-                None if store.writable => Observed::Writable,
-                None => Observed::Fenced,
-            };
-            let stalled = store.frozen_since.map_or(0, |it| it.elapsed().as_millis());
-            Observation {
-                presence: Presence::Running,
-                run: store.run,
-                health: Health::Healthy,
-                role,
-                position: position(store),
-                stalled: Millis(stalled as u64),
-                writes: match attached(&stores, self.at) {
-                    Some(_) => Writes::Confirmed,
-                    None => Writes::Failing,
-                },
-                ..Observation::nothing()
-            }
-        })
-    }
-
-    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
-        Box::pin(async move {
-            let mut stores = stores();
-            if let Action::Probe { primary } = &action {
-                return Ok(ActionResult::Sees(answers(&stores, address(primary))));
-            }
-            let mut source = None;
-            if let Action::Follow { primary, .. } = &action {
-                source = stores.get(&address(primary)).map(|it| it.data.clone());
-            }
-            let store = stores.get_mut(&self.at);
-            let Some(store) = store.filter(|it| it.frozen_since.is_none()) else {
-                return Err(DriverError::Unreachable {
-                    endpoint: self.at.to_string(),
-                    why: "it does not answer".to_owned(),
-                });
-            };
-            store.message.push(action.clone());
-            Ok(obey(store, action, source))
-        })
-    }
-
-    fn presence(&mut self) -> PresenceWatch {
-        self.presence.watch()
+fn observe(stores: &Stores, at: SocketAddr) -> Observation {
+    let Some(store) = stores.get(&at) else {
+        return Observation {
+            presence: Presence::Exited,
+            ..Observation::nothing()
+        };
+    };
+    let role = match store.follows {
+        Some(primary) => Observed::Following {
+            linked: stores.contains_key(&primary),
+        },
+        None if store.writable => Observed::Writable,
+        None => Observed::Fenced,
+    };
+    let stalled = store.frozen_since.map_or(0, |it| it.elapsed().as_millis());
+    Observation {
+        presence: Presence::Running,
+        run: store.run,
+        health: Health::Healthy,
+        role,
+        position: position(store),
+        stalled: Millis(stalled as u64),
+        writes: match attached(stores, at) {
+            Some(_) => Writes::Confirmed,
+            None => Writes::Failing,
+        },
+        ..Observation::nothing()
     }
 }
 
-fn obey(store: &mut Running, action: Action, source: Option<Vec<(String, u64)>>) -> ActionResult {
-    match action {
-        Action::Promote {
-            write_acks, strict, ..
-        } => {
-            (store.follows, store.writable, store.paused) = (None, true, false);
-            store.write_acks = if strict { write_acks as usize } else { 0 };
-            return ActionResult::Done;
+/// What the driver has read.
+pub struct MemoryFacts {
+    seen: Observation,
+    rejoin: Option<(Rejoin, Note)>,
+}
+
+/// Applies one aspect of a goal.
+#[derive(Debug)]
+pub struct MemoryStep {
+    goal: Goal,
+    aspect: Aspect,
+}
+
+impl fmt::Display for MemoryStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "applying {:?} of {:?}", self.aspect, self.goal)
+    }
+}
+
+impl tenure_client::Store for Memory {
+    type Facts = MemoryFacts;
+    type Step = MemoryStep;
+
+    async fn read(&mut self, purpose: Purpose<'_>) -> Result<MemoryFacts, StoreError> {
+        let mut stores = stores();
+        let rejoin = match purpose {
+            Purpose::Observation => None,
+            Purpose::Goal(..) => self.reach(&mut stores)?.rejoin.clone(),
+        };
+        Ok(MemoryFacts {
+            seen: observe(&stores, self.at),
+            rejoin,
+        })
+    }
+
+    fn plan(facts: &MemoryFacts, goal: &Goal, attempt: &Attempt<MemoryStep>) -> Next<MemoryStep> {
+        if attempt.aspect != Aspect::Position && attempt.taken.is_empty() {
+            let step = MemoryStep {
+                goal: goal.clone(),
+                aspect: attempt.aspect,
+            };
+            return Next::step(StepKind::Role, step);
         }
-        Action::Follow { primary, .. } => {
-            (store.writable, store.paused) = (false, false);
-            store.follows = Some(address(&primary));
-            return ActionResult::Follows(source.map(|source| {
-                let (outcome, note) = match source.starts_with(&store.data) {
-                    true => (Rejoin::Behind, "it has no extra writes"),
-                    false => (Rejoin::Diverged, "its extra writes are dropped"),
+        Next::Reached(Proof {
+            rejoin: facts
+                .rejoin
+                .clone()
+                .filter(|_| attempt.aspect == Aspect::Role),
+            ..Proof::at(facts.seen.position.clone())
+        })
+    }
+
+    async fn run(
+        &mut self,
+        step: &MemoryStep,
+        facts: &MemoryFacts,
+        _: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let mut stores = stores();
+        let source = match &step.goal {
+            Goal::Replica { primary, .. } => {
+                stores.get(&address(primary)).map(|it| it.data.clone())
+            }
+            Goal::Primary(_) | Goal::Idle => None,
+        };
+        let store = self.reach(&mut stores)?;
+        if store.run != facts.seen.run {
+            let what = "the store has restarted since it was read".to_owned();
+            return Err(StoreError::UnderWay { what });
+        }
+        store.received.push(StoreRequest::Reach {
+            goal: step.goal.clone(),
+            aspect: step.aspect,
+        });
+        obey(store, step, source);
+        Ok(())
+    }
+
+    async fn fence(&mut self, kind: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
+        let mut stores = stores();
+        let store = self.reach(&mut stores)?;
+        store.received.push(StoreRequest::Fence(kind));
+        store.writable = false;
+        store.paused = false;
+        Ok(FenceResult::At(position(store)))
+    }
+
+    fn report(&mut self, facts: MemoryFacts) -> Observation {
+        facts.seen
+    }
+
+    async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
+        Ok(Some(answers(&stores(), address(primary))))
+    }
+}
+
+/// `source` has the data of the primary to follow, if that primary runs.
+fn obey(store: &mut Running, step: &MemoryStep, source: Option<Vec<(String, u64)>>) {
+    match (&step.goal, step.aspect) {
+        (_, Aspect::Position) => {}
+        (Goal::Primary(goal), Aspect::Role) => {
+            store.follows = None;
+            store.writable = true;
+            store.paused = false;
+            store.write_acks = goal.acks.enforced() as usize;
+        }
+        (Goal::Primary(goal), Aspect::Pause) => store.paused = goal.pause.is_some(),
+        (Goal::Primary(goal), Aspect::Members) => {
+            store.permitted = Some(goal.members.values().map(address).collect());
+        }
+        (Goal::Replica { primary, .. }, _) => {
+            store.writable = false;
+            store.paused = false;
+            store.follows = Some(address(primary));
+            store.rejoin = source.map(|source| {
+                let (outcome, note) = if source.starts_with(&store.data) {
+                    (Rejoin::Behind, "it has no extra writes")
+                } else {
+                    (Rejoin::Diverged, "its extra writes are dropped")
                 };
                 store.data = source;
                 (outcome, Note::new(note).expect("short"))
-            }));
+            });
         }
-        Action::Resume => {
-            store.paused = false;
-            return ActionResult::Done;
-        }
-        Action::Permit { members } => {
-            store.permitted = Some(members.values().map(address).collect());
-            return ActionResult::Permits(position(store));
-        }
-        Action::Fence { .. } => (store.writable, store.paused) = (false, false),
-        Action::Detach => store.follows = None,
-        Action::Quiesce { .. } => store.paused = true,
-        Action::Measure | Action::Probe { .. } => {}
+        (Goal::Idle, _) => store.follows = None,
     }
-    ActionResult::At(position(store))
 }

@@ -3,21 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use tenure_agent::driver::PresenceSender;
-use tenure_core::agent::{Action, ActionResult, Observation};
-use tenure_core::{Epoch, Moment, NodeId, Note, Presence};
+use tenure_client::store::PresenceSender;
+use tenure_core::store::{Aspect, FenceKind, Goal, Observation, Observed, Proof};
+use tenure_core::{Endpoint, Epoch, Moment, NodeId, Note, Position, Presence, Rejoin};
+use tenure_world::store::{Flavor, Process, Store, compare};
 
 use crate::hosts::{Apart, NODES, host, node_at};
 use crate::kernel;
 
-// The same model as in the core's simulation.
-#[allow(dead_code, reason = "only that simulation uses some parts")]
-#[path = "../../../core/tests/failover/store.rs"]
-mod store;
-
-use store::{Flavor, Process, Store, compare};
-
 const UNANSWERED: u64 = 10;
+const NO_ANSWER: &str = "no answer";
 
 /// A write that was acknowledged.
 #[derive(Clone, Copy, Debug)]
@@ -27,16 +22,43 @@ struct Ack {
     epoch: Epoch,
 }
 
+/// What an agent sends to its store.
+#[derive(Clone, Debug)]
+pub enum Change {
+    /// One aspect of a goal.
+    Apply(Goal, Aspect),
+    /// A fence.
+    Fence(FenceKind),
+}
+
+/// A change that the agent has given up, and that the store may still get to.
+#[derive(Clone)]
+struct Abandoned {
+    change: Change,
+    due: Moment,
+}
+
+/// What becomes of a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    Answered,
+    Lost,
+    AnswerLost,
+    /// It takes effect at this time.
+    Late(Moment),
+}
+
 /// The stores, and their history.
 pub struct Deployment {
     stores: Vec<Store>,
     tellers: Vec<Option<PresenceSender>>,
     apart: Apart,
     histories: u64,
-    /// Decides which actions get no answer.
+    /// Decides which requests get no answer.
     dice: tenure_core::Digest,
-    /// When each abandoned request takes effect.
-    late: [Moment; NODES],
+    abandoned: Vec<Option<Abandoned>>,
+    /// How the history of each former primary compared when it began to follow, until its agent has read that.
+    rejoins: [Option<Rejoin>; NODES],
     writes: u64,
     /// The latest acknowledged write, and the count of them.
     latest: Option<Ack>,
@@ -65,7 +87,8 @@ impl Deployment {
             apart: Apart::new(),
             histories: 0,
             dice: tenure_core::Digest::new(),
-            late: [Moment(0); NODES],
+            abandoned: vec![None; NODES],
+            rejoins: [None; NODES],
             writes: 0,
             latest: None,
             acked: 0,
@@ -118,6 +141,7 @@ impl Deployment {
     pub fn restart(&mut self, node: usize, lost: usize) {
         if self.stores[node].process == Process::Gone {
             self.stores[node].restart(lost);
+            self.abandoned[node] = None;
             if let Some(teller) = &self.tellers[node] {
                 teller.say(Presence::Running);
             }
@@ -141,95 +165,130 @@ impl Deployment {
         seen
     }
 
-    /// Runs an action on a store.
-    /// One in [`UNANSWERED`] gets no answer: its request is lost, its answer is lost, or its request is late.
-    pub fn send(&mut self, node: usize, action: &Action) -> Result<ActionResult, String> {
+    /// Ends the store's abandoned change, and reads its role and what it could prove of a goal.
+    ///
+    /// # Errors
+    /// Why the store gives no facts.
+    pub fn read(
+        &mut self,
+        node: usize,
+        goal: &Goal,
+        aspect: Aspect,
+    ) -> Result<(Observed, Proof), String> {
+        // No step is sent for a position, so here the read may get no answer.
+        if aspect == Aspect::Position && self.delivery() != Delivery::Answered {
+            return Err(NO_ANSWER.to_owned());
+        }
+        self.admit(node, goal, aspect)?;
+        let store = &self.stores[node];
+        let proof = Proof {
+            rejoin: self.rejoins[node]
+                .take()
+                .map(|rejoin| (rejoin, Note::default())),
+            ..Proof::at(store.position(now()))
+        };
+        Ok((store.mode(), proof))
+    }
+
+    /// Whether a node gets an answer from the store at this endpoint.
+    pub fn sees(&self, node: usize, primary: &Endpoint) -> bool {
+        node_at(primary.as_str()).is_some_and(|other| {
+            self.talk(node, other) && self.stores[other].process == Process::Running
+        })
+    }
+
+    /// One in [`UNANSWERED`] requests gets no answer.
+    fn delivery(&mut self) -> Delivery {
         self.dice.update(&now().0.to_le_bytes());
         let roll = self.dice.value() >> 16;
         match roll % (3 * UNANSWERED) {
-            _ if matches!(action, Action::Probe { .. }) => return self.act(node, action),
-            0 => {}
-            1 => drop(self.act(node, action)),
-            2 => {
-                self.stores[node].abandoned = Some(action.clone());
-                self.late[node] = now().after(tenure_core::Millis((roll >> 8) % 2_000));
-            }
-            _ => return self.act(node, action),
+            0 => Delivery::Lost,
+            1 => Delivery::AnswerLost,
+            2 => Delivery::Late(now().after(tenure_core::Millis((roll >> 8) % 2_000))),
+            _ => Delivery::Answered,
         }
-        Err("no answer".to_owned())
     }
 
-    /// Lets a late request take effect, if it is due.
+    /// Sends a change to a store, and returns the store's position after it.
+    ///
+    /// # Errors
+    /// Why there is no such answer. The change may have taken effect, or may do so later.
+    pub fn send(&mut self, node: usize, change: Change) -> Result<Position, String> {
+        match self.delivery() {
+            Delivery::Answered => {
+                self.apply(node, &change)?;
+                return Ok(self.stores[node].position(now()));
+            }
+            Delivery::Lost => {}
+            Delivery::AnswerLost => drop(self.apply(node, &change)),
+            Delivery::Late(due) => self.abandoned[node] = Some(Abandoned { change, due }),
+        }
+        Err(NO_ANSWER.to_owned())
+    }
+
+    /// Lets a late change take effect, if it is due.
     pub fn catch_up(&mut self, node: usize) {
-        let is_due = now() >= self.late[node] && self.stores[node].process == Process::Running;
-        if let Some(action) = self.stores[node].abandoned.take_if(|_| is_due) {
-            let _unanswered = self.act(node, &action);
+        let runs = self.stores[node].process == Process::Running;
+        if let Some(late) = self.abandoned[node].take_if(|it| runs && now() >= it.due) {
+            let _unanswered = self.apply(node, &late.change);
         }
     }
 
-    fn act(&mut self, node: usize, action: &Action) -> Result<ActionResult, String> {
-        let silent = || format!("the store of {} does not answer", host(node));
-        self.histories += 1;
-        let history = self.histories;
-        match action {
-            Action::Probe { primary } => {
-                let sees = node_at(primary.as_str()).is_some_and(|other| {
-                    self.talk(node, other) && self.stores[other].process == Process::Running
-                });
-                return Ok(ActionResult::Sees(sees));
-            }
-            Action::Follow { primary, .. } => return self.follow(node, primary.as_str()),
-            Action::Detach => self.last_word(node),
-            Action::Promote { .. }
-            | Action::Fence { .. }
-            | Action::Quiesce { .. }
-            | Action::Resume
-            | Action::Permit { .. }
-            | Action::Measure => {}
+    /// A request arrives at a store, and ends the one that was abandoned before it.
+    fn arrive(&mut self, node: usize) -> Result<(), String> {
+        self.stores[node].refusal()?;
+        self.abandoned[node] = None;
+        Ok(())
+    }
+
+    fn admit(&mut self, node: usize, goal: &Goal, aspect: Aspect) -> Result<(), String> {
+        self.arrive(node)?;
+        let store = &self.stores[node];
+        if Store::needs_known_run(goal, aspect) && store.shown != store.run {
+            return Err("another process than was shown".to_owned());
         }
-        let own = match action {
-            Action::Permit { members } => {
-                let nodes = members
-                    .values()
-                    .filter_map(|at| Some((at, node_at(at.as_str())?)));
-                let members = nodes.map(|(at, node)| (id(node), at.clone())).collect();
-                &Action::Permit { members }
+        Ok(())
+    }
+
+    fn apply(&mut self, node: usize, change: &Change) -> Result<(), String> {
+        let (goal, aspect) = match change {
+            Change::Apply(goal, aspect) => (goal, *aspect),
+            Change::Fence(kind) => {
+                self.arrive(node)?;
+                self.stores[node].fence(*kind);
+                self.detach_anonymous_clients(node);
+                return Ok(());
             }
-            Action::Promote { .. }
-            | Action::Follow { .. }
-            | Action::Fence { .. }
-            | Action::Detach
-            | Action::Quiesce { .. }
-            | Action::Resume
-            | Action::Measure
-            | Action::Probe { .. } => action,
         };
-        let done = self.stores[node]
-            .act(now(), own, history)
-            .ok_or_else(silent)??;
-        if let Action::Promote { epoch, .. } = action {
-            self.check_promoted(node, *epoch);
+        self.admit(node, goal, aspect)?;
+        match (goal, aspect) {
+            (_, Aspect::Position) => {}
+            (Goal::Primary(goal), Aspect::Role) => {
+                self.histories += 1;
+                self.stores[node].promote(goal.epoch, goal.acks.enforced(), self.histories);
+                self.check_promoted(node, goal.epoch);
+            }
+            (Goal::Primary(goal), Aspect::Pause) => self.stores[node].pause(now(), goal.pause),
+            (Goal::Primary(goal), Aspect::Members) => {
+                let nodes = goal.members.values().filter_map(|at| node_at(at.as_str()));
+                self.stores[node].permits = Some(nodes.map(id).collect());
+                self.detach_anonymous_clients(node);
+            }
+            (Goal::Replica { primary, .. }, _) => self.follow(node, primary.as_str())?,
+            (Goal::Idle, _) => {
+                self.last_word(node);
+                self.stores[node].detach();
+            }
         }
-        if matches!(action, Action::Permit { .. } | Action::Fence { .. }) {
-            self.detach_anonymous_clients(node);
-        }
-        Ok(done)
+        Ok(())
     }
 
-    fn follow(&mut self, node: usize, primary: &str) -> Result<ActionResult, String> {
+    fn follow(&mut self, node: usize, primary: &str) -> Result<(), String> {
         let other = node_at(primary).ok_or_else(|| format!("{primary} is no store"))?;
-        if self.stores[node].process != Process::Running {
-            return Err("no process".to_owned());
-        }
-        let was = self.stores[node].writable;
-        let rejoin = was.then(|| {
-            (
-                compare(&self.stores[node], &self.stores[other]),
-                Note::default(),
-            )
-        });
+        let store = &self.stores[node];
+        self.rejoins[node] = store.writable.then(|| compare(store, &self.stores[other]));
         self.stores[node].follow(id(other));
-        Ok(ActionResult::Follows(rejoin))
+        Ok(())
     }
 
     /// Promises 1 and 3: no other node has the epoch, and the store has every acknowledged write.

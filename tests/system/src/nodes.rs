@@ -5,17 +5,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_agent::driver::{Driver, DriverError, DriverFuture, PresenceSender, PresenceWatch};
-use tenure_agent::{AgentConfig, Launch};
-use tenure_core::agent::{Action, ActionResult, Observation};
-use tenure_core::{LossPolicy, Millis, Policy, Presence, PrimaryPolicy, ServiceName};
 
-use crate::deployment::Deployment;
+use tenure_agent::{AgentConfig, Launch};
+use tenure_client::store::{
+    FenceResult, PresenceSender, Purpose, Reconciler, Store, StoreError, WriteAccess,
+};
+use tenure_core::store::{
+    Aspect, Attempt, FenceKind, Goal, Next, Observation, Observed, Proof, in_one_step,
+};
+use tenure_core::{
+    Endpoint, LossPolicy, Millis, Policy, Position, Presence, PrimaryPolicy, ServiceName,
+};
+
+use crate::deployment::{Change, Deployment};
 pub use crate::hosts::{NODES, host};
 use crate::hosts::{PLEDGES, STORE};
 use crate::servers::{SERVERS, api};
 
-/// How long a store takes for an action.
+/// How long a store takes for a change or a probe.
 const ACTS_WITHIN: Duration = Duration::from_millis(2);
 
 /// The service that the nodes keep.
@@ -53,54 +60,98 @@ pub fn config(node: usize, directory: &Path) -> AgentConfig {
 
 /// Runs an agent. It is an error if the agent exits by itself.
 pub async fn attend(config: AgentConfig, stores: Stores, node: usize) -> turmoil::Result {
-    let driver = Model::new(stores, node);
-    let launch = Launch::new(config).with_driver(service(), Box::new(driver));
+    let teller = PresenceSender::new();
+    teller.say(Presence::Running);
+    stores.lock().tell_by(node, teller.clone());
+    let reconciler = Reconciler::new(Model { stores, node }).with_presence(teller.watch());
+    let launch = Launch::new(config).with_driver(service(), reconciler.into());
     let agent = launch.start().await?;
     agent.ended().await?;
     Err("an agent exited unexpectedly".into())
 }
 
-/// The driver of a store that is a model.
+/// A store that is a model.
 struct Model {
     stores: Stores,
     node: usize,
-    teller: PresenceSender,
+}
+
+enum ModelFacts {
+    Observed(Box<Observation>),
+    ForGoal {
+        aspect: Aspect,
+        role: Observed,
+        proof: Proof,
+    },
 }
 
 impl Model {
-    fn new(stores: Stores, node: usize) -> Self {
-        let teller = PresenceSender::new();
-        teller.say(Presence::Running);
-        stores.lock().tell_by(node, teller.clone());
-        Self {
-            stores,
-            node,
-            teller,
+    fn unreachable(&self, why: String) -> StoreError {
+        StoreError::Unreachable {
+            endpoint: host(self.node),
+            why,
         }
+    }
+
+    async fn send(&self, change: Change) -> Result<Position, StoreError> {
+        tokio::time::sleep(ACTS_WITHIN).await;
+        let sent = self.stores.lock().send(self.node, change);
+        sent.map_err(|why| self.unreachable(why))
     }
 }
 
-impl Driver for Model {
-    fn observe(&mut self) -> DriverFuture<'_, Observation> {
-        Box::pin(async {
-            let mut stores = self.stores.lock();
+impl Store for Model {
+    type Facts = ModelFacts;
+    type Step = Goal;
+
+    async fn read(&mut self, purpose: Purpose<'_>) -> Result<ModelFacts, StoreError> {
+        let mut stores = self.stores.lock();
+        let Purpose::Goal(goal, aspect) = purpose else {
             stores.catch_up(self.node);
-            stores.observe(self.node)
+            return Ok(ModelFacts::Observed(Box::new(stores.observe(self.node))));
+        };
+        let read = stores.read(self.node, goal, aspect);
+        let (role, proof) = read.map_err(|why| self.unreachable(why))?;
+        Ok(ModelFacts::ForGoal {
+            aspect,
+            role,
+            proof,
         })
     }
 
-    fn act(&mut self, action: Action) -> DriverFuture<'_, Result<ActionResult, DriverError>> {
-        Box::pin(async move {
-            tokio::time::sleep(ACTS_WITHIN).await;
-            let done = self.stores.lock().send(self.node, &action);
-            done.map_err(|why| DriverError::Unreachable {
-                endpoint: host(self.node),
-                why,
-            })
-        })
+    fn plan(facts: &ModelFacts, goal: &Goal, attempt: &Attempt<Goal>) -> Next<Goal> {
+        let ModelFacts::ForGoal { role, proof, .. } = facts else {
+            unreachable!("a plan gets the facts for its goal");
+        };
+        in_one_step(goal, attempt, *role, proof.clone())
     }
 
-    fn presence(&mut self) -> PresenceWatch {
-        self.teller.watch()
+    async fn run(
+        &mut self,
+        goal: &Goal,
+        facts: &ModelFacts,
+        _: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let ModelFacts::ForGoal { aspect, .. } = facts else {
+            unreachable!("the model has no repairs");
+        };
+        self.send(Change::Apply(goal.clone(), *aspect)).await?;
+        Ok(())
+    }
+
+    async fn fence(&mut self, kind: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
+        self.send(Change::Fence(kind)).await.map(FenceResult::At)
+    }
+
+    fn report(&mut self, facts: ModelFacts) -> Observation {
+        let ModelFacts::Observed(seen) = facts else {
+            unreachable!("a report gets the facts of an observation");
+        };
+        *seen
+    }
+
+    async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
+        tokio::time::sleep(ACTS_WITHIN).await;
+        Ok(Some(self.stores.lock().sees(self.node, primary)))
     }
 }
