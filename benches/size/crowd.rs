@@ -5,7 +5,8 @@ use std::path::Path;
 use futures::{StreamExt, stream};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tenure_client::{Client, WatchEvent};
-use tenure_core::agent::{AgentInput, Observed};
+use tenure_core::agent::AgentInput;
+use tenure_core::store::Observed;
 use tenure_core::{
     Command, CopiesPolicy, Filter, NodeId, PeersPolicy, Policy, RecordKind, ServiceName,
     StorageNodeStatus,

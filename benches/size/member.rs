@@ -1,13 +1,13 @@
 //! A light member: the core's agent and the library's sessions, with stores that obey at once. It saves no state
 //! and asks for no pledges.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tenure_client::{Client, Sessions};
-use tenure_core::agent::{
-    Action, ActionError, ActionResult, Agent, AgentInput, AgentOutput, Observation, Observed,
-    PersistentState, Start,
+use tenure_core::agent::{Agent, AgentInput, AgentOutput, PersistentState, Start};
+use tenure_core::store::{
+    Aspect, Conclusion, Goal, Observation, Observed, Proof, Reporter, RequestError, StoreRequest,
 };
 use tenure_core::{
     Health, Incarnation, Member, Millis, Moment, NodeId, Position, Presence, ServiceName,
@@ -19,7 +19,13 @@ pub struct LightMember {
     agent: Agent,
     sessions: Sessions,
     origin: Instant,
-    exited: BTreeSet<ServiceName>,
+    stores: BTreeMap<ServiceName, LightStore>,
+}
+
+/// A store that obeys at once.
+struct LightStore {
+    service: ServiceName,
+    reporter: Reporter,
 }
 
 fn position() -> Position {
@@ -29,8 +35,8 @@ fn position() -> Position {
     )
 }
 
-fn running(service: ServiceName, role: Observed) -> AgentInput {
-    let seen = Observation {
+fn running(role: Observed) -> Observation {
+    Observation {
         presence: Presence::Running,
         run: 1,
         health: Health::Healthy,
@@ -41,33 +47,65 @@ fn running(service: ServiceName, role: Observed) -> AgentInput {
             position()
         },
         ..Observation::nothing()
-    };
-    AgentInput::Observed { service, seen }
+    }
 }
 
-fn exited(service: ServiceName) -> AgentInput {
-    let seen = Observation {
+fn exited() -> Observation {
+    Observation {
         presence: Presence::Exited,
         health: Health::Failing,
         ..Observation::nothing()
-    };
-    AgentInput::Observed { service, seen }
+    }
 }
 
-/// The result of an action, and the store's new role if it changes.
-fn obey(action: &Action) -> (ActionResult, Option<Observed>) {
-    let at = ActionResult::At(position());
-    match action {
-        Action::Promote { .. } => (ActionResult::Done, Some(Observed::Writable)),
-        Action::Follow { .. } => (
-            ActionResult::Follows(None),
-            Some(Observed::Following { linked: true }),
-        ),
-        Action::Fence { .. } => (at, Some(Observed::Fenced)),
-        Action::Detach | Action::Measure | Action::Quiesce { .. } => (at, None),
-        Action::Resume => (ActionResult::Done, None),
-        Action::Permit { .. } => (ActionResult::Permits(position()), None),
-        Action::Probe { .. } => (ActionResult::Sees(false), None),
+/// The store's new role, if the request changes it.
+fn role_after(request: &StoreRequest) -> Option<Observed> {
+    match request {
+        StoreRequest::Fence(_) => Some(Observed::Fenced),
+        StoreRequest::Reach {
+            goal,
+            aspect: Aspect::Role,
+        } => match goal {
+            Goal::Primary(_) => Some(Observed::Writable),
+            Goal::Replica { .. } => Some(Observed::Following { linked: true }),
+            Goal::Idle => None,
+        },
+        StoreRequest::Reach { .. } | StoreRequest::Probe(_) => None,
+    }
+}
+
+impl LightStore {
+    fn report(&self, conclusion: Option<Conclusion>) -> AgentInput {
+        AgentInput::Reported {
+            service: self.service.clone(),
+            report: self.reporter.report().clone(),
+            conclusion,
+        }
+    }
+
+    fn observed(&mut self, seen: Observation) -> AgentInput {
+        self.reporter.observed(seen);
+        self.report(None)
+    }
+
+    /// Carries out a request, and appends the reports that follow from it.
+    fn obey(&mut self, now: Moment, id: u64, request: StoreRequest, reports: &mut Vec<AgentInput>) {
+        let has_exited = self.reporter.report().seen.presence == Presence::Exited;
+        let role = role_after(&request).filter(|_| !has_exited);
+        let outcome = if has_exited {
+            Err(RequestError::Refused(tenure_core::Note::truncated(
+                "it has exited",
+            )))
+        } else {
+            Ok(Proof {
+                sees_primary: Some(false),
+                ..Proof::at(position())
+            })
+        };
+        self.reporter.begin(now, request);
+        self.reporter.conclude(&outcome);
+        reports.push(self.report(Some(Conclusion { id, outcome })));
+        reports.extend(role.map(|role| self.observed(running(role))));
     }
 }
 
@@ -93,17 +131,29 @@ impl LightMember {
             heartbeat: Millis(if role == Observed::Peer { 1_000 } else { 100 }),
             lease: Millis(1_000),
         };
+        let agent = Agent::new(start, Moment(0));
+        let store = |service: ServiceName| {
+            let reporter = agent
+                .reporter(&service)
+                .expect("the agent has the instance");
+            (service.clone(), LightStore { service, reporter })
+        };
         let mut light = Self {
-            agent: Agent::new(start, Moment(0)),
+            stores: services.into_iter().map(store).collect(),
+            agent,
             sessions: Sessions::start(client, member, 1, ""),
             origin: Instant::now(),
-            exited: BTreeSet::new(),
         };
-        light.handle(services.into_iter().map(|it| running(it, role)).collect());
+        let reports = light
+            .stores
+            .values_mut()
+            .map(|it| it.observed(running(role)))
+            .collect();
+        light.handle(reports);
         light
     }
 
-    /// Handles inputs, and the results of all actions that follow from them.
+    /// Handles inputs, and the results of all requests that follow from them.
     pub fn handle(&mut self, mut inputs: Vec<AgentInput>) {
         while !inputs.is_empty() {
             let now = u64::try_from(self.origin.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -113,29 +163,23 @@ impl LightMember {
             for output in outputs {
                 if let AgentOutput::Heartbeat(beat) = output {
                     self.sessions.heartbeat(beat);
-                } else if let AgentOutput::Act {
+                } else if let AgentOutput::Request {
                     service,
-                    action,
-                    what,
+                    id,
+                    request,
                 } = output
                 {
-                    let (result, role) = obey(&what);
-                    let runs = !self.exited.contains(&service);
-                    let result = runs.then_some(result).ok_or_else(|| {
-                        ActionError::Refused(tenure_core::Note::truncated("it has exited"))
-                    });
-                    let seen = role
-                        .filter(|_| runs)
-                        .map(|role| running(service.clone(), role));
-                    inputs.push(AgentInput::Acted {
-                        service,
-                        action,
-                        result,
-                    });
-                    inputs.extend(seen);
+                    self.store(&service)
+                        .obey(Moment(now), id, request, &mut inputs);
                 }
             }
         }
+    }
+
+    fn store(&mut self, service: &ServiceName) -> &mut LightStore {
+        self.stores
+            .get_mut(service)
+            .expect("the member has the instance")
     }
 
     /// Runs until the next grant is handled. You may drop the future and call again.
@@ -156,8 +200,8 @@ impl LightMember {
                 () = self.granted() => {}
                 service = exits.recv() => {
                     let Some(service) = service else { return };
-                    self.exited.insert(service.clone());
-                    self.handle(vec![exited(service)]);
+                    let report = self.store(&service).observed(exited());
+                    self.handle(vec![report]);
                 }
             }
         }

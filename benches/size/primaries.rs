@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use tenure_core::agent::Observed;
+use tenure_core::store::Observed;
 use tenure_core::{Command, Epoch, Filter, NodeId, NodeRef, Note, Record, RecordKind, ServiceName};
 use testkit::Error;
 use testkit::deployment::operator::lossless_policy;
