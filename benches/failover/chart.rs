@@ -1,6 +1,5 @@
 //! The chart of a run: for each fault, how long each system took to acknowledge a write again.
 
-use tenure_benches::conditions::Machine;
 use tenure_benches::summary::{median, quantile, readable};
 
 use crate::metric::Metric;
@@ -28,7 +27,7 @@ const BUILD: &str = if cfg!(panic = "abort") {
 };
 
 /// Draws the medians as bars on one linear scale. Returns an SVG document.
-pub fn draw(report: &Report, machine: &Machine) -> String {
+pub fn draw(report: &Report) -> String {
     let systems = report.systems();
     let served = |system: &str, fault| report.samples(system, fault, Metric::Served);
     let medians = FAULTS.iter().flat_map(|&(fault, _)| {
@@ -52,7 +51,8 @@ pub fn draw(report: &Report, machine: &Machine) -> String {
             parts.push(bar(y, system, served(system, fault), tried(system), scale));
         }
     }
-    let (cores, load) = (machine.cores, machine.load_average);
+    let cores = report.machine().cores;
+    let load = report.machine().load_average;
     let note = format!(
         "{BUILD}. All processes share {cores} cores; load average {load:.1} at the start. \
          A number in a name is that system's timeout in ms."

@@ -94,7 +94,7 @@ async fn bench(options: &Options, no_cut: Option<String>) -> Result<(), Error> {
             .map_err(Error::file("write", path))?;
     }
     if let Some(path) = &options.svg {
-        std::fs::write(path, report.svg()).map_err(Error::file("write", path))?;
+        std::fs::write(path, chart::draw(&report)).map_err(Error::file("write", path))?;
     }
     Ok(())
 }

@@ -196,9 +196,9 @@ impl Report {
         text
     }
 
-    /// The chart of the run.
-    pub fn svg(&self) -> String {
-        crate::chart::draw(self, &self.conditions.machine)
+    /// The machine of the run.
+    pub fn machine(&self) -> &Machine {
+        &self.conditions.machine
     }
 
     /// Writes everything as JSON.
@@ -372,7 +372,7 @@ mod tests {
             report.add(system, Fault::Kill, Metric::Unfinished, 0.0);
         }
         report.add("tenure", Fault::Kill, Metric::Unfinished, 1.0);
-        let svg = report.svg();
+        let svg = crate::chart::draw(&report);
         for part in ["width='330.0'", "width='33.0'", "(100; 1 of 2 rounds)"] {
             assert!(svg.contains(part), "{part} in {svg}");
         }

@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use crate::echo::EchoConnection;
 use crate::error::CallError;
 use crate::system::Connection;
+use crate::wire::key_of;
 
 /// How long after the window a request may stay unanswered before it counts as an error.
 const ANSWER_BOUND: Duration = Duration::from_secs(10);
@@ -30,12 +31,6 @@ impl Call {
             Self::Echo(connection) => connection.echo().await,
         }
     }
-}
-
-/// The key that belongs to a client.
-#[must_use]
-pub fn key_of(client: usize) -> String {
-    format!("bench-{client:04}")
 }
 
 /// Runs one client per element of `calls` and adds up what they saw in the window.

@@ -11,7 +11,7 @@ use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status};
 
 use crate::error::{BenchError, CallError};
-use crate::system::{VALUE_BYTES, connect};
+use crate::wire::{VALUE_BYTES, connect};
 
 mod wire {
     include!("generated/tenure.bench.echo.rs");

@@ -14,8 +14,8 @@ use tonic::transport::Channel;
 
 use crate::error::{BenchError, CallError};
 use crate::options::Options;
-use crate::system::{VALUE_BYTES, connect_lazily, number_of};
 use crate::tls::Tls;
+use crate::wire::{VALUE_BYTES, connect_lazily, number_of};
 
 mod wire {
     include!("generated/etcdserverpb.rs");

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-use crate::clients::key_of;
 use crate::error::{BenchError, CallError};
 use crate::system::{Cluster, Connection};
+use crate::wire::key_of;
 
 /// The interval between writes to each member until one is acknowledged. It limits the figure's resolution.
 pub const RETRY: Duration = Duration::from_millis(5);

@@ -17,6 +17,7 @@ mod system;
 mod tenure;
 mod tls;
 mod watchers;
+mod wire;
 
 use std::io::Write as _;
 use std::process::ExitCode;

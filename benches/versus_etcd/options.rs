@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
 
-use crate::system::System;
-
 /// Measures three-member clusters side by side, in turns within one run, on this machine.
 ///
 /// Example: cargo run --release -p tenure-benches --bin versus-etcd -- --rounds 3 --json versus-etcd.json
@@ -76,6 +74,20 @@ pub struct Options {
     pub limit_s: Option<u64>,
     #[command(subcommand)]
     pub role: Option<Role>,
+}
+
+/// A system under measurement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum System {
+    /// etcd with mutual TLS for clients and members. Its users and roles stay off.
+    EtcdTls,
+    /// Tenure with mutual TLS, identities and roles.
+    TenureTls,
+    Etcd,
+    /// Calls travel as in the client library: on one stream for each connection.
+    Tenure,
+    /// Each call is a plain gRPC call, as with etcd.
+    TenureUnary,
 }
 
 /// Hidden subcommands, with which the bench starts its own child processes.

@@ -5,14 +5,15 @@ use std::path::Path;
 
 use tenure_benches::load::{Tally, Window};
 
-use crate::clients::{self, Call, key_of};
+use crate::clients::{self, Call};
 use crate::echo::EchoProcess;
 use crate::error::BenchError;
 use crate::leader_loss;
-use crate::options::{Options, Part, Spread};
+use crate::options::{Options, Part, Spread, System};
 use crate::report::Report;
-use crate::system::{Cluster, Connection, System};
+use crate::system::{Cluster, Connection};
 use crate::watchers;
+use crate::wire::{VALUE_BYTES, key_of};
 
 /// What the clients of one load phase do.
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +84,7 @@ pub fn method(options: &Options) -> Vec<String> {
         ),
         format!(
             "Load: closed loop without retries, one request in flight per client, one key per client, values of {} bytes, at most {} connections; writes to {}, reads from {}",
-            crate::system::VALUE_BYTES,
+            VALUE_BYTES,
             options.connections,
             whom(options.writes_to),
             whom(options.reads_from)

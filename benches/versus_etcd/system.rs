@@ -2,36 +2,12 @@
 //! a stream of changes.
 
 use std::path::Path;
-use std::time::Duration;
-
-use clap::ValueEnum;
-use tonic::transport::{Channel, Endpoint};
 
 use crate::error::{BenchError, CallError};
 use crate::etcd;
-use crate::options::Options;
+use crate::options::{Options, System};
 use crate::tenure;
-use crate::tls::Tls;
-
-/// Bytes of every value written.
-pub const VALUE_BYTES: usize = 256;
-/// Digits at the front of a value that hold its number.
-const NUMBER_DIGITS: usize = 20;
-const CONNECT_BOUND: Duration = Duration::from_secs(5);
-
-/// A system under measurement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum System {
-    /// etcd with mutual TLS for clients and members. Its users and roles stay off.
-    EtcdTls,
-    /// Tenure with mutual TLS, identities and roles.
-    TenureTls,
-    Etcd,
-    /// Calls travel as in the client library: on one stream for each connection.
-    Tenure,
-    /// Each call is a plain gRPC call, as with etcd.
-    TenureUnary,
-}
+use crate::wire::{connect, value};
 
 impl System {
     /// The name in tables and in JSON.
@@ -187,69 +163,5 @@ impl Changes {
             Self::Etcd(changes) => changes.next().await,
             Self::Tenure(changes) => changes.next().await,
         }
-    }
-}
-
-/// A connection that is open when this returns.
-pub async fn connect(address: &str, tls: Option<Tls>) -> Result<Channel, BenchError> {
-    let refused = |source| BenchError::Address {
-        address: address.to_owned(),
-        source,
-    };
-    let endpoint = Endpoint::from_shared(address.to_owned())
-        .map_err(refused)?
-        .connect_timeout(CONNECT_BOUND);
-    match tls {
-        Some(tls) => endpoint.connect_with_connector(tls).await.map_err(refused),
-        None => endpoint.connect().await.map_err(refused),
-    }
-}
-
-/// A lazy connection. A request opens it, and reopens it after a break.
-pub fn connect_lazily(address: &str, tls: Option<Tls>) -> Result<Channel, BenchError> {
-    let endpoint =
-        Endpoint::from_shared(address.to_owned()).map_err(|source| BenchError::Address {
-            address: address.to_owned(),
-            source,
-        })?;
-    let endpoint = endpoint.connect_timeout(CONNECT_BOUND);
-    Ok(match tls {
-        Some(tls) => endpoint.connect_with_connector_lazy(tls),
-        None => endpoint.connect_lazy(),
-    })
-}
-
-/// A value of [`VALUE_BYTES`] printable bytes that begins with its number.
-#[must_use]
-pub fn value(number: u64) -> String {
-    let mut value = format!("{number:0NUMBER_DIGITS$}");
-    value.extend(std::iter::repeat_n('.', VALUE_BYTES - NUMBER_DIGITS));
-    value
-}
-
-/// The number at the front of a value.
-pub fn number_of(value: &[u8]) -> Result<u64, CallError> {
-    value
-        .get(..NUMBER_DIGITS)
-        .and_then(|digits| std::str::from_utf8(digits).ok())
-        .and_then(|digits| digits.parse().ok())
-        .ok_or(CallError::WrongValue {
-            got: value.len(),
-            wanted: VALUE_BYTES,
-        })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn values_have_their_size_and_number() {
-        for number in [0, 7, u64::MAX] {
-            let value = value(number);
-            assert_eq!(value.len(), VALUE_BYTES);
-            assert_eq!(number_of(value.as_bytes()).expect("a number"), number);
-        }
-        assert!(number_of(b"7").is_err());
     }
 }

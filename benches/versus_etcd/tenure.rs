@@ -16,12 +16,10 @@ use testkit::launcher::Launcher;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use crate::clients::key_of;
 use crate::error::{BenchError, CallError};
 use crate::options::Options;
-use crate::system::{VALUE_BYTES, connect_lazily, number_of};
 use crate::tls::Tls;
-use crate::watchers::WATCHED_KEY;
+use crate::wire::{VALUE_BYTES, WATCHED_KEY, connect_lazily, key_of, number_of};
 
 const MEMBERS: usize = 3;
 const SETTLE_BOUND: Duration = Duration::from_secs(60);

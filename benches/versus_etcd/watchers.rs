@@ -9,9 +9,8 @@ use tokio::task::JoinSet;
 
 use crate::error::{BenchError, CallError};
 use crate::system::{Changes, Cluster};
+use crate::wire::WATCHED_KEY;
 
-/// The key that all watchers watch.
-pub const WATCHED_KEY: &str = "bench-watched";
 const OPENED_AT_ONCE: usize = 32;
 const CHANGE_BOUND: Duration = Duration::from_secs(30);
 /// A reserve of file descriptors for other sockets, files and pipes.
