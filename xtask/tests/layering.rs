@@ -27,9 +27,9 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("agent", &["core", "host", "proto", "client", GARBLE, PORTS]),
     (
         "stores/redis",
-        &["core", "host", "client", "agent", GARBLE, PORTS],
+        &["core", "host", "client", "agent", GARBLE, PORTS, WORLD],
     ),
-    ("stores/mysql", &["core", "host", "client", "agent"]),
+    ("stores/mysql", &["core", "host", "client", "agent", WORLD]),
     (
         "copies",
         &["core", "host", "identity", "proto", "client", "agent"],

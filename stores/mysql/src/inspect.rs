@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::store::StoreError;
-use tenure_agent::driver::{DriverError, Inspection, InspectionFinding};
+use tenure_agent::driver::net::ConnectionError;
+use tenure_agent::driver::{Inspection, InspectionFinding};
+use tenure_client::store::StoreError;
 use tenure_core::Endpoint;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
@@ -12,9 +13,9 @@ use crate::connection::{Connections, Connector, On, wrong_password};
 use crate::facts::dialect::Dialect;
 use crate::facts::row::rows;
 use crate::facts::status::Status;
-use crate::facts::{errant, variables};
+use crate::facts::{CopyMethod, errant, variables};
 use crate::read::checks::Checks;
-use crate::read::tables::{Method, Tables};
+use crate::read::tables::Tables;
 use crate::settings::Settings;
 use crate::sql::{self, Right, rights};
 
@@ -26,9 +27,9 @@ const OLDEST_MYSQL: [u32; 3] = [8, 0, 26];
 #[derive(Debug, thiserror::Error)]
 enum Unreadable {
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(#[from] ConnectionError),
     #[error(transparent)]
-    Driver(#[from] DriverError),
+    Driver(#[from] StoreError),
 }
 
 /// The statements that grant what the lines of `SHOW GRANTS` lack.
@@ -72,7 +73,7 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
     connections.within = WITHIN;
     let (dialect, process) = match connections.connector.open().await {
         Ok(conn) => (conn.dialect, connections.watching.insert(conn).id),
-        Err(error @ StoreError::Denied(_)) => {
+        Err(error @ ConnectionError::Denied(_)) => {
             let finding = match wrong_password(&error) {
                 Some(why) => no_account(&connections.connector, &connections.agent, why).await,
                 None => InspectionFinding::critical(error),
@@ -95,7 +96,7 @@ pub(crate) async fn inspect(settings: &Settings, other: Option<&Endpoint>) -> In
     };
     let mut found = read(
         &mut connections,
-        Method::of(settings, dialect),
+        settings.copy_method(dialect),
         dialect,
         other.is_none(),
     )
@@ -134,7 +135,7 @@ async fn no_account(connector: &Connector, user: &str, why: &str) -> InspectionF
 /// Warns of tables that a copy of all data would leave empty.
 async fn of_tables(
     connections: &Connections,
-    method: Method,
+    method: CopyMethod,
     own: &Status,
 ) -> Result<Option<InspectionFinding>, Unreadable> {
     let tables = Tables::of(&connections.connector).await?;
@@ -148,7 +149,7 @@ async fn of_tables(
 
 async fn read(
     connections: &mut Connections,
-    method: Method,
+    method: CopyMethod,
     dialect: Dialect,
     is_own: bool,
 ) -> Result<Inspection, Unreadable> {

@@ -1,7 +1,7 @@
 //! The driver of MariaDB and MySQL: how the agent promotes, fences, pauses and attaches an instance.
 //!
 //! `read/` reads the instance into `facts/`, `plan/` chooses each step from those, and `run/` takes it. `sql.rs` has every
-//! statement that the agent sends.
+//! statement that the agent sends. `plan/rejoin.rs` tells what happens to an instance that returns with writes of its own.
 //!
 //! # What it relies on
 //!
@@ -31,35 +31,37 @@
 mod connection;
 mod facts;
 mod inspect;
+#[cfg(test)]
+mod model;
 mod plan;
 mod read;
 mod release;
 mod run;
 mod settings;
 mod sql;
+mod tools;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_agent::driver::reconcile::{
-    Attempt, Journal, Next, ReconciledStore, Reconciler, Repair, StoreGoal,
+use tenure_agent::driver::history::RestartRecovery;
+use tenure_agent::driver::process::Supervisor;
+use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
+use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
+use tenure_core::Endpoint;
+use tenure_core::store::{
+    Aspect, Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep,
 };
-use tenure_agent::driver::store::{Deposing, ProbeWriter, RestartRecovery, Supervisor, TailSaver};
-use tenure_agent::driver::{
-    DriverError, DriverKind, Inspection, InstanceAt, PresenceWatch, SettingsError,
-};
-use tenure_core::agent::Observation;
-use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
 
 use connection::Connections;
 use facts::gtid::Gtids;
 pub use facts::variables::settings_table;
-use facts::{Facts, Notes, Tail, TailKey};
+use facts::{Notes, Predecessor, Reading, Tail, TailKey};
 use plan::Step;
-use read::{ack_waits, checks, primary_gtids};
-use run::{pause, probe, reclone};
+use read::{ack_waits, checks, connection_limit, copy_progress, primary_gtids, tables};
+use run::{pause, probe};
 use settings::Settings;
 
 /// The driver `mysql`, for [`AgentConfig::with_stores`](tenure_agent::AgentConfig::with_stores).
@@ -67,7 +69,8 @@ pub const KIND: DriverKind = DriverKind {
     name: "mysql",
     barriers: None,
     needs_agent: false,
-    make: |instance, table| Ok(Box::new(Reconciler::new(Mysql::parse(instance, table)?))),
+    make,
+    tools: Some(tools::make),
 };
 
 /// How long a server may be silent while its process is busy. One long statement does not silence a
@@ -85,25 +88,45 @@ struct Mysql {
     members: Option<Vec<Endpoint>>,
     pause: Option<pause::Pause>,
     waits: ack_waits::AckWaits,
-    /// At a former primary: the successor's epoch, and when the agent must still end the clients' connections.
-    successor: Option<(Epoch, Vec<Instant>)>,
-    /// After a promotion: the fence of the primary before.
-    deposing: Option<Deposing>,
+    old_clients: Option<read::OldClients>,
+    /// After a promotion: the fence of the primary before. It ends when this instance loses its role, because the former
+    /// primary may then get the role back.
+    deposing: LongStep<Predecessor, ()>,
+    limit: connection_limit::LimitWatch,
     earlier: read::Earlier,
     recovery: RestartRecovery<Gtids>,
     /// Saves the transactions that only this instance has.
-    saving: TailSaver<TailKey, Tail>,
+    saving: LongStep<TailKey, Tail>,
     /// Keeps the logs of an instance that has these transactions.
-    keeping: TailSaver<Gtids, PathBuf>,
-    copier: reclone::Copier,
+    keeping: LongStep<Gtids, PathBuf>,
+    /// Copies all data from this primary.
+    copier: LongStep<Endpoint, ()>,
+    copying: Option<copy_progress::Copying>,
+    /// As [`facts::CopyFacts::has_ended`].
+    has_copy_ended: bool,
+    /// The primary's tables when the latest copy began. None before the first copy of this agent process.
+    copied_tables: Option<tables::Tables>,
     primary_reader: primary_gtids::PrimaryReader,
     checks: checks::Checks,
 }
 
+fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsError> {
+    let settings = Settings::parse(&instance, table)?;
+    let (journal, intents) = Journal::open(&instance);
+    let store = Mysql::new(instance, settings, journal);
+    let presence = store.supervisor.presence();
+    let probe_times = Some(store.supervisor.probe_times());
+    Ok(Driver {
+        reconciler: Reconciler::new(store)
+            .with_log(intents)
+            .with_presence(presence),
+        copies: None,
+        probe_times,
+    })
+}
+
 impl Mysql {
-    fn parse(instance: InstanceAt, table: toml::Table) -> Result<Self, SettingsError> {
-        let settings = Settings::parse(&instance, table)?;
-        let journal = Journal::<Notes>::of(&instance);
+    fn new(instance: InstanceAt, settings: Settings, journal: Journal<Notes>) -> Self {
         let notes = journal.notes();
         let connections = Connections::new(&settings, notes.process.clone());
         let writer = probe::RowWriter(connections.connector.by(settings.probe_login()));
@@ -118,7 +141,8 @@ impl Mysql {
             writer,
         );
         supervisor.managed = notes.role.is_some();
-        Ok(Self {
+        let seconds = Duration::from_secs;
+        Self {
             instance,
             settings: Arc::new(settings),
             connections,
@@ -126,110 +150,99 @@ impl Mysql {
             members: None,
             pause: None,
             waits: ack_waits::AckWaits::default(),
-            successor: None,
-            deposing: None,
+            old_clients: None,
+            deposing: LongStep::new(Duration::from_millis(250), seconds(2)),
+            limit: connection_limit::LimitWatch::default(),
             earlier: read::Earlier::default(),
             recovery: RestartRecovery::after(notes.complete_run),
-            saving: TailSaver::new("transactions"),
-            keeping: TailSaver::new("logs"),
-            copier: reclone::Copier::default(),
+            saving: LongStep::new(seconds(1), seconds(10)),
+            keeping: LongStep::new(seconds(1), seconds(10)),
+            copier: LongStep::new(seconds(10), seconds(300)),
+            copying: None,
+            has_copy_ended: false,
+            copied_tables: None,
             primary_reader: primary_gtids::PrimaryReader::default(),
             checks: checks::Checks::default(),
             journal,
-        })
+        }
     }
 }
 
-impl ReconciledStore for Mysql {
-    type Facts = Facts;
+impl Store for Mysql {
+    type Facts = Reading;
     type Step = Step;
-    type Notes = Notes;
 
-    async fn read(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
-        self.read_for(goal).await
-    }
-
-    fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>) -> Next<Step> {
-        plan::next_step(facts, goal, attempt)
-    }
-
-    async fn run(&mut self, step: &Step, facts: &Facts) -> Result<(), DriverError> {
-        self.take(step, facts).await
-    }
-
-    fn notices(step: &Step, facts: &Facts) -> Vec<String> {
-        if matches!(step, Step::EndConnections(_)) {
-            plan::detached(facts)
-        } else {
-            Vec::new()
+    async fn read(&mut self, purpose: Purpose<'_>) -> Result<Reading, StoreError> {
+        match purpose {
+            Purpose::Observation => Ok(self.observe().await),
+            Purpose::Goal(goal, aspect) => self.read_for(goal, aspect).await,
         }
     }
 
-    fn ended(&mut self, goal: &StoreGoal, result: Result<&Facts, &DriverError>) {
-        let (StoreGoal::Primary { epoch, .. } | StoreGoal::Replica { epoch, .. }) = goal else {
+    fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+        plan::plan(reading, goal, attempt)
+    }
+
+    async fn run(
+        &mut self,
+        step: &Step,
+        reading: &Reading,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        self.run_step(step, reading, access).await
+    }
+
+    async fn fence(
+        &mut self,
+        kind: FenceKind,
+        access: &WriteAccess,
+    ) -> Result<FenceResult, StoreError> {
+        let fenced = self.fence_or_kill(kind == FenceKind::Switchover, access);
+        fenced.await.map(FenceResult::At)
+    }
+
+    fn report(&mut self, reading: Reading) -> Observation {
+        self.observation(reading)
+    }
+
+    fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
+        plan::repairs(reading, upkeep)
+    }
+
+    async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
+        Ok(Some(self.connections.answers(primary).await))
+    }
+
+    async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {
+        self.supervisor.accept(request).await
+    }
+
+    fn concluded(
+        &mut self,
+        request: &StoreRequest,
+        outcome: Result<Option<&Reading>, &StoreError>,
+    ) {
+        if outcome.is_ok() {
+            self.supervisor.fulfilled(request);
+        }
+        let StoreRequest::Reach {
+            goal: Goal::Primary(_) | Goal::Replica { .. },
+            aspect: Aspect::Role,
+        } = request
+        else {
             return;
         };
-        self.checks.failed = result.err().map(|error| (error.clone(), Instant::now()));
-        if result.is_err() {
+        self.checks.failed = outcome.err().map(|error| (error.clone(), Instant::now()));
+        if outcome.is_err() {
             return;
         }
         self.supervisor.fence_due = false;
         self.saving.forget();
         self.keeping.forget();
-        self.journal.close();
-        self.journal.note(|notes| notes.rejoin = Default::default());
-        if matches!(goal, StoreGoal::Primary { .. }) {
+        self.journal.note(Notes::role_reached);
+        if let Some(goal) = request.promotion() {
             self.checks.promoted_at = Some(Instant::now());
-            self.supervisor.probe().turn(Some(*epoch));
+            self.supervisor.probe().turn(Some(goal.epoch));
         }
-    }
-
-    async fn fence(&mut self, orderly: bool) -> Result<Position, DriverError> {
-        self.fence_or_kill(orderly).await
-    }
-
-    async fn sees(&mut self, primary: &Endpoint) -> Result<bool, DriverError> {
-        Ok(self.connections.answers(primary).await)
-    }
-
-    async fn look(&mut self, in_maintenance: bool) -> Result<Facts, Box<Observation>> {
-        self.look_at(in_maintenance).await
-    }
-
-    fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
-        plan::repairs(facts)
-    }
-
-    async fn report(&mut self, facts: Facts, in_maintenance: bool) -> Observation {
-        self.observation(&facts, in_maintenance).await
-    }
-
-    async fn release(&mut self) -> Result<Vec<String>, DriverError> {
-        release::give_back(&mut self.connections, self.journal.notes().former).await
-    }
-
-    async fn inspect(&mut self, other: Option<&Endpoint>) -> Option<Inspection> {
-        Some(inspect::inspect(&self.settings, other).await)
-    }
-
-    async fn test_write(&mut self, at: &Endpoint, epoch: Epoch, _acks: u32) -> Option<bool> {
-        let connector = self
-            .connections
-            .connector
-            .to(at)
-            .by(self.settings.probe_login());
-        Some(probe::RowWriter(connector).write_once(epoch).await)
-    }
-
-    fn journal(&mut self) -> &mut Journal<Notes> {
-        &mut self.journal
-    }
-
-    fn supervisor(&mut self) -> Option<&mut Supervisor> {
-        Some(&mut self.supervisor)
-    }
-
-    fn presence(&mut self) -> PresenceWatch {
-        self.supervisor.presence()
     }
 }

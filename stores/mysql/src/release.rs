@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::DESERTED;
+use tenure_agent::driver::DESERTED;
+use tenure_client::store::{StoreError, WriteAccess};
 
 use crate::connection::{Connections, On};
 use crate::facts::semisync::Former;
@@ -17,7 +17,7 @@ const LEFT: &str = "remove read-only from the primary's option file, and skip-sl
      replica's. Keep the accounts tenure-replica-*, because replication uses them. You may drop the agent's account \
      and the schema `tenure`";
 
-async fn own_status(connections: &mut Connections) -> Result<Status, DriverError> {
+async fn own_status(connections: &mut Connections) -> Result<Status, StoreError> {
     let dialect = connections.dialect().await;
     let dialect =
         dialect.map_err(|error| connections.about("reading the replication status", error))?;
@@ -29,21 +29,21 @@ async fn own_status(connections: &mut Connections) -> Result<Status, DriverError
 pub(crate) async fn give_back(
     connections: &mut Connections,
     former: Former,
-) -> Result<Vec<String>, DriverError> {
-    connections.process = None;
+    access: &WriteAccess,
+) -> Result<Vec<String>, StoreError> {
     let own = own_status(connections).await?;
     let primary = own
         .replica()
         .filter(|it| own.read_only && it.has_receiver())
         .and_then(|it| it.primary());
     if own.read_only && primary.is_none() {
-        return Err(DriverError::Blocked(
+        return Err(StoreError::Blocked(
                 "this instance is fenced and replicates from no primary. Run the agent until `tenure status` shows \
                  the instance's role, then try again".to_owned(),
             ));
     }
     if primary.is_none() && own.semi.enabled && own.semi.clients == 0 {
-        return Err(DriverError::Blocked(DESERTED.to_owned()));
+        return Err(StoreError::Blocked(DESERTED.to_owned()));
     }
 
     if let Some(primary) = &primary {
@@ -51,7 +51,7 @@ pub(crate) async fn give_back(
         let theirs =
             theirs.map_err(|error| error.about(primary, "reading the replication status"))??;
         if theirs.semi.gap(1).is_none() && !former.acknowledges {
-            return Err(DriverError::Blocked(format!(
+            return Err(StoreError::Blocked(format!(
                 "commits on the primary {primary} wait for this replica's acknowledgements. Release the primary \
                      first"
             )));
@@ -69,7 +69,9 @@ pub(crate) async fn give_back(
         ));
     }
     for (what, change) in &all {
-        let done = connections.execute_once(change, RESTORED_WITHIN).await;
+        let done = connections
+            .execute_once(change, RESTORED_WITHIN, access)
+            .await;
         done.map_err(|error| connections.about(what, error))?;
     }
     let role = primary.map_or("this instance stays the primary".to_owned(), |it| {

@@ -6,13 +6,15 @@ use std::time::Duration;
 use serde::Deserialize;
 use tenure_core::{Endpoint, Period};
 
-use tenure_agent::driver::settings::{program, typed, within};
-use tenure_agent::driver::store::{
-    OnDiverged, ProcessSettings, Secret, Tls, TlsSettings, read_secret,
+use tenure_agent::driver::settings::{
+    OnDiverged, ProcessSettings, Secret, StoreLogin, Tls, TlsSettings, program, read_secret, typed,
+    within,
 };
-use tenure_agent::driver::{InstanceAt, SettingsError, store};
+use tenure_agent::driver::{InstanceAt, SettingsError};
 
+use crate::facts::CopyMethod;
 use crate::facts::accounts::PROBE;
+use crate::facts::dialect::Dialect;
 
 /// The table as an operator writes it.
 #[derive(Debug, Deserialize)]
@@ -78,7 +80,7 @@ impl Default for RawSettings {
 }
 
 /// A user's name and password.
-pub(crate) type Login = store::StoreLogin<String>;
+pub(crate) type Login = StoreLogin<String>;
 
 /// The checked settings.
 #[derive(Debug)]
@@ -112,6 +114,14 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    pub(crate) fn copy_method(&self, dialect: Dialect) -> CopyMethod {
+        match (&self.reclone, dialect) {
+            (Some(_), _) => CopyMethod::Program,
+            (None, Dialect::MySql) => CopyMethod::ClonePlugin,
+            (None, Dialect::MariaDb) => CopyMethod::MariadbBackup,
+        }
+    }
+
     /// The login of the progress probe.
     pub(crate) fn probe_login(&self) -> Login {
         Login {

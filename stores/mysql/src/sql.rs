@@ -7,6 +7,13 @@
 //! 2. **Writes** change the server, its data or the sessions of others.
 //! 3. **Statements for an administrator** are printed by `tenure adopt` and `tenure check`, and never sent.
 //!
+//! Only a step of a plan and the fence can send a write, because the connection demands their `WriteAccess`. There are two
+//! exceptions, and no others:
+//!
+//! * The probe's own task sends [`test_write`] to a primary, under an account that a fence stops.
+//! * A new connection for steps first sends [`kill`] for the agent's own previous one, so that no abandoned statement
+//!   takes effect later. If that connection waits for replicas on behalf of clients, those must be ended before it.
+//!
 //! Each entry names the privileges that it needs. Where two are separated by a slash, the first is MariaDB's and the second
 //! is MySQL's. An entry that names none needs none. Besides these statements, `mariadb-backup` sends its own under the
 //! agent's account.
@@ -16,7 +23,9 @@ use std::fmt;
 use std::time::Duration;
 
 use tenure_agent::driver::InspectionFinding;
-use tenure_agent::driver::store::{MARK, Secret, Tls, host_and_port};
+use tenure_agent::driver::health::MARK;
+use tenure_agent::driver::net::host_and_port;
+use tenure_agent::driver::settings::{Secret, Tls};
 use tenure_core::{Endpoint, Epoch};
 
 use crate::facts::accounts::{AccountChange, PROBE, REPLICA_PREFIX};
@@ -486,15 +495,19 @@ pub(crate) fn tables(dialect: Dialect) -> Query {
     }
 }
 
-/// About how many bytes a copy of MariaDB has. It adds up the sizes of files: the agent may lack the right to see those of
-/// tables.
+/// About how many bytes a copy has, and how many it takes on disk. It adds up the sizes of files: the agent may lack the
+/// right to see those of tables.
 ///
 /// Needs `PROCESS`.
-pub(crate) fn data_size() -> Query {
-    query(
-        "SELECT CAST(SUM(FILE_SIZE) AS UNSIGNED) AS bytes \
-         FROM information_schema.INNODB_SYS_TABLESPACES WHERE NAME <> 'innodb_temporary'",
-    )
+pub(crate) fn data_size(dialect: Dialect) -> Query {
+    let table = match dialect {
+        Dialect::MariaDb => "INNODB_SYS_TABLESPACES",
+        Dialect::MySql => "INNODB_TABLESPACES",
+    };
+    query(format!(
+        "SELECT CAST(SUM(FILE_SIZE) AS UNSIGNED) AS bytes, CAST(SUM(ALLOCATED_SIZE) AS UNSIGNED) AS allocated \
+         FROM information_schema.{table} WHERE NAME <> 'innodb_temporary'"
+    ))
 }
 
 /// Where MariaDB has files that belong to its data. `mariadb-backup` puts InnoDB's into the data directory.

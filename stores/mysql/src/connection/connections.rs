@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::StoreError;
+use tenure_agent::driver::net::ConnectionError;
+use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -81,13 +81,17 @@ impl Connections {
         }
     }
 
-    /// Turns a problem with the agent's own instance into the error of an action.
-    pub(crate) fn about(&self, what: &str, error: StoreError) -> DriverError {
+    /// Turns a problem with the agent's own instance into the error of a step.
+    pub(crate) fn about(&self, what: &str, error: ConnectionError) -> StoreError {
         error.about(&self.connector.endpoint, what)
     }
 
     /// Reads. Connects again if the connection turns out to be closed.
-    pub(crate) async fn query(&mut self, on: On<'_>, query: &Query) -> Result<Answers, StoreError> {
+    pub(crate) async fn query(
+        &mut self,
+        on: On<'_>,
+        query: &Query,
+    ) -> Result<Answers, ConnectionError> {
         match on {
             On::Watching => {
                 query_warm(&mut self.watching, &self.connector, query, self.within).await
@@ -98,7 +102,7 @@ impl Connections {
     }
 
     /// Reads on the connection for steps. `what` names the purpose in errors.
-    pub(crate) async fn read(&mut self, what: &str, query: &Query) -> Result<Answers, DriverError> {
+    pub(crate) async fn read(&mut self, what: &str, query: &Query) -> Result<Answers, StoreError> {
         let answered = self.query(On::Acting, query).await;
         answered.map_err(|error| self.about(what, error))
     }
@@ -108,13 +112,29 @@ impl Connections {
         &mut self,
         query: &Query,
         within: Duration,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Answers, ConnectionError> {
         self.send_once(Request::Query(query), within).await
     }
 
     /// Makes a change that is safe to repeat. Connects again if the connection turns out to be closed.
-    pub(crate) async fn execute(&mut self, change: &Change) -> Result<(), StoreError> {
+    pub(crate) async fn execute(
+        &mut self,
+        change: &Change,
+        _: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         self.send_with_retry(Request::Change(change))
+            .await
+            .map(drop)
+    }
+
+    /// Like [`Self::execute`], on the connection for observations. The server may have no room for another one.
+    pub(crate) async fn execute_watching(
+        &mut self,
+        change: &Change,
+        _: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
+        let request = Request::Change(change);
+        send_warm(&mut self.watching, &self.connector, request, self.within)
             .await
             .map(drop)
     }
@@ -124,7 +144,8 @@ impl Connections {
         &mut self,
         other: &Endpoint,
         change: &Change,
-    ) -> Result<(), StoreError> {
+        _: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         self.send_to(other, Request::Change(change)).await.map(drop)
     }
 
@@ -133,7 +154,8 @@ impl Connections {
         &mut self,
         change: &Change,
         within: Duration,
-    ) -> Result<(), StoreError> {
+        _: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         self.send_once(Request::Change(change), within)
             .await
             .map(drop)
@@ -144,7 +166,8 @@ impl Connections {
         &mut self,
         change: &Change,
         within: Duration,
-    ) -> Result<(), StoreError> {
+        _: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         self.send_to_any(Request::Change(change), within)
             .await
             .map(drop)
@@ -155,9 +178,9 @@ impl Connections {
         &mut self,
         on: On<'_>,
         dialect: Dialect,
-    ) -> Result<Result<Status, DriverError>, StoreError> {
+    ) -> Result<Result<Status, StoreError>, ConnectionError> {
         let answers = match self.query(on, &sql::status(dialect)).await {
-            Err(StoreError::Server { code, .. }) if NO_TABLE.contains(&code) => {
+            Err(ConnectionError::Server { code, .. }) if NO_TABLE.contains(&code) => {
                 self.query(on, &sql::status_without_epochs(dialect)).await?
             }
             answered => answered?,
@@ -165,8 +188,14 @@ impl Connections {
         Ok(Status::read(dialect, &answers))
     }
 
+    /// Reads the agent's own instance on the connection for steps.
+    pub(crate) async fn own_status(&mut self, dialect: Dialect) -> Result<Status, StoreError> {
+        let own = self.status(On::Acting, dialect).await;
+        own.map_err(|error| self.about("the query for the replication status", error))?
+    }
+
     /// The dialect of the instance. Opens the connection for steps if there is none.
-    pub(crate) async fn dialect(&mut self) -> Result<Dialect, StoreError> {
+    pub(crate) async fn dialect(&mut self) -> Result<Dialect, ConnectionError> {
         let acting = self.take_acting().await?;
         Ok(self.acting.insert(acting).conn.dialect)
     }
@@ -178,7 +207,7 @@ impl Connections {
         }
     }
 
-    async fn take_acting(&mut self) -> Result<Acting, StoreError> {
+    async fn take_acting(&mut self) -> Result<Acting, ConnectionError> {
         match self.acting.take() {
             Some(acting) => Ok(acting),
             None => Ok(Acting {
@@ -192,7 +221,7 @@ impl Connections {
         &mut self,
         other: &Endpoint,
         request: Request<'_>,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Answers, ConnectionError> {
         let warm = self.other.take().filter(|(endpoint, _)| endpoint == other);
         let mut warm = warm.map(|(_, conn)| conn);
         let answered = send_warm(&mut warm, &self.connector.to(other), request, self.within).await;
@@ -200,10 +229,10 @@ impl Connections {
         answered
     }
 
-    async fn send_with_retry(&mut self, request: Request<'_>) -> Result<Answers, StoreError> {
+    async fn send_with_retry(&mut self, request: Request<'_>) -> Result<Answers, ConnectionError> {
         let was_warm = self.acting.is_some();
         match self.send_once(request, self.within).await {
-            Err(StoreError::Unreachable(_)) if was_warm => {
+            Err(ConnectionError::Unreachable(_)) if was_warm => {
                 self.send_once(request, self.within).await
             }
             answered => answered,
@@ -214,7 +243,7 @@ impl Connections {
         &mut self,
         request: Request<'_>,
         within: Duration,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Answers, ConnectionError> {
         let acting = self.take_acting().await?;
         if self
             .process
@@ -222,7 +251,7 @@ impl Connections {
             .is_some_and(|seen| !is_same(seen, &acting.conn.run))
         {
             let message = "the instance was restarted since the agent last checked it".to_owned();
-            return Err(StoreError::Server { code: 0, message });
+            return Err(ConnectionError::Server { code: 0, message });
         }
         self.acting = Some(acting);
         self.send_to_any(request, within).await
@@ -232,7 +261,7 @@ impl Connections {
         &mut self,
         request: Request<'_>,
         within: Duration,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Answers, ConnectionError> {
         let mut acting = self.take_acting().await?;
         let until = Instant::now() + within;
         if !acting.has_lock {
@@ -242,7 +271,7 @@ impl Connections {
         let left = until.saturating_duration_since(Instant::now());
         let answered = send(&mut acting.conn.conn, request, left).await;
         if answered.is_ok()
-            || matches!(answered, Err(StoreError::Server { code, .. }) if code != DENIED)
+            || matches!(answered, Err(ConnectionError::Server { code, .. }) if code != DENIED)
         {
             self.acting = Some(acting);
         }
@@ -253,7 +282,7 @@ impl Connections {
     /// error is an answer too.
     pub(crate) async fn answers(&mut self, other: &Endpoint) -> bool {
         let answered = timeout(SEES_WITHIN, self.query(On::Other(other), &sql::ping())).await;
-        answered.is_ok_and(|it| it.as_ref().err().is_none_or(StoreError::is_answer))
+        answered.is_ok_and(|it| it.as_ref().err().is_none_or(ConnectionError::is_answer))
     }
 
     /// Reads another instance. None if it does not answer soon. A failover waits as long.
@@ -272,7 +301,7 @@ impl Connections {
 }
 
 /// Takes the lock of the connection for steps, and ends its holder if there is one.
-async fn claim(conn: &mut Connection, until: Instant) -> Result<(), StoreError> {
+async fn claim(conn: &mut Connection, until: Instant) -> Result<(), ConnectionError> {
     loop {
         let answers = conn
             .query(
@@ -295,14 +324,14 @@ pub(super) async fn end_connections(
     conn: &mut Connection,
     ids: &[u64],
     until: Instant,
-) -> Result<(), StoreError> {
+) -> Result<(), ConnectionError> {
     let left = || until.saturating_duration_since(Instant::now());
     // One of these connections may wait for replicas on behalf of clients. These clients must be ended first.
     let clients = conn.query(&sql::commits_behind(ids), left()).await?;
     for id in commit_group::waiting_last(&clients).iter().chain(ids) {
-        match conn.execute(&sql::kill(*id), left()).await {
-            Ok(())
-            | Err(StoreError::Server {
+        match send(&mut conn.conn, Request::Change(&sql::kill(*id)), left()).await {
+            Ok(_)
+            | Err(ConnectionError::Server {
                 code: NO_THREAD, ..
             }) => {}
             Err(error) => return Err(error),

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, DriverError, Error, IoError, OptsBuilder, Value};
-use parking_lot::Mutex;
-use tenure_agent::driver::store::{Address, ConnectionLimit, Denial, StoreError, Tls, unconnected};
-use tenure_core::Endpoint;
+use tenure_agent::driver::net::{Address, ConnectionError, Denial, unconnected};
+use tenure_agent::driver::settings::Tls;
+use tenure_client::store::WriteAccess;
+use tenure_core::{Endpoint, Epoch};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::rustls;
@@ -26,9 +27,9 @@ use crate::sql::{self, Change, Query};
 pub(crate) use connections::{Connections, NO_TABLE, On};
 use process::{KnownProcess, Process};
 
-fn store_error(error: Error) -> StoreError {
+fn store_error(error: Error) -> ConnectionError {
     let denied =
-        |why: &dyn std::fmt::Display| StoreError::Denied(Denial::Login(format!("TLS: {why}")));
+        |why: &dyn std::fmt::Display| ConnectionError::Denied(Denial::Login(format!("TLS: {why}")));
     match error {
         // A TLS error is an answer. If it counted as silence, an expired certificate would cause a failover.
         Error::Io(IoError::Io(why)) if why.get_ref().is_some_and(|it| it.is::<rustls::Error>()) => {
@@ -40,41 +41,41 @@ fn store_error(error: Error) -> StoreError {
         }
         // MySQL hides that an account is missing, by asking for a method of login at random.
         Error::Driver(why @ DriverError::UnknownAuthPlugin { .. }) => {
-            StoreError::Denied(Denial::Login(why.to_string()))
+            ConnectionError::Denied(Denial::Login(why.to_string()))
         }
-        Error::Server(said) => StoreError::Server {
+        Error::Server(said) => ConnectionError::Server {
             code: said.code,
             message: said.message,
         },
         Error::Io(IoError::Io(error)) => unconnected(&error),
         error @ (Error::Driver(_) | Error::Other(_) | Error::Url(_)) => {
-            StoreError::Unreachable(error.to_string())
+            ConnectionError::Unreachable(error.to_string())
         }
     }
 }
 
 /// Tells what an error of MariaDB or MySQL means for an agent that observes the instance.
-pub(crate) fn at_login(error: StoreError) -> StoreError {
-    let StoreError::Server { code, message } = error else {
+pub(crate) fn at_login(error: ConnectionError) -> ConnectionError {
+    let ConnectionError::Server { code, message } = error else {
         return error;
     };
     let why = format!("{message} (error {code})");
     match code {
         // Too many connections in total or for this user, or too many failed connections from this host.
-        1040 | 1129 | 1203 | 1226 => StoreError::Denied(Denial::Full(why)),
+        1040 | 1129 | 1203 | 1226 => ConnectionError::Denied(Denial::Full(why)),
         // A wrong name or password, an expired password, or a locked host or account.
         1045 | 1130 | 1524 | 1698 | 1820 | 1862 | 3118 | 4151 => {
-            StoreError::Denied(Denial::Login(why))
+            ConnectionError::Denied(Denial::Login(why))
         }
-        3159 => StoreError::Denied(Denial::Login(format!("TLS is required: {why}"))),
-        1044 | 1142 | 1143 | 1227 | 1370 => StoreError::Denied(Denial::Rights(why)),
-        _ => StoreError::Server { code, message },
+        3159 => ConnectionError::Denied(Denial::Login(format!("TLS is required: {why}"))),
+        1044 | 1142 | 1143 | 1227 | 1370 => ConnectionError::Denied(Denial::Rights(why)),
+        _ => ConnectionError::Server { code, message },
     }
 }
 
 /// The server's words if it has refused the user's name or password. None for any other error.
-pub(crate) fn wrong_password(error: &StoreError) -> Option<&str> {
-    if let StoreError::Denied(Denial::Login(why)) = error
+pub(crate) fn wrong_password(error: &ConnectionError) -> Option<&str> {
+    if let ConnectionError::Denied(Denial::Login(why)) = error
         && !why.starts_with("TLS")
     {
         return Some(why);
@@ -123,8 +124,6 @@ pub(crate) struct Connector {
     /// The instance's process on this machine. None for the instance of another node.
     process: Option<KnownProcess>,
     pub(crate) within: Duration,
-    /// What the agent knows of the instance's connection limit.
-    pub(crate) limit: Arc<Mutex<ConnectionLimit>>,
 }
 
 impl Connector {
@@ -136,7 +135,6 @@ impl Connector {
             tls: settings.tls.clone(),
             process: Some(KnownProcess::default()),
             within: settings.process.connect_within,
-            limit: Arc::default(),
         }
     }
 
@@ -146,7 +144,7 @@ impl Connector {
             endpoint: endpoint.clone(),
             place: Address::of(endpoint),
             process: None,
-            limit: Arc::default(),
+
             ..self.clone()
         }
     }
@@ -160,15 +158,15 @@ impl Connector {
     }
 
     /// A TCP connection without a login. It shows whether a process listens.
-    pub(crate) async fn tcp(&self) -> Result<TcpStream, StoreError> {
+    pub(crate) async fn tcp(&self) -> Result<TcpStream, ConnectionError> {
         self.place.connect(Instant::now() + self.within).await
     }
 
     /// Connects and logs in. Unlike [`Self::open`], this does not identify the server process. If the instance refuses
     /// the login, this retries with a changed password or certificate.
-    pub(crate) async fn conn(&self) -> Result<Conn, StoreError> {
+    pub(crate) async fn conn(&self) -> Result<Conn, ConnectionError> {
         match self.logged_in().await {
-            Err(StoreError::Denied(Denial::Login(_))) if self.has_new_login() => {
+            Err(ConnectionError::Denied(Denial::Login(_))) if self.has_new_login() => {
                 self.logged_in().await
             }
             answered => answered,
@@ -182,7 +180,7 @@ impl Connector {
     }
 
     /// The days until the certificate that the instance shows now expires.
-    pub(crate) async fn certificate_days(&self) -> Result<Option<i64>, StoreError> {
+    pub(crate) async fn certificate_days(&self) -> Result<Option<i64>, ConnectionError> {
         let mut conn = self.conn().await?;
         let expiry = sql::certificate_expiry();
         let date = send(&mut conn, Request::Query(&expiry), self.within).await?;
@@ -199,9 +197,9 @@ impl Connector {
             .find_map(|row| row.text("days").parse().ok()))
     }
 
-    async fn logged_in(&self) -> Result<Conn, StoreError> {
+    async fn logged_in(&self) -> Result<Conn, ConnectionError> {
         let until = Instant::now() + self.within;
-        let mut latest = StoreError::Refused;
+        let mut latest = ConnectionError::Refused;
         for address in self.place.addresses(until).await? {
             let secure = self.tls.as_ref();
             let opts = OptsBuilder::default()
@@ -222,7 +220,7 @@ impl Connector {
                     return Ok(conn);
                 }
                 Ok(Err(error)) => at_login(store_error(error)),
-                Err(_) => return Err(StoreError::Timeout(self.within)),
+                Err(_) => return Err(ConnectionError::Timeout(self.within)),
             };
             if latest.is_answer() {
                 break;
@@ -232,18 +230,18 @@ impl Connector {
     }
 
     /// Connects and logs in. Also identifies the server process and its dialect.
-    pub(crate) async fn open(&self) -> Result<Connection, StoreError> {
+    pub(crate) async fn open(&self) -> Result<Connection, ConnectionError> {
         let until = Instant::now() + self.within;
         let mut conn = self.conn().await?;
         let greeting = sql::greeting();
         let asking = statements(&mut conn, greeting.text());
         let answers = match timeout_at(until, asking).await {
             Ok(answers) => answers.map_err(|error| at_login(store_error(error)))?,
-            Err(_) => return Err(StoreError::Timeout(self.within)),
+            Err(_) => return Err(ConnectionError::Timeout(self.within)),
         };
         let said = answers.last().and_then(|rows| rows.first());
         let Some(said) = said else {
-            return Err(StoreError::Unreachable(
+            return Err(ConnectionError::Unreachable(
                 "the instance does not report its version".to_owned(),
             ));
         };
@@ -313,8 +311,16 @@ impl Connection {
         &mut self,
         query: &Query,
         within: Duration,
-    ) -> Result<Answers, StoreError> {
+    ) -> Result<Answers, ConnectionError> {
         send(&mut self.conn, Request::Query(query), within).await
+    }
+
+    /// The probe's write. It may take any time.
+    pub(crate) async fn test_write(&mut self, epoch: Epoch) -> Result<(), ConnectionError> {
+        let change = sql::test_write(epoch);
+        send(&mut self.conn, Request::Change(&change), Duration::MAX)
+            .await
+            .map(drop)
     }
 
     /// Changes the server. The server stops at the first statement that fails. The statements before it are done.
@@ -322,7 +328,8 @@ impl Connection {
         &mut self,
         change: &Change,
         within: Duration,
-    ) -> Result<(), StoreError> {
+        _: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         send(&mut self.conn, Request::Change(change), within)
             .await
             .map(drop)
@@ -333,7 +340,7 @@ async fn send(
     conn: &mut Conn,
     request: Request<'_>,
     within: Duration,
-) -> Result<Answers, StoreError> {
+) -> Result<Answers, ConnectionError> {
     let text = match request {
         Request::Query(query) => query.text(),
         Request::Change(change) => change.text(),
@@ -341,22 +348,22 @@ async fn send(
     let refused = match timeout(within, statements(conn, text)).await {
         Ok(Ok(answers)) => return Ok(answers),
         Ok(Err(error)) => store_error(error),
-        Err(_) => return Err(StoreError::Timeout(within)),
+        Err(_) => return Err(ConnectionError::Timeout(within)),
     };
     if let Request::Change(change) = request
-        && matches!(refused, StoreError::Server { .. })
+        && matches!(refused, ConnectionError::Server { .. })
         && let Some(clean_up) = sql::clean_up_after(change)
     {
         match timeout(within, statements(conn, clean_up.text())).await {
             Ok(Ok(_)) => {}
             // The connection is now in an unknown state. Both errors below make the caller drop the connection.
             Ok(Err(error)) => {
-                return Err(StoreError::Unreachable(format!(
+                return Err(ConnectionError::Unreachable(format!(
                     "{refused}. After that, the agent could not end the transaction or turn the binary log on again \
                      ({error}), so it drops that connection"
                 )));
             }
-            Err(_) => return Err(StoreError::Timeout(within)),
+            Err(_) => return Err(ConnectionError::Timeout(within)),
         }
     }
     Err(refused)
@@ -369,7 +376,7 @@ pub(crate) async fn query_warm(
     connector: &Connector,
     query: &Query,
     within: Duration,
-) -> Result<Answers, StoreError> {
+) -> Result<Answers, ConnectionError> {
     send_warm(warm, connector, Request::Query(query), within).await
 }
 
@@ -379,12 +386,16 @@ async fn send_warm(
     connector: &Connector,
     request: Request<'_>,
     within: Duration,
-) -> Result<Answers, StoreError> {
+) -> Result<Answers, ConnectionError> {
     if let Some(mut conn) = warm.take() {
         match send(&mut conn.conn, request, within).await {
-            Err(StoreError::Refused | StoreError::Unreachable(_) | StoreError::Denied(_)) => {}
-            Err(StoreError::Timeout(within)) => return Err(StoreError::Timeout(within)),
-            answered @ (Ok(_) | Err(StoreError::Server { .. })) => {
+            Err(
+                ConnectionError::Refused
+                | ConnectionError::Unreachable(_)
+                | ConnectionError::Denied(_),
+            ) => {}
+            Err(ConnectionError::Timeout(within)) => return Err(ConnectionError::Timeout(within)),
+            answered @ (Ok(_) | Err(ConnectionError::Server { .. })) => {
                 *warm = Some(conn);
                 return answered;
             }
@@ -392,7 +403,7 @@ async fn send_warm(
     }
     let mut conn = connector.open().await?;
     let answered = send(&mut conn.conn, request, within).await;
-    if matches!(answered, Ok(_) | Err(StoreError::Server { .. })) {
+    if matches!(answered, Ok(_) | Err(ConnectionError::Server { .. })) {
         *warm = Some(conn);
     }
     answered

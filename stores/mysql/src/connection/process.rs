@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use tenure_agent::driver::pid::{self, LocalProcess};
+use tenure_agent::driver::process::pid::{self, LocalProcess};
 
 /// A process on this machine.
 #[derive(Debug, Clone)]

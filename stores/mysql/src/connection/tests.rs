@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::connections::end_connections;
-use super::{Answers, Change, Connection, Dialect, Request, StoreError};
+use super::{Answers, Change, Connection, ConnectionError, Dialect, Request};
 
 const WITHIN: Duration = Duration::from_secs(5);
 /// States of a server: autocommit, and that another answer follows.
@@ -117,7 +117,7 @@ async fn connected(script: Vec<Vec<Answer>>) -> (Conn, JoinHandle<Vec<String>>) 
     (Conn::new(opts).await.expect("connected"), server)
 }
 
-async fn ask_on(conn: &mut Conn, text: &str, within: Duration) -> Result<Answers, StoreError> {
+async fn ask_on(conn: &mut Conn, text: &str, within: Duration) -> Result<Answers, ConnectionError> {
     super::send(conn, Request::Change(&Change::for_test(text)), within).await
 }
 
@@ -128,7 +128,7 @@ async fn an_error_of_a_later_statement_fails_its_own_request() {
         let script = vec![vec![before, failed], vec![Answer::Row("a", "next")]];
         let (mut conn, _server) = connected(script).await;
         let answered = ask_on(&mut conn, "DO 1; ALTER USER x; DO 2", WITHIN).await;
-        let Err(StoreError::Server { code, .. }) = answered else {
+        let Err(ConnectionError::Server { code, .. }) = answered else {
             panic!("the second statement failed: {answered:?}");
         };
         assert_eq!(code, 1396);
@@ -154,7 +154,7 @@ async fn a_connection_logs_again_after_an_unlogged_statement_failed() {
     let text = "SET SESSION sql_log_bin = 0; ALTER USER x; SET SESSION sql_log_bin = 1";
     let answered = ask_on(&mut conn, text, WITHIN).await;
     assert!(
-        matches!(answered, Err(StoreError::Server { code: 1396, .. })),
+        matches!(answered, Err(ConnectionError::Server { code: 1396, .. })),
         "{answered:?}"
     );
     let questions = server.await.expect("a server");
@@ -170,7 +170,7 @@ async fn a_connection_has_no_open_transaction_after_a_statement_failed() {
     let text = "BEGIN; INSERT INTO t VALUES (1); COMMIT";
     let answered = ask_on(&mut conn, text, WITHIN).await;
     assert!(
-        matches!(answered, Err(StoreError::Server { code: 1213, .. })),
+        matches!(answered, Err(ConnectionError::Server { code: 1213, .. })),
         "{answered:?}"
     );
     let questions = server.await.expect("a server");

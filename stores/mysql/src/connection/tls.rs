@@ -1,7 +1,7 @@
 //! The TLS options of the agent's own connections, and of `mariadb-backup`.
 
 use mysql_async::{ClientIdentity, SslOpts};
-use tenure_agent::driver::store::Tls;
+use tenure_agent::driver::settings::Tls;
 
 /// The options of the agent's connection to a host.
 pub(crate) fn client_options(tls: &Tls, host: &str) -> SslOpts {

@@ -173,7 +173,7 @@ fn wanted(found: &[Account], members: Option<&BTreeSet<String>>) -> Vec<AccountS
 
 #[cfg(test)]
 mod tests {
-    use tenure_agent::driver::store::Secret;
+    use tenure_agent::driver::settings::Secret;
 
     use super::*;
 

@@ -19,10 +19,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::PendingRejoin;
-use tenure_core::agent::Observed;
-use tenure_core::{Endpoint, Epoch, Position};
+use tenure_agent::driver::history::{PendingRejoin, RejoinResult};
+use tenure_agent::driver::process::StartFacts;
+use tenure_client::store::StoreError;
+use tenure_core::store::{Observation, Observed, Precondition};
+use tenure_core::{Endpoint, Epoch, Position, Unmanaged};
 
 use accounts::AccountChange;
 use comparison::Comparison;
@@ -62,6 +63,14 @@ pub(crate) enum Suspicion {
     BadCopy(String),
 }
 
+/// What the agent notes when it begins a copy of all data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CopyNote {
+    /// The primary's GTIDs at that time.
+    pub(crate) began_at: String,
+    pub(crate) datadir: PathBuf,
+}
+
 /// What a restarted agent must still know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Notes {
@@ -76,10 +85,10 @@ pub(crate) struct Notes {
     /// Whether those appeared while the replica was linked, as at the start of an import. Only an operator knows when that
     /// has ended, and says so with `STOP REPLICA`.
     pub(crate) may_be_importing: bool,
-    /// Whether the agent has begun a copy of all data, and has not verified it yet.
-    pub(crate) is_copy_unverified: bool,
-    /// The primary's GTIDs when that copy began.
-    pub(crate) copy_began_at: String,
+    /// The copy of all data that the agent has begun, and has not verified yet.
+    pub(crate) unverified_copy: Option<CopyNote>,
+    /// Whether the agent itself is replacing the binary logs or the data, so that the GTIDs may shrink.
+    pub(crate) is_replacing: bool,
     /// The latest run that has had every write which the instance had acknowledged.
     pub(crate) complete_run: u64,
 
@@ -101,6 +110,50 @@ impl Notes {
     pub(crate) fn next_run(&mut self) {
         self.run = self.run.wrapping_add(1).max(1);
     }
+
+    /// Notes that the instance is primary.
+    pub(crate) fn become_primary(&mut self, primary_role: PrimaryRole) {
+        self.role = Some(Role::Primary(primary_role));
+        self.rejoin = PendingRejoin::default();
+        // Its data are the reference from now on.
+        self.lacks_for_good = None;
+        self.unverified_copy = None;
+    }
+
+    /// Notes that the instance is a replica. If it is about to discard what it has acknowledged, it counts as a new store.
+    pub(crate) fn become_replica(&mut self, own: &Status, discards_relay_log: bool) {
+        self.role = Some(Role::Replica);
+        if discards_relay_log && own.replication.unapplied().is_some() {
+            self.next_run();
+        }
+    }
+
+    /// Notes that the facts have proven a role, and that the core has heard of the rejoin.
+    pub(crate) fn role_reached(&mut self) {
+        self.rejoin = PendingRejoin::default();
+        self.is_replacing = false;
+    }
+
+    /// Notes that a copy of all data begins.
+    pub(crate) fn begin_copy(&mut self, copy: CopyNote, result: Option<RejoinResult>) {
+        // The agent reports the result when the instance follows again, with its new data.
+        if let Some(result) = result {
+            self.rejoin.note(result, true);
+        }
+        self.role = Some(Role::Replica);
+        self.unverified_copy = Some(copy);
+        self.is_replacing = true;
+        self.next_run();
+    }
+
+    /// Notes that all data were replaced.
+    pub(crate) fn new_data(&mut self) {
+        self.is_replacing = false;
+        self.suspicion = None;
+        self.lacks_for_good = None;
+        self.had = String::new();
+        self.next_run();
+    }
 }
 
 /// What the agent knows of the primary that a replica follows.
@@ -117,6 +170,33 @@ pub(crate) struct Source {
     pub(crate) compared: Gtids,
     /// How to recognise what a replica of MariaDB logs by itself meanwhile.
     pub(crate) strays: ErrantTransactions,
+}
+
+impl Source {
+    /// What is known of a primary after a reading of it. None if its data have no epoch.
+    pub(crate) fn after(
+        known: Option<Self>,
+        own: &Status,
+        primary: &Endpoint,
+        theirs: &Status,
+    ) -> Option<Self> {
+        let data = theirs.data();
+        let epoch = data.lineage.epoch()?;
+        let known = known.filter(|known| known.epoch == epoch);
+        Some(Self {
+            primary: primary.clone(),
+            epoch,
+            from: known.map_or(data.gtids.clone(), |known| known.from),
+            strays: ErrantTransactions::beyond(&data, own.server_id()),
+            lineage: data.lineage,
+            compared: data.gtids,
+        })
+    }
+
+    /// Whether this is that primary, in that epoch or a later one.
+    pub(crate) fn is_of(&self, epoch: Epoch, primary: &Endpoint) -> bool {
+        self.epoch >= epoch.0 && self.primary == *primary
+    }
 }
 
 /// What a primary says of itself.
@@ -146,8 +226,7 @@ pub(crate) struct PlanSettings {
     pub(crate) needs_tls: bool,
     /// Whether `on_diverged` lets the agent save transactions and copy all data.
     pub(crate) may_resync: bool,
-    /// Whether a copy of all data keeps the old data.
-    pub(crate) keeps_old_data: bool,
+    pub(crate) copy_method: CopyMethod,
     pub(crate) link_within: Duration,
     pub(crate) apply_within: Duration,
     pub(crate) is_managed: bool,
@@ -210,6 +289,13 @@ pub(crate) struct Tail {
     pub(crate) is_complete: bool,
 }
 
+impl Tail {
+    /// Whether it is proven that the transactions change no data, and hide none of the primary's.
+    pub(crate) fn is_harmless(&self) -> bool {
+        self.changes == 0 && !self.has_gap && self.is_complete
+    }
+}
+
 /// Which transactions a tail consists of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TailKey {
@@ -233,14 +319,78 @@ impl TailKey {
     }
 }
 
+/// How the agent copies all data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CopyMethod {
+    ClonePlugin,
+    MariadbBackup,
+    /// The operator's `reclone`.
+    Program,
+}
+
+impl CopyMethod {
+    pub(crate) fn keeps_old_data(self) -> bool {
+        self == Self::MariadbBackup
+    }
+}
+
+/// What has become of the latest copy of all data.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct CopyFacts {
+    /// A sentence on the running copy. None if there is none.
+    pub(crate) progress: Option<String>,
+    /// Whether a copy has ended, well or not, and no step for another one was taken since.
+    pub(crate) has_ended: bool,
+    /// Why the latest copy from this primary has failed, while the pause before the next one lasts.
+    pub(crate) failure: Option<StoreError>,
+    /// The position that the copy tool has left in the data directory. Read only while the binary log is empty.
+    pub(crate) copied_up_to: Option<Gtids>,
+}
+
+/// The disk space that the steps of a rejoin need. Read only for an instance that cannot simply follow. A part is None if
+/// its step is not near, or writes to a disk that the agent cannot see.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Room {
+    pub(crate) for_tail: Option<Precondition>,
+    pub(crate) for_logs: Option<Precondition>,
+    pub(crate) for_copy: Option<Precondition>,
+    /// About how many bytes a copy transfers; 0 if not known.
+    pub(crate) copy_bytes: u64,
+}
+
+/// A raise of `max_connections` that would keep connections free for replicas and the agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LimitRaise {
+    /// How many connections are open.
+    pub(crate) taken: u64,
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+}
+
+/// The primary before a promotion, which its successor fences too.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Predecessor {
+    pub(crate) endpoint: Endpoint,
+    /// The epoch of the successor. An instance whose data have reached it is left alone.
+    pub(crate) replaced_in: Epoch,
+}
+
+/// What the leader must know of an instance that no agent has managed yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct BeforeAdoption {
+    pub(crate) unmanaged: Unmanaged,
+    /// A sentence on transactions that only this replica has.
+    pub(crate) errant: Option<String>,
+}
+
 /// What only an observation reads, most of it once a second.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Upkeep {
+pub(crate) struct UpkeepFacts {
     /// The time since the promotion, or else since the agent's start.
     pub(crate) as_primary: Duration,
     /// Whether the agent has recently disconnected clients. The last statement of that may still take effect.
     pub(crate) was_cut_off: bool,
-    pub(crate) is_copying: bool,
+
     /// How many replicas MySQL must wait for now.
     pub(crate) count: Option<u64>,
     pub(crate) deadlock: Option<Deadlock>,
@@ -249,9 +399,40 @@ pub(crate) struct Upkeep {
     pub(crate) broken_tables: Vec<&'static str>,
     /// Whether this primary has not listed its events yet.
     pub(crate) has_unlisted_events: bool,
+    pub(crate) limit_raise: Option<LimitRaise>,
+    /// At a former primary: whether it is time to disconnect its clients.
+    pub(crate) has_old_clients: bool,
+    /// At a new primary: a predecessor whose fence has failed, if it is time to try again.
+    pub(crate) unfenced: Option<Predecessor>,
+    /// Whether the GTIDs have shrunk while the instance was read-only, and no step has judged that yet.
+    pub(crate) may_be_restored: bool,
+    pub(crate) before_adoption: Option<BeforeAdoption>,
 }
 
-/// A part that the goal does not need stays empty.
+/// What one reading has found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Reading {
+    Running(Box<Facts>),
+    /// The port refuses connections.
+    Stopped(Stopped),
+    /// The instance does not answer, or its answer cannot be read.
+    Unanswered(Box<Observation>),
+    /// Its data are being replaced, so it was not asked to follow. The text says how far that is.
+    Copying(String),
+}
+
+/// What the agent knows of an instance that does not run.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Stopped {
+    pub(crate) start: StartFacts,
+    pub(crate) is_copying: bool,
+    /// Whether MySQL was told to stop, but its process still waits for replicas.
+    pub(crate) is_lingering: bool,
+    /// The data directory, if an agent has ended between the two renames that replace it.
+    pub(crate) half_swapped: Option<PathBuf>,
+}
+
+/// The facts of a running instance. A part that the goal does not need stays empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Facts {
     pub(crate) own: Status,
@@ -259,7 +440,7 @@ pub(crate) struct Facts {
     pub(crate) settings: PlanSettings,
     pub(crate) source: Option<Source>,
     /// Read after `own`. Otherwise what the replica receives between the two would count as its own.
-    pub(crate) primary: Option<Result<Primary, DriverError>>,
+    pub(crate) primary: Option<Result<Primary, StoreError>>,
     /// What the agent's accounts and the plug-in for copies lack.
     pub(crate) setup: Vec<Setup>,
     /// Read before `own`, so that its position covers all that a detached replica has acknowledged.
@@ -267,11 +448,11 @@ pub(crate) struct Facts {
     /// The schemas that not every server has. Read only while the data have no epoch.
     pub(crate) schemas: Option<Vec<String>>,
     pub(crate) events: Events,
-    /// The GTIDs of a server whose log is empty after a copy, or after an interrupted rewind.
-    pub(crate) lost_position: Option<Gtids>,
+    pub(crate) copy: CopyFacts,
+    pub(crate) room: Room,
     /// The transactions that only this instance has, once they are saved.
     pub(crate) tail: Option<(TailKey, Tail)>,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) upkeep: UpkeepFacts,
 }
 
 impl Facts {
@@ -316,6 +497,43 @@ impl Facts {
         let has_more = self.own.replication.unapplied().is_some()
             && !replica.discards_at_start(self.own.dialect);
         (replica.has_receiver() || has_more).then_some(replica)
+    }
+
+    /// Whether the instance has all that its primary had when the unverified copy began.
+    pub(crate) fn has_recent_copy(&self) -> bool {
+        let copy = self.notes.unverified_copy.as_ref();
+        let began_at = copy.and_then(|copy| Gtids::read(self.own.dialect, &copy.began_at));
+        began_at.is_none_or(|gtids| self.own.replication.done.has_all_of(&gtids))
+    }
+
+    /// Whether a clone has begun, and the data are not its result. MySQL drops all data at the beginning of a clone, and
+    /// goes on running if the clone fails. Such a server must not be taken for a new one, or for a copy.
+    pub(crate) fn has_unfinished_clone(&self) -> bool {
+        self.settings.copy_method == CopyMethod::ClonePlugin
+            && self.notes.unverified_copy.is_some()
+            && (self.own.lineage.epoch().is_none() || !self.has_recent_copy())
+    }
+
+    /// Whether a copy has produced data that the agent has not verified yet.
+    pub(crate) fn can_verify_copy(&self) -> bool {
+        // MariaDB has no GTIDs right after a copy. A step sets them first.
+        let lacks_gtids =
+            self.own.replication.done.is_empty() && self.own.lineage.epoch().is_some();
+        self.notes.unverified_copy.is_some() && !lacks_gtids && !self.has_unfinished_clone()
+    }
+
+    /// Whether a copy must not begin unless the binary logs are kept. No tail was saved after a reset, so those logs are the
+    /// only record of a former primary's commits since then.
+    pub(crate) fn must_keep_logs(&self) -> bool {
+        self.was_primary()
+            && self.notes.suspicion == Some(Suspicion::Shrunk)
+            && !self.settings.copy_method.keeps_old_data()
+    }
+
+    /// Whether the primary has refused this replica, because it has purged binary logs. Both dialects say "purged".
+    pub(crate) fn needs_purged_logs_of(&self, primary: &Endpoint) -> bool {
+        let replica = self.own.replica();
+        replica.is_some_and(|replica| replica.is_at(primary) && replica.failed_with("purged"))
     }
 
     /// Whether the instance lacks a transaction of its primary, although it has a later one.
@@ -369,7 +587,7 @@ impl Facts {
             None => {
                 self.has_hole()
                     || self.notes.lacks_for_good.is_some()
-                    || self.notes.is_copy_unverified
+                    || self.notes.unverified_copy.is_some()
             }
         };
         let counted = match (&self.source, gtids) {

@@ -1,7 +1,7 @@
 //! What an instance reports in one observation.
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::{endpoint_of, host_and_port};
+use tenure_agent::driver::net::{endpoint_of, host_and_port};
+use tenure_client::store::StoreError;
 use tenure_core::Endpoint;
 
 use super::dialect::Dialect;
@@ -151,7 +151,7 @@ pub(crate) struct Replication {
 
 impl Replication {
     /// Reads the first two answers to `sql::status`.
-    pub(crate) fn read(dialect: Dialect, answers: &Answers) -> Result<Self, DriverError> {
+    pub(crate) fn read(dialect: Dialect, answers: &Answers) -> Result<Self, StoreError> {
         let channels = rows(answers, 0).iter().filter_map(|row| {
             let name = either(row, "connection_name", "channel_name");
             Some((name.to_owned(), Replica::read(dialect, row)?))
@@ -192,8 +192,8 @@ impl Replication {
     }
 }
 
-fn unreadable(what: &str, found: &str) -> DriverError {
-    DriverError::Unreadable {
+fn unreadable(what: &str, found: &str) -> StoreError {
+    StoreError::Unreadable {
         what: what.to_owned(),
         why: format!("found {found:?}"),
     }
@@ -221,7 +221,7 @@ pub(crate) struct Status {
 
 impl Status {
     /// Reads the answers to `sql::status`, or those to `sql::status_without_epochs`.
-    pub(crate) fn read(dialect: Dialect, answers: &Answers) -> Result<Self, DriverError> {
+    pub(crate) fn read(dialect: Dialect, answers: &Answers) -> Result<Self, StoreError> {
         let values = rows(answers, 1)
             .first()
             .ok_or_else(|| unreadable("the query for the system variables", ""))?;

@@ -1,8 +1,8 @@
 //! The settings of MariaDB and MySQL that change who may acknowledge, follow or be promoted, and what the agent does
 //! about each.
 
-use tenure_agent::driver::store::Treatment::{self, Honoured, Named, Repaired};
-use tenure_agent::driver::store::{self, StoreSetting};
+use tenure_agent::driver::settings::Treatment::{Honoured, Named, Repaired};
+use tenure_agent::driver::settings::{self, StoreSetting, Treatment};
 
 use super::dialect::Dialect;
 use super::status::Status;
@@ -118,7 +118,7 @@ pub fn settings_table() -> String {
             it.what,
         )
     });
-    store::settings_table(
+    settings::settings_table(
         variables
             .chain(OTHERS)
             .map(|(name, treatment, what)| StoreSetting {

@@ -7,6 +7,14 @@ use super::Step;
 impl Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Start => f.write_str("starting the instance"),
+            Self::KillLingering => f.write_str("killing the server, whose shutdown hangs"),
+            Self::RestoreOldData(_) => f.write_str("putting the old data directory back"),
+            Self::RaiseConnectionLimit(_) => f.write_str("raising max_connections"),
+            Self::ConfirmReset => f.write_str("recording that the GTID set was reset"),
+            Self::AcceptRestore => f.write_str("accepting the GTID set of a restored backup"),
+            Self::EndOldClients => f.write_str("disconnecting the former primary's clients"),
+            Self::Depose(former) => write!(f, "fencing the former primary {}", former.endpoint),
             Self::SetUp(changes) => match changes.first() {
                 Some(first) => first.fmt(f),
                 None => f.write_str("running statements"),

@@ -1,30 +1,38 @@
 //! Chooses each step from the facts. Nothing here reads a clock or a socket.
+//!
+//! | File | Plans |
+//! |---|---|
+//! | `primary.rs` | a promotion, and the list of members |
+//! | `replica.rs` | how an instance comes to follow a primary |
+//! | `rejoin.rs` | what happens first if it has writes of its own, or needs a copy of all data |
+//! | `repairs.rs` | all that happens between the leader's requests |
 
 mod describe;
 mod primary;
+mod rejoin;
 mod repairs;
 mod replica;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use tenure_agent::driver::reconcile::{Attempt, Intent, Next, StoreGoal};
-use tenure_agent::driver::store::RejoinResult;
-use tenure_core::agent::ActionResult;
+use tenure_agent::driver::history::RejoinResult;
+use tenure_core::store::{Aspect, Attempt, Goal, Intent, Next, Planned, Proof, StepKind};
 use tenure_core::{Endpoint, Epoch, Position};
 
 use crate::facts::comparison::Comparison;
 use crate::facts::events::{Event, EventName};
 use crate::facts::gtid::Gtids;
-use crate::facts::{Facts, PrimaryRole, Setup};
-pub(crate) use repairs::{detached, repairs};
+use crate::facts::{Facts, LimitRaise, Predecessor, PrimaryRole, Reading, Setup};
+pub(crate) use repairs::repairs;
 pub(crate) use replica::filtered;
 
 /// The acts that destroy something, as the journal and the remark name them.
-pub(crate) const REWIND: &str = "replacing its binary logs";
-pub(crate) const COPY: &str = "replacing all its data";
+const REWIND: &str = "replacing its binary logs";
+const COPY: &str = "replacing all its data";
 const RESET: &str = "deleting its binary logs";
 
 /// How long a survey waits for the instance to apply what it received.
@@ -32,6 +40,18 @@ const SURVEY_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
+    /// Runs the operator's `start`.
+    Start,
+    /// Kills a MySQL whose shutdown hangs.
+    KillLingering,
+    /// Puts the old data back at this path, after half a swap.
+    RestoreOldData(PathBuf),
+
+    RaiseConnectionLimit(LimitRaise),
+    /// Only notes that a shrunk GTID set is an accident, so that the instance is fenced.
+    ConfirmReset,
+    /// Only notes that a shrunk GTID set is an operator's restore, unless [`Self::ConfirmReset`] came first.
+    AcceptRestore,
     /// Repairs accounts and installs plug-ins, outside the binary log and also on a read-only instance.
     SetUp(Vec<Setup>),
     SetVariable {
@@ -40,6 +60,10 @@ pub(crate) enum Step {
     },
     EndConnections(Vec<u64>),
     EndClients,
+    /// Disconnects the applications from a former primary.
+    EndOldClients,
+    /// Tries again to fence the primary before this one.
+    Depose(Predecessor),
     /// The whole fence.
     Fence,
     /// Makes the instance read-only. Without `gently`, this ends commits that wait for replicas at once.
@@ -71,7 +95,7 @@ pub(crate) enum Step {
     ListEvents(BTreeSet<EventName>),
     EnableEvents(Vec<Event>),
     DisableEvents(Vec<Event>),
-    /// A refusal does not end the action. A repair names the events that stay on.
+    /// A refusal does not end the request. A repair names the events that stay on.
     TryDisableEvents(Vec<Event>),
     Pause(Duration),
     Resume,
@@ -108,56 +132,92 @@ pub(crate) enum Step {
     Copy(Endpoint, Option<RejoinResult>),
 }
 
-pub(crate) fn next_step(facts: &Facts, goal: &StoreGoal, attempt: &Attempt<Step>) -> Next<Step> {
-    let own = &facts.own;
-    let at = |position| Next::Reached(ActionResult::At(position));
-    let applying = await_applied(facts, attempt, SURVEY_TIMEOUT).map(Next::Step);
-    match goal {
-        StoreGoal::Primary {
-            epoch,
-            write_acks,
-            strict,
-        } => primary::as_primary(
-            facts,
-            *epoch,
-            if *strict { *write_acks } else { 0 },
-            attempt,
-        ),
-        StoreGoal::Replica { epoch, primary } => {
-            replica::as_replica(facts, *epoch, primary, attempt)
-        }
-        StoreGoal::Members(_) | StoreGoal::Paused(_) if facts.replica().is_some() => {
-            Next::Blocked("this instance is a replica, not the primary".to_owned())
-        }
-        StoreGoal::Members(_) => primary::with_members_alone(facts, attempt),
-        StoreGoal::Paused(lasting) => match (
-            attempt.count(|it| matches!(it, Step::Pause(_))) > 0,
-            own.pause(),
-        ) {
-            (true, Some(_)) => at(facts.position()),
-            (true, None) => Next::NotYet("the pause of writes has already ended".to_owned()),
-            // An earlier pause would end too soon.
-            (false, Some(_)) => Next::Step(Step::Resume),
-            (false, None) => Next::Step(Step::Pause(Duration::from_millis(lasting.0))),
+pub(crate) fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+    let facts = match reading {
+        Reading::Running(facts) => facts,
+        Reading::Copying(progress) => return Next::NotYet(progress.clone()),
+        Reading::Stopped(_) => return Next::NotYet("the store is not running".to_owned()),
+        Reading::Unanswered(seen) => return Next::NotYet(seen.note.to_string()),
+    };
+    if has_copy_ended(facts, attempt.open_intent.as_ref()) {
+        return Next::CloseIntent;
+    }
+    match (goal, attempt.aspect) {
+        (_, Aspect::Position) => match await_applied(facts, attempt, SURVEY_TIMEOUT) {
+            Some(step) => take(step),
+            None => Next::Reached(Proof::at(facts.applied_position())),
         },
-        StoreGoal::Resumed if own.pause().is_some() || attempt.taken.is_empty() => {
-            Next::Step(Step::Resume)
+        (Goal::Primary(goal), Aspect::Role) => {
+            let next = primary::as_primary(facts, goal.epoch, goal.acks.enforced(), attempt);
+            closing_intent(next, attempt)
         }
-        StoreGoal::Resumed => Next::Reached(ActionResult::Done),
-        StoreGoal::Detached if own.replica().is_some_and(|it| it.has_receiver()) => {
-            Next::Step(Step::StopReceiver)
+        (Goal::Primary(goal), Aspect::Pause) => match goal.pause {
+            Some(_) if facts.replica().is_some() => not_the_primary(),
+            Some(lasting) => paused(facts, Duration::from_millis(lasting.0), attempt),
+            None if facts.own.pause().is_some() || attempt.taken.is_empty() => take(Step::Resume),
+            None => Next::Reached(Proof::at(Position::Unknown)),
+        },
+        (Goal::Primary(_), Aspect::Members) if facts.replica().is_some() => not_the_primary(),
+        (Goal::Primary(_), Aspect::Members) => primary::with_members_alone(facts, attempt),
+        (Goal::Replica { epoch, primary }, _) => {
+            let next = replica::as_replica(facts, *epoch, primary, attempt);
+            closing_intent(next, attempt)
         }
-        StoreGoal::Detached
-            if facts.position() == Position::Unknown && own.replication.unapplied().is_some() =>
-        {
-            applying.unwrap_or_else(|| still_applying(facts))
-        }
-        StoreGoal::Detached => at(facts.position()),
-        StoreGoal::Measured => applying.unwrap_or_else(|| at(facts.applied_position())),
+        (Goal::Idle, _) => idle(facts, attempt),
     }
 }
 
-/// Waits for a running applier that has something to do, until the action has taken `time_limit`.
+/// A step of a change of role.
+fn take(step: Step) -> Next<Step> {
+    Next::step(StepKind::Role, step)
+}
+
+/// A step that keeps writes out.
+fn fence(step: Step) -> Next<Step> {
+    Next::step(StepKind::Fence, step)
+}
+
+/// Whether the open act is a copy that has ended. After a failure, the next attempt must count as a second one.
+fn has_copy_ended(facts: &Facts, open: Option<&Intent>) -> bool {
+    facts.copy.has_ended && open.is_some_and(|intent| intent.what == COPY)
+}
+
+/// An instance that has reached its role has no destructive act left to finish.
+fn closing_intent(next: Next<Step>, attempt: &Attempt<Step>) -> Next<Step> {
+    if matches!(next, Next::Reached(_)) && attempt.open_intent.is_some() {
+        return Next::CloseIntent;
+    }
+    next
+}
+
+fn not_the_primary() -> Next<Step> {
+    Next::Blocked("this instance is a replica, not the primary".to_owned())
+}
+
+fn paused(facts: &Facts, lasting: Duration, attempt: &Attempt<Step>) -> Next<Step> {
+    let has_begun = attempt.count(|step| matches!(step, Step::Pause(_))) > 0;
+    match facts.own.pause() {
+        Some(_) if has_begun => Next::Reached(Proof::at(facts.position())),
+        None if has_begun => Next::NotYet("the pause of writes has already ended".to_owned()),
+        // An earlier pause would end too soon.
+        Some(_) => take(Step::Resume),
+        None => take(Step::Pause(lasting)),
+    }
+}
+
+fn idle(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
+    let own = &facts.own;
+    if own.replica().is_some_and(|replica| replica.has_receiver()) {
+        return take(Step::StopReceiver);
+    }
+    if facts.position() == Position::Unknown && own.replication.unapplied().is_some() {
+        let applying = await_applied(facts, attempt, SURVEY_TIMEOUT);
+        return applying.map_or_else(|| still_applying(facts), take);
+    }
+    Next::Reached(Proof::at(facts.position()))
+}
+
+/// Waits for a running applier that has something to do, until the request has taken `time_limit`.
 fn await_applied(facts: &Facts, attempt: &Attempt<Step>, time_limit: Duration) -> Option<Step> {
     let own = &facts.own.replication;
     let left = time_limit
@@ -179,20 +239,22 @@ fn still_applying(facts: &Facts) -> Next<Step> {
     ))
 }
 
-fn destroy(what: &str, why: &str, epoch: Epoch, detail: impl ToString, step: Step) -> Next<Step> {
-    let what = what.to_owned();
-    let why = format!("{why} (epoch {epoch})");
-    Next::Destroy(
-        Intent {
-            what,
-            why,
-            detail: detail.to_string(),
-        },
-        step,
-    )
+fn destroy(
+    what: &str,
+    why: &str,
+    epoch: Epoch,
+    detail: impl ToString,
+    step: Step,
+) -> Planned<Step> {
+    let intent = Intent {
+        what: what.to_owned(),
+        why: format!("{why} (epoch {epoch})"),
+        detail: detail.to_string(),
+    };
+    Planned::new(StepKind::Destructive(intent), step)
 }
 
 /// Its log has only the statements that created its accounts. Every replica would repeat those.
 fn reset(epoch: Epoch) -> Next<Step> {
-    destroy(RESET, "it has no data", epoch, "", Step::Reset)
+    Next::Take(destroy(RESET, "it has no data", epoch, "", Step::Reset))
 }

@@ -6,19 +6,15 @@
 //! commits behind it too. Therefore commits begin to wait while the agent holds writes back. The agent lets writes in
 //! when the first replica acknowledges.
 
-use std::time::Duration;
+use tenure_core::store::{Attempt, Next, Proof};
+use tenure_core::{Epoch, Position};
 
-use tenure_agent::driver::reconcile::{Attempt, Next};
-use tenure_core::Epoch;
-use tenure_core::agent::ActionResult;
-
-use super::{Step, await_applied, reset, still_applying};
+use super::repairs::{ADOPTION_PAUSE, ending_non_members};
+use super::{Step, await_applied, fence, reset, still_applying, take};
 use crate::facts::dialect::Dialect;
 use crate::facts::{Facts, PrimaryRole, Suspicion};
 
-/// How long the agent holds writes back until a replica acknowledges. Commits would wait for that replica anyway.
-pub(super) const ADOPTION_PAUSE: Duration = Duration::from_secs(5);
-/// How often one action ends the connections of replicas that keep reconnecting.
+/// How often one request ends the connections of replicas that keep reconnecting.
 const DETACHES_MAX: usize = 8;
 
 pub(super) fn as_primary(
@@ -31,7 +27,7 @@ pub(super) fn as_primary(
     if own.dialect == Dialect::MariaDb && acks > 1 {
         // The leader would count on more acknowledgements than commits wait for. So take no writes.
         return if facts.was_primary() && !own.read_only {
-            Next::Step(Step::Close { gently: true })
+            fence(Step::Close { gently: true })
         } else {
             Next::Blocked(format!(
                 "write_acks is {acks}, but MariaDB's semi-synchronous replication can wait for only one replica. Set \
@@ -49,11 +45,11 @@ pub(super) fn as_primary(
         return next;
     }
     if own.pause().is_some() {
-        return Next::Step(Step::Resume);
+        return take(Step::Resume);
     }
     let setup = [own.semi.plugins.missing(), facts.setup.clone()].concat();
     if !setup.is_empty() {
-        return Next::Step(Step::SetUp(setup));
+        return take(Step::SetUp(setup));
     }
     if epoch == Epoch(1)
         && !own.replication.done.is_empty()
@@ -75,26 +71,26 @@ pub(super) fn as_primary(
     // An instance that takes writes stays open. Closing it would fail clients' writes. Switching the wait off would
     // report success for commits that still wait for a replica.
     if own.read_only {
-        return Next::Step(Step::Open(primary_role));
+        return take(Step::Open(primary_role));
     }
     if !own.lineage.has(epoch.0) {
         // The epoch's commit would wait for replicas, and they attach only after the promotion.
         if own.semi.waits && own.semi.clients < own.semi.count {
-            return Next::Step(Step::Close { gently: false });
+            return fence(Step::Close { gently: false });
         }
-        return Next::Step(Step::WriteEpoch(primary_role));
+        return take(Step::WriteEpoch(primary_role));
     }
     // A wait that has fallen back to asynchronous starts again only with writes kept out.
     if own.offline || (is_unsafe && attempt.taken.contains(&Step::WaitForReplicas(primary_role))) {
-        return Next::Step(Step::Close { gently: true });
+        return fence(Step::Close { gently: true });
     }
     if is_unsafe {
-        return Next::Step(Step::WaitForReplicas(primary_role));
+        return take(Step::WaitForReplicas(primary_role));
     }
     if facts.notes.primary_role() != Some(primary_role) {
-        return Next::Step(Step::Assume(primary_role));
+        return take(Step::Assume(primary_role));
     }
-    Next::Reached(ActionResult::Done)
+    Next::Reached(Proof::at(Position::Unknown))
 }
 
 /// What a replica must do until it has applied all that it has acknowledged. None once it has.
@@ -102,22 +98,22 @@ fn applying_all(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
     let own = &facts.own;
     let replica = own.replica()?;
     if replica.has_receiver() {
-        return Some(Next::Step(Step::StopReceiver));
+        return Some(take(Step::StopReceiver));
     }
     own.replication.unapplied()?;
     if !replica.applies && replica.apply_error.is_empty() && !replica.discards_at_start(own.dialect)
     {
-        return Some(Next::Step(Step::StartApplier(None)));
+        return Some(take(Step::StartApplier(None)));
     }
     // Without any progress in two waits, a client probably holds a lock.
     let done = own.replication.done.count();
     let idle_waits = attempt.count(|it| matches!(it, Step::AwaitApplied(_, then) if *then == done));
     if idle_waits == 2 && !attempt.taken.contains(&Step::EndClients) {
-        return Some(Next::Step(Step::EndClients));
+        return Some(take(Step::EndClients));
     }
     Some(
         await_applied(facts, attempt, facts.settings.apply_within)
-            .map_or_else(|| still_applying(facts), Next::Step),
+            .map_or_else(|| still_applying(facts), take),
     )
 }
 
@@ -126,24 +122,22 @@ fn applying_all(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
 pub(super) fn with_members_alone(facts: &Facts, attempt: &Attempt<Step>) -> Next<Step> {
     let own = &facts.own;
     if !facts.setup.is_empty() {
-        return Next::Step(Step::SetUp(facts.setup.clone()));
+        return take(Step::SetUp(facts.setup.clone()));
     }
     if let Some(primary_role) = facts.notes.primary_role().filter(|it| it.is_adopting) {
         let has_gap = own.semi.gap(primary_role.acks).is_some();
         if own.pause().is_none() && (has_gap || !facts.non_members.is_empty()) {
-            return Next::Step(Step::Pause(ADOPTION_PAUSE));
+            return take(Step::Pause(ADOPTION_PAUSE));
         }
         if has_gap {
-            return Next::Step(Step::WaitForReplicas(primary_role));
+            return take(Step::WaitForReplicas(primary_role));
         }
     }
     if facts.non_members.is_empty() {
-        return Next::Reached(ActionResult::Permits(facts.position()));
+        return Next::Reached(Proof::at(facts.position()));
     }
     if attempt.count(|it| matches!(it, Step::EndConnections(_))) < DETACHES_MAX {
-        return Next::Step(Step::EndConnections(
-            facts.non_members.iter().map(|it| it.id).collect(),
-        ));
+        return Next::Take(ending_non_members(facts));
     }
     let names = Vec::from_iter(facts.non_members.iter().map(|it| it.name.as_str())).join(", ");
     Next::NotYet(format!(

@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::reconcile::Repair;
+use tenure_core::store::{Planned, Repair, Repairs, StepKind, Upkeep};
 
-use super::Step;
-use super::primary::ADOPTION_PAUSE;
+use super::{Step, has_copy_ended};
 use crate::facts::dialect::Dialect;
-use crate::facts::{Deadlock, Facts, PrimaryRole, accounts, variables};
+use crate::facts::{Deadlock, Facts, PrimaryRole, Reading, Stopped, accounts, variables};
 
+/// How long the agent holds writes back until a replica acknowledges. Commits would wait for that replica anyway.
+pub(super) const ADOPTION_PAUSE: Duration = Duration::from_secs(5);
 /// How long commits of an adopted primary succeed without replicas, if the leader does not name the replicas.
 const ALONE_FOR: Duration = Duration::from_secs(10);
 /// Upkeep would delay clients while a new primary waits for its first replica. So it waits for this long.
@@ -23,16 +24,33 @@ impl Facts {
         let is_new = !self.own.read_only
             && self.own.semi.clients == 0
             && self.upkeep.as_primary < SETTLES_WITHIN;
-        is_new || self.own.pause().is_some() || self.upkeep.is_copying
+        is_new || self.own.pause().is_some() || self.copy.progress.is_some()
     }
 }
 
-fn routine(step: Step) -> Repair<Step> {
-    Repair::new("an automatic repair failed", step)
+const REPAIR_FAILED: &str = "an automatic repair failed";
+
+fn routine(problem: impl Into<String>, step: Step) -> Repair<Step> {
+    Repair::new(problem, Planned::new(StepKind::Routine, step))
+}
+
+fn of_fence(problem: &str, step: Step) -> Repair<Step> {
+    Repair::new(problem, Planned::new(StepKind::Fence, step))
+}
+
+/// Makes the primary read-only, and tells operators why.
+fn closing(problem: &str, gently: bool, notice: String) -> Repair<Step> {
+    let planned = Planned::new(StepKind::Fence, Step::Close { gently });
+    Repair::new(problem, planned.telling([notice]))
+}
+
+pub(super) fn ending_non_members(facts: &Facts) -> Planned<Step> {
+    let ids = facts.non_members.iter().map(|it| it.id).collect();
+    Planned::new(StepKind::Fence, Step::EndConnections(ids)).telling(detached(facts))
 }
 
 /// One sentence for each non-member. An adoption detaches the operator's own replicas, which is no news.
-pub(crate) fn detached(facts: &Facts) -> Vec<String> {
+fn detached(facts: &Facts) -> Vec<String> {
     let is_adopting = facts.notes.primary_role().is_some_and(|it| it.is_adopting);
     let names = facts.non_members.iter().map(|it| it.name.as_str());
     let names = names.filter(|it| !is_adopting && !it.starts_with(accounts::REPLICA_PREFIX));
@@ -44,44 +62,88 @@ pub(crate) fn detached(facts: &Facts) -> Vec<String> {
         .collect()
 }
 
-pub(crate) fn repairs(facts: &Facts) -> Vec<Repair<Step>> {
+pub(crate) fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
+    match reading {
+        Reading::Running(facts) => Repairs {
+            steps: of_running(facts),
+            closes_intent: has_copy_ended(facts, upkeep.open_intent),
+        },
+        Reading::Stopped(stopped) => of_stopped(stopped).into(),
+        Reading::Unanswered(_) | Reading::Copying(_) => Vec::new().into(),
+    }
+}
+
+fn of_stopped(stopped: &Stopped) -> Vec<Repair<Step>> {
+    let mut repairs = Vec::new();
+    if stopped.is_lingering {
+        repairs.push(of_fence("MySQL's shutdown hangs", Step::KillLingering));
+    }
+    // The instance must not run while its data is replaced.
+    if stopped.is_copying {
+        return repairs;
+    }
+    if let Some(datadir) = &stopped.half_swapped {
+        let step = Step::RestoreOldData(datadir.clone());
+        repairs.push(routine("a copy from the primary was interrupted", step));
+    }
+    repairs.extend(stopped.start.repair(Step::Start));
+    repairs
+}
+
+fn of_running(facts: &Facts) -> Vec<Repair<Step>> {
     let own = &facts.own;
+    let upkeep = &facts.upkeep;
+    let mut repairs = Vec::new();
+    if let Some(raise) = upkeep.limit_raise {
+        // Without a free connection, the agent could not fence the instance.
+        let kind = if raise.taken >= raise.from {
+            StepKind::Fence
+        } else {
+            StepKind::Routine
+        };
+        let planned = Planned::new(kind, Step::RaiseConnectionLimit(raise));
+        repairs.push(Repair::new(REPAIR_FAILED, planned));
+    }
+    if upkeep.may_be_restored {
+        // An operator who works on the instance may restore a backup, together with its GTIDs. Only then does the
+        // routine step wait, so only then has the second step anything left to accept.
+        repairs.push(routine(REPAIR_FAILED, Step::ConfirmReset));
+        repairs.push(of_fence(REPAIR_FAILED, Step::AcceptRestore));
+    }
     if facts.settings.is_fence_due {
-        return vec![
-            Repair::new(
-                "the instance was restarted or reset, and is not fenced",
-                Step::Fence,
-            )
-            .of_fence(),
-        ];
+        repairs.push(of_fence(
+            "the instance was restarted or reset, and is not fenced",
+            Step::Fence,
+        ));
+        return repairs;
     }
     if !facts.settings.is_managed {
-        return Vec::new();
+        return repairs;
     }
-    let mut repairs = Vec::new();
     let primary_role = facts.notes.primary_role().filter(|_| !own.read_only);
     if let Some(primary_role) = primary_role {
-        repairs.extend(
-            of_the_wait(facts, primary_role)
-                .into_iter()
-                .map(Repair::of_fence),
-        );
+        repairs.extend(of_the_wait(facts, primary_role));
     }
     if !facts.non_members.is_empty() {
-        let step = Step::EndConnections(facts.non_members.iter().map(|it| it.id).collect());
-        repairs.push(
-            Repair::new(
-                "replicas that are not members of the service could acknowledge writes",
-                step,
-            )
-            .of_fence()
-            .telling(detached(facts)),
-        );
+        repairs.push(Repair::new(
+            "replicas that are not members of the service could acknowledge writes",
+            ending_non_members(facts),
+        ));
     }
     // Let clients in only if the instance is read-only or commits wait. Otherwise a commit would succeed without a replica.
     let is_safe = own.read_only || primary_role.is_some_and(|it| own.semi.gap(it.acks).is_none());
-    if own.offline && is_safe && facts.upkeep.was_cut_off {
-        repairs.push(routine(Step::LetClientsIn).of_fence());
+    if own.offline && is_safe && upkeep.was_cut_off {
+        repairs.push(of_fence(REPAIR_FAILED, Step::LetClientsIn));
+    }
+    if let Some(former) = &upkeep.unfenced {
+        repairs.push(of_fence(REPAIR_FAILED, Step::Depose(former.clone())));
+    }
+    // A pool would otherwise keep its idle connections, and get error 1290 for ever.
+    if upkeep.has_old_clients {
+        repairs.push(of_fence(
+            "clients are still connected to this former primary",
+            Step::EndOldClients,
+        ));
     }
     if !facts.is_busy() {
         repairs.extend(of_upkeep(facts, primary_role));
@@ -111,15 +173,12 @@ fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
             }),
         ],
         (Some(gap), false) => {
-            return vec![
-                Repair::new(ERROR, Step::Close { gently: true }).telling([format!(
-                    "the agent made the primary read-only, because {gap}"
-                )]),
-            ];
+            let notice = format!("the agent made the primary read-only, because {gap}");
+            return vec![closing(ERROR, true, notice)];
         }
         (None, false) => {
             let count = upkeep.count.filter(|it| *it != own.semi.count);
-            let count = count.map(|count| routine(Step::SetAckCount(count)));
+            let count = count.map(|count| of_fence(REPAIR_FAILED, Step::SetAckCount(count)));
             let ending = upkeep
                 .deadlock
                 .map(|it| of_deadlock(it, own.dialect, primary_role));
@@ -128,7 +187,7 @@ fn of_the_wait(facts: &Facts, primary_role: PrimaryRole) -> Vec<Repair<Step>> {
     };
     steps
         .into_iter()
-        .map(|step| Repair::new(ERROR, step))
+        .map(|step| of_fence(ERROR, step))
         .collect()
 }
 
@@ -142,36 +201,38 @@ fn of_deadlock(deadlock: Deadlock, dialect: Dialect, primary_role: PrimaryRole) 
         }
     };
     if (deadlock, dialect) == (Deadlock::LostAcks, Dialect::MySql) {
-        return Repair::new(why, Step::CommitOnceMore(primary_role.epoch));
+        return of_fence(why, Step::CommitOnceMore(primary_role.epoch));
     }
-    Repair::new(why, Step::Close { gently: false }).telling([format!(
-        "the agent has ended the waiting commits, because {why}"
-    )])
+    closing(
+        why,
+        false,
+        format!("the agent has ended the waiting commits, because {why}"),
+    )
 }
 
 fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Step>> {
     let own = &facts.own;
     let mut repairs = Vec::new();
     for (name, value) in variables::to_repair(own) {
-        repairs.push(routine(Step::SetVariable { name, value }));
+        repairs.push(routine(REPAIR_FAILED, Step::SetVariable { name, value }));
     }
     if !facts.setup.is_empty() {
-        repairs.push(Repair::new(
+        repairs.push(routine(
             "the accounts that the agent manages need a repair",
             Step::SetUp(facts.setup.clone()),
         ));
     }
     if let Some(retry) = &facts.upkeep.retry {
-        repairs.push(Repair::new(
+        repairs.push(routine(
             "replication has stopped",
             Step::StartApplier(retry.account.clone()),
         ));
     }
     if own.read_only {
         let off = facts.events.turning_off();
-        repairs.extend(off.map(|off| Repair::new(off.error, Step::DisableEvents(off.events))));
+        repairs.extend(off.map(|off| routine(off.error, Step::DisableEvents(off.events))));
         if own.dialect == Dialect::MySql && !own.sealed {
-            repairs.push(routine(Step::StopAdministrators));
+            repairs.push(routine(REPAIR_FAILED, Step::StopAdministrators));
         }
     }
     let Some(primary_role) = primary_role else {
@@ -179,18 +240,21 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
     };
     // Otherwise somebody could start that replication again.
     if own.replica().is_some() {
-        repairs.push(routine(Step::ForgetPrimary));
+        repairs.push(routine(REPAIR_FAILED, Step::ForgetPrimary));
     }
     // Without its tables the probe fails, and no position is known.
     if !facts.upkeep.broken_tables.is_empty() {
         let broken = facts.upkeep.broken_tables.clone();
-        repairs.push(routine(Step::RecreateTables(broken, primary_role.epoch)));
+        repairs.push(routine(
+            REPAIR_FAILED,
+            Step::RecreateTables(broken, primary_role.epoch),
+        ));
     }
     let on = facts.events.turning_on();
-    repairs.extend(on.map(|on| Repair::new(on.error, Step::EnableEvents(on.events))));
+    repairs.extend(on.map(|on| routine(on.error, Step::EnableEvents(on.events))));
     let listing = facts.events.listing(facts.upkeep.has_unlisted_events);
     repairs.extend(listing.map(|it| {
-        Repair::new(
+        routine(
             "scheduled events would stay disabled after a failover",
             Step::ListEvents(it),
         )

@@ -1,8 +1,8 @@
 //! Reads the accounts that the agent relies on.
 
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::Secret;
+use tenure_agent::driver::settings::Secret;
+use tenure_client::store::StoreError;
 
 use crate::connection::{Connections, wrong_password};
 use crate::facts::accounts::{Account, PROBE};
@@ -16,7 +16,7 @@ pub(crate) async fn read(
     connections: &mut Connections,
     settings: &Settings,
     dialect: Dialect,
-) -> Result<Vec<Account>, DriverError> {
+) -> Result<Vec<Account>, StoreError> {
     let query = sql::accounts(dialect, &settings.login.username);
     let answers = connections
         .read("reading the agent's accounts", &query)

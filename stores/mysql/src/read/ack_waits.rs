@@ -13,8 +13,8 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::pid::LocalProcess;
-use tenure_agent::driver::store::Every;
+use tenure_agent::driver::health::Every;
+use tenure_agent::driver::process::pid::LocalProcess;
 use tenure_core::Endpoint;
 use tokio::time::Instant;
 
@@ -32,7 +32,6 @@ const ATTACH_WITHIN: Duration = Duration::from_secs(2);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// MySQL disconnects its clients 2 s after it is told to stop. A kill before that is not needed.
 const STOPS_WITHIN: Duration = Duration::from_secs(5);
-const KILLED_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct AckWaits {
@@ -43,7 +42,7 @@ pub(crate) struct AckWaits {
     /// What the primary had logged at the previous check, if that check found a deadlock.
     suspected: Option<Gtids>,
     /// The server's process, if it would hang in an orderly stop. `refused_since` says since when its port is closed.
-    process: Option<LocalProcess>,
+    pub(crate) process: Option<LocalProcess>,
     refused_since: Option<Instant>,
 }
 
@@ -116,25 +115,14 @@ impl AckWaits {
         before.is_some() && before == self.suspected
     }
 
-    /// Kills MySQL if it was told to stop but still waits for replicas.
-    pub(crate) async fn end_lingering(&mut self) {
-        let Some(process) = &self.process else {
-            return;
-        };
-        let since = *self.refused_since.get_or_insert_with(Instant::now);
-        if since.elapsed() < STOPS_WITHIN {
-            return;
-        }
-        match process.kill(KILLED_WITHIN).await {
-            Ok(()) => tracing::info!(
-                "killed MySQL, because its shutdown hung on commits that waited for replicas"
-            ),
-            Err(why) => {
-                tracing::info!(%why, "could not kill MySQL, whose shutdown hangs on commits that wait for replicas. \
-                    Kill mysqld by hand")
-            }
-        }
-        self.process = None;
+    /// Records that the port refuses connections. True if MySQL was told to stop but still waits for replicas.
+    pub(super) fn is_lingering(&mut self) -> bool {
+        self.process.is_some()
+            && self
+                .refused_since
+                .get_or_insert_with(Instant::now)
+                .elapsed()
+                >= STOPS_WITHIN
     }
 }
 

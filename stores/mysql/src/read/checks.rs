@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::{Every, Supervisor, TlsCheck};
+use tenure_agent::driver::health::Every;
+use tenure_agent::driver::process::Supervisor;
+use tenure_agent::driver::settings::TlsCheck;
+use tenure_client::store::StoreError;
 use tenure_core::Epoch;
 use tokio::time::{Instant, timeout};
 
@@ -34,7 +36,7 @@ pub(crate) struct Checks {
     pub(crate) promoted_at: Option<Instant>,
     pub(crate) listed_events_in: Option<Epoch>,
     /// Why the instance could not take the role that it was given, and when.
-    pub(crate) failed: Option<(DriverError, Instant)>,
+    pub(crate) failed: Option<(StoreError, Instant)>,
     /// When accounts, tables and events are read, and what only an operator can do about them.
     pub(crate) catalog: Every,
     pub(crate) remarks: Vec<String>,
@@ -109,7 +111,7 @@ fn log_filter(answers: &Answers) -> Option<String> {
 pub(crate) async fn hears_each_second(
     connections: &mut Connections,
     dialect: Dialect,
-) -> Result<bool, DriverError> {
+) -> Result<bool, StoreError> {
     let answers = connections
         .read(
             "reading the replication heartbeat period",
@@ -124,7 +126,7 @@ pub(crate) async fn hears_each_second(
 /// The agent's tables that somebody has dropped or changed.
 pub(crate) async fn broken_tables(
     connections: &mut Connections,
-) -> Result<Vec<&'static str>, DriverError> {
+) -> Result<Vec<&'static str>, StoreError> {
     let answers = connections
         .read("checking the agent's tables", &sql::own_columns())
         .await?;
@@ -143,7 +145,7 @@ pub(crate) async fn broken_tables(
 pub(crate) async fn events(
     connections: &mut Connections,
     dialect: Dialect,
-) -> Result<Events, DriverError> {
+) -> Result<Events, StoreError> {
     let answers = connections
         .read("reading the scheduled events", &sql::events(dialect))
         .await?;

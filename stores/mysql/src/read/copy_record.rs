@@ -1,13 +1,29 @@
-//! Reads the position that a copy tool has left in a data directory.
+//! Reads what a copy has left in a data directory, and beside it.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::Gtids;
 
 /// The files in which copy tools record the position of a copy.
 pub(crate) const COPY_SAYS: [&str; 2] = ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];
+
+/// The ending of the directory with the data that a copy has replaced.
+pub(crate) const OLD: &str = "tenure-old";
+/// The ending of the directory into which `mariadb-backup` copies.
+pub(crate) const NEW: &str = "tenure-copy";
+
+/// A directory beside the data, on the same file system.
+pub(crate) fn beside(datadir: &Path, what: &str) -> PathBuf {
+    let name = datadir.file_name().unwrap_or_default().to_string_lossy();
+    datadir.with_file_name(format!("{name}.{what}"))
+}
+
+/// Whether an agent has ended between the two renames that replace the data directory.
+pub(super) fn is_half_swapped(datadir: &Path) -> bool {
+    !datadir.exists() && beside(datadir, OLD).exists()
+}
 
 /// The position that the copy tool has recorded in a data directory.
 pub(crate) fn copied_up_to(datadir: &Path) -> Option<Gtids> {

@@ -1,15 +1,21 @@
 //! Reads the facts for a goal or an observation, and compares each reading with the earlier ones.
+//!
+//! Nothing here has a `WriteAccess`, so nothing here changes a server, its files or its process.
 
 mod accounts;
 pub(crate) mod ack_waits;
 pub(crate) mod binlog;
 pub(crate) mod checks;
+pub(crate) mod connection_limit;
+pub(crate) mod copy_progress;
 pub(crate) mod copy_record;
+mod exit;
 mod harmless;
 pub(crate) mod primary_gtids;
 mod probe_wait;
-mod relay_log;
-mod report;
+pub(crate) mod relay_log;
+pub(crate) mod report;
+pub(crate) mod room;
 mod stuck;
 pub(crate) mod tables;
 
@@ -17,9 +23,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::reconcile::StoreGoal;
-use tenure_agent::driver::store::{Every, OnDiverged, StoreError};
+use tenure_agent::driver::LongStepState;
+use tenure_agent::driver::health::Every;
+use tenure_agent::driver::net::ConnectionError;
+use tenure_agent::driver::settings::OnDiverged;
+use tenure_client::store::StoreError;
+use tenure_core::store::{Aspect, Goal};
 use tenure_core::{Endpoint, Epoch};
 use tokio::time::Instant;
 
@@ -27,22 +36,24 @@ use crate::connection::On;
 use crate::facts::accounts::{AccountRules, repairs, replica_user};
 use crate::facts::comparison::compare;
 use crate::facts::dialect::Dialect;
-use crate::facts::errant::ErrantTransactions;
+
 use crate::facts::events::Events;
 use crate::facts::gtid::Gtids;
 use crate::facts::row::{Row, rows};
 use crate::facts::status::Status;
-use crate::facts::{Facts, NonMember, PlanSettings, Primary, Setup, Source, Suspicion, Upkeep};
-use crate::plan::{COPY, REWIND};
+use crate::facts::{
+    CopyFacts, CopyMethod, Facts, NonMember, Notes, PlanSettings, Primary, Reading, Room, Setup,
+    Source, Suspicion, UpkeepFacts,
+};
 use crate::{Mysql, sql};
 use relay_log::RelayLog;
 use stuck::Stuck;
-use tables::{Method, Tables};
+use tables::Tables;
 
 /// How often the journal gets the instance's GTIDs.
 const NOTE_GTIDS_EVERY: Duration = Duration::from_secs(10);
 /// For this long after an attach, a reading does not ask the primary again.
-const COMPARED_FOR: Duration = Duration::from_millis(250);
+pub(crate) const COMPARED_FOR: Duration = Duration::from_millis(250);
 /// How long one read waits for a running copy of the data.
 const COPY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a client's pool may still reconnect to a former primary by a cached address. Java caches one for 30 s.
@@ -59,8 +70,20 @@ pub(crate) struct Earlier {
     done: Option<Gtids>,
     pub(crate) done_when_observed: Option<Gtids>,
     noting: Every,
-    /// Whether the node was in maintenance at the latest observation.
-    pub(crate) in_maintenance: bool,
+    pub(crate) maybe_restored: Option<MaybeRestored>,
+}
+
+/// The GTIDs of a read-only instance have shrunk. The instance is suspected until a step has judged that.
+#[derive(Debug)]
+pub(crate) struct MaybeRestored {
+    pub(crate) suspicion_before: Option<Suspicion>,
+}
+
+/// When a former primary must still disconnect its clients. That happens twice for each successor.
+#[derive(Debug)]
+pub(crate) struct OldClients {
+    successor: Epoch,
+    pub(crate) due: Vec<Instant>,
 }
 
 impl Mysql {
@@ -84,6 +107,15 @@ impl Mysql {
             }
         }
         self.earlier.stuck = Stuck::after(self.earlier.stuck.take(), &own.replication);
+        let copy = CopyFacts {
+            progress: self.copy_progress(),
+            has_ended: self.has_copy_ended,
+            ..CopyFacts::default()
+        };
+        let mut tail = None;
+        if let LongStepState::Done { key, output } = self.saving.state() {
+            tail = Some((key, output));
+        }
         let settings = &self.settings;
         Facts {
             notes: self.journal.notes().clone(),
@@ -92,7 +124,7 @@ impl Mysql {
                 account: replica_user(&self.instance.endpoint),
                 needs_tls: settings.tls.is_some(),
                 may_resync: settings.on_diverged == OnDiverged::SaveAndResync,
-                keeps_old_data: own.dialect == Dialect::MariaDb && settings.reclone.is_none(),
+                copy_method: settings.copy_method(own.dialect),
                 link_within: settings.link_within,
                 apply_within: settings.apply_within,
                 is_managed: self.supervisor.managed,
@@ -106,9 +138,10 @@ impl Mysql {
             non_members: Vec::new(),
             schemas: None,
             events: Events::default(),
-            lost_position: None,
-            tail: self.saving.saved(),
-            upkeep: Upkeep::default(),
+            copy,
+            room: Room::default(),
+            tail,
+            upkeep: UpkeepFacts::default(),
             own,
         }
     }
@@ -122,7 +155,7 @@ impl Mysql {
 
     /// Notices that somebody has reset the GTIDs. The agent's own resets do not count.
     fn check_gtids(&mut self, own: &Status) {
-        if self.journal.open().is_some() {
+        if self.journal.notes().is_replacing {
             self.earlier.done = None;
             return self.journal.note(|notes| notes.had.clear());
         }
@@ -132,14 +165,17 @@ impl Mysql {
         if has_shrunk {
             tracing::warn!(%done, "the instance's GTID set has shrunk, as after a reset or a restore. Unless this was \
              a restore in maintenance, the agent fences the instance. See docs/guides/mysql.md");
-            // In maintenance an operator may restore a backup, together with its GTIDs.
-            let is_restored = self.earlier.in_maintenance && own.read_only;
-            self.supervisor.fence_due |= !is_restored;
+            if own.read_only {
+                let suspicion_before = self.journal.notes().suspicion.clone();
+                self.earlier
+                    .maybe_restored
+                    .get_or_insert(MaybeRestored { suspicion_before });
+            } else {
+                self.earlier.maybe_restored = None;
+                self.supervisor.fence_due = true;
+            }
             self.journal.note(|notes| {
-                notes.suspicion = notes
-                    .suspicion
-                    .take()
-                    .or((!is_restored).then_some(Suspicion::Shrunk));
+                notes.suspicion.get_or_insert(Suspicion::Shrunk);
                 notes.next_run();
             });
         }
@@ -148,28 +184,48 @@ impl Mysql {
         }
     }
 
-    /// Waits for a running copy, and notes its end.
-    pub(crate) async fn await_copy(&mut self, time_limit: Duration) -> Result<bool, DriverError> {
-        let copied = self.copier.wait(time_limit).await;
-        match &copied {
-            Ok(true) => self.note_new_data(),
-            Ok(false) | Err(DriverError::UnderWay { .. }) => {}
-            // So the next attempt counts as a second one.
-            Err(_) => {
-                self.journal.close();
-                // A program may have replaced a part of the data before it failed.
-                let is_untouched = self.settings.reclone.is_none();
-                self.journal
-                    .note(|notes| notes.is_copy_unverified &= !is_untouched);
+    /// A sentence on the running copy. None if there is none.
+    fn copy_progress(&mut self) -> Option<String> {
+        let copying = self.copying.as_ref()?;
+        match self.copier.state() {
+            LongStepState::Running { bytes, .. } => Some(copying.progress(bytes)),
+            LongStepState::Idle | LongStepState::Done { .. } | LongStepState::Failed { .. } => {
+                Some(copying.progress(0))
             }
         }
-        copied
+    }
+
+    /// Notes the end of a copy, if one has just ended.
+    fn note_end_of_copy(&mut self) {
+        let Some(method) = self.copying.as_ref().map(|copying| copying.method) else {
+            return;
+        };
+        match self.copier.state() {
+            LongStepState::Running { .. } => return,
+            LongStepState::Done { .. } => {
+                self.copier.forget();
+                self.note_new_data();
+            }
+            LongStepState::Failed { error, .. } => {
+                tracing::warn!(%error, "cannot copy all data from the primary");
+                self.has_copy_ended = true;
+                // A clone or a program may have replaced a part of the data before it failed.
+                let is_untouched = method.keeps_old_data();
+                self.journal.note(|notes| {
+                    notes.is_replacing = false;
+                    notes.unverified_copy.take_if(|_| is_untouched);
+                });
+            }
+            LongStepState::Idle => {}
+        }
+        self.copying = None;
     }
 
     /// Whether the data were replaced unseen: by an operator with a new server, or by the copy of an earlier agent.
-    pub(crate) fn has_new_data(&self, own: &Status) -> bool {
-        let was_copying = self.journal.open().is_some_and(|it| it.what == COPY)
-            && self.copier.progress_note().is_none();
+    fn has_new_data(&self, own: &Status) -> bool {
+        let notes = self.journal.notes();
+        let was_copying =
+            notes.unverified_copy.is_some() && notes.is_replacing && self.copying.is_none();
         let is_copied =
             || copy_record::copied_up_to(Path::new(own.values.text("datadir"))).is_some();
         (was_copying && own.replication.done.is_empty() && is_copied())
@@ -181,22 +237,19 @@ impl Mysql {
     pub(crate) fn note_new_data(&mut self) {
         self.earlier = Earlier::default();
         self.saving.forget();
-        self.journal.close();
-        self.journal.note(|notes| {
-            notes.suspicion = None;
-            notes.lacks_for_good = None;
-            notes.had = String::new();
-            notes.next_run();
-        });
+        self.has_copy_ended = true;
+        self.journal.note(Notes::new_data);
     }
 
-    pub(crate) async fn read_for(&mut self, goal: &StoreGoal) -> Result<Facts, DriverError> {
-        if let StoreGoal::Replica { epoch, .. } = goal {
+    pub(crate) async fn read_for(
+        &mut self,
+        goal: &Goal,
+        aspect: Aspect,
+    ) -> Result<Reading, StoreError> {
+        if let (Goal::Replica { epoch, .. }, Aspect::Role) = (goal, aspect) {
             self.step_down(*epoch);
-            if self.await_copy(COPY_TIMEOUT).await? {
-                return Err(DriverError::UnderWay {
-                    what: "all data is copied, and the instance is starting".to_owned(),
-                });
+            if let Some(progress) = self.await_copy().await {
+                return Ok(Reading::Copying(progress));
             }
         }
         let dialect = self.connections.dialect().await;
@@ -204,59 +257,65 @@ impl Mysql {
             dialect.map_err(|error| self.connections.about("the query for the version", error))?;
         let mut setup = Vec::new();
         let mut non_members = Vec::new();
-        if let StoreGoal::Members(members) = goal {
-            self.members = Some(members.values().cloned().collect());
+        if let (Goal::Primary(goal), Aspect::Members) = (goal, aspect) {
+            self.members = Some(goal.members.values().cloned().collect());
             setup = self.read_setup(dialect, false).await?;
             non_members = self.read_non_members(dialect).await?;
-        } else if matches!(goal, StoreGoal::Primary { .. }) && !self.checks.is_set_up {
+        } else if matches!((goal, aspect), (Goal::Primary(_), Aspect::Role))
+            && !self.checks.is_set_up
+        {
             setup = self.read_setup(dialect, false).await?;
         }
-        let own = self.connections.status(On::Acting, dialect).await;
-        let own = own.map_err(|error| {
-            self.connections
-                .about("the query for the replication status", error)
-        })??;
+        let own = self.connections.own_status(dialect).await?;
         let mut facts = Facts {
             setup,
             non_members,
             ..self.facts(own)
         };
-        if matches!(goal, StoreGoal::Primary { .. } | StoreGoal::Replica { .. })
-            && facts.own.lineage.epoch().is_none()
-        {
+        if aspect == Aspect::Role && *goal != Goal::Idle && facts.own.lineage.epoch().is_none() {
             let answers = self
                 .connections
                 .read("listing the schemas", &sql::schemas())
                 .await?;
-            facts.schemas = Some(
-                rows(&answers, 0)
-                    .iter()
-                    .map(|row| row.text("name").to_owned())
-                    .collect(),
-            );
+            let names = rows(&answers, 0)
+                .iter()
+                .map(|row| row.text("name").to_owned());
+            facts.schemas = Some(names.collect());
         }
-        match goal {
-            StoreGoal::Primary { .. } | StoreGoal::Detached | StoreGoal::Measured => {
-                self.recovery.check_reported(facts.notes.run)?
+        match (goal, aspect) {
+            (_, Aspect::Position) | (Goal::Idle, _) | (Goal::Primary(_), Aspect::Role) => {
+                self.recovery.check_reported(facts.notes.run)?;
             }
-            StoreGoal::Replica { epoch, primary } => {
-                self.read_as_replica(&mut facts, *epoch, primary).await?
+            (Goal::Replica { epoch, primary }, _) => {
+                self.read_as_replica(&mut facts, *epoch, primary).await?;
+                self.read_for_rejoin(&mut facts, primary).await?;
             }
-            StoreGoal::Members(_) | StoreGoal::Paused(_) | StoreGoal::Resumed => {}
+            (Goal::Primary(_), Aspect::Members | Aspect::Pause) => {}
         }
-        Ok(facts)
+        Ok(Reading::Running(Box::new(facts)))
+    }
+
+    /// Waits briefly for a running copy. Returns a sentence on it, unless there is none or it has failed.
+    async fn await_copy(&mut self) -> Option<String> {
+        self.copying.as_ref()?;
+        let state = self.copier.wait(COPY_TIMEOUT).await;
+        self.note_end_of_copy();
+        if matches!(state, LongStepState::Done { .. }) {
+            return Some("all data is copied, and the instance is starting".to_owned());
+        }
+        self.copy_progress()
     }
 
     fn step_down(&mut self, successor: Epoch) {
         self.supervisor.probe().turn(None);
         self.members = None;
-        if self.journal.notes().primary_role().is_some()
-            && self.successor.as_ref().is_none_or(|it| it.0 != successor)
-        {
-            self.successor = Some((
-                successor,
-                vec![Instant::now(), Instant::now() + CACHES_LAST],
-            ));
+        let is_known = self
+            .old_clients
+            .as_ref()
+            .is_some_and(|old| old.successor == successor);
+        if self.journal.notes().primary_role().is_some() && !is_known {
+            let due = vec![Instant::now(), Instant::now() + CACHES_LAST];
+            self.old_clients = Some(OldClients { successor, due });
         }
     }
 
@@ -265,24 +324,12 @@ impl Mysql {
         facts: &mut Facts,
         epoch: Epoch,
         primary: &Endpoint,
-    ) -> Result<(), DriverError> {
-        // MariaDB has no GTIDs right after a copy. A step sets them first.
-        if facts.notes.is_copy_unverified
-            && (!facts.own.replication.done.is_empty() || facts.own.lineage.epoch().is_none())
-        {
-            let fault = self.fault_of_copy(&facts.own, primary).await?;
-            self.journal.note(|notes| {
-                notes.is_copy_unverified = false;
-                notes.suspicion = notes.suspicion.take().or(fault.map(Suspicion::BadCopy));
-            });
-            facts.notes = self.journal.notes().clone();
-        }
+    ) -> Result<(), StoreError> {
+        self.verify_copy(facts, primary).await?;
         let own = &facts.own;
         if own.replication.done.is_empty() {
-            let rewind = self.journal.open().filter(|it| it.what == REWIND);
-            let fork = rewind.and_then(|it| Gtids::read(own.dialect, &it.detail));
-            facts.lost_position =
-                fork.or_else(|| copy_record::copied_up_to(Path::new(own.values.text("datadir"))));
+            facts.copy.copied_up_to =
+                copy_record::copied_up_to(Path::new(own.values.text("datadir")));
         }
         if facts.was_primary() {
             facts.events = checks::events(&mut self.connections, own.dialect).await?;
@@ -291,55 +338,103 @@ impl Mysql {
         let knows_source = facts
             .source
             .as_ref()
-            .is_some_and(|it| it.epoch >= epoch.0 && it.primary == *primary);
-        if is_attached
-            && knows_source
-            && self
-                .earlier
-                .attached_at
-                .is_some_and(|at| at.elapsed() < COMPARED_FOR)
-        {
+            .is_some_and(|source| source.is_of(epoch, primary));
+        let is_compared = self
+            .earlier
+            .attached_at
+            .is_some_and(|at| at.elapsed() < COMPARED_FOR);
+        if is_attached && knows_source && is_compared {
             return Ok(());
         }
         let theirs = self.read_primary(own, primary).await;
         if is_attached {
             self.forget_other_source(epoch, primary);
-            let theirs = theirs
-                .as_ref()
-                .ok()
-                .map(|it| &it.status)
-                .filter(|it| !it.read_only);
-            let is_shared = |it: &&Status| {
-                compare(own.dialect, &own.data(), &it.data()).is_some_and(|it| it.own.is_empty())
-            };
-            if let Some(theirs) = theirs.filter(is_shared) {
-                self.note_source(own, primary, theirs);
+            if let Ok(theirs) = &theirs
+                && !theirs.status.read_only
+                && is_shared(own, &theirs.status)
+            {
+                self.note_source(own, primary, &theirs.status);
             }
         }
         facts.primary = Some(theirs);
         Ok(())
     }
 
-    /// What is wrong with the data that a copy has just produced. None if nothing is.
+    /// Reads what the steps of a rejoin need. An instance that can simply follow needs none of them, and is not delayed.
+    async fn read_for_rejoin(
+        &mut self,
+        facts: &mut Facts,
+        primary: &Endpoint,
+    ) -> Result<(), StoreError> {
+        let Some(Ok(theirs)) = &facts.primary else {
+            return Ok(());
+        };
+        let may_need_copy = facts.notes.suspicion.is_some()
+            || facts.has_unfinished_clone()
+            || facts.needs_purged_logs_of(primary)
+            || facts
+                .tail
+                .as_ref()
+                .is_some_and(|(_, tail)| !tail.is_harmless());
+        if !may_need_copy && is_shared(&facts.own, &theirs.status) {
+            return Ok(());
+        }
+        facts.room = room::for_saving(&mut self.connections, &self.settings.save_dir).await?;
+        if !may_need_copy {
+            return Ok(());
+        }
+        if let LongStepState::Failed { error, .. } = self.copier.state()
+            && !self.copier.is_due(primary)
+        {
+            facts.copy.failure = Some(error);
+            return Ok(());
+        }
+        // `mariadb-backup` writes on this machine. A clone writes wherever the server runs.
+        if facts.settings.copy_method == CopyMethod::MariadbBackup
+            || self.supervisor.process().is_some()
+        {
+            room::add_copy(facts, &self.connections.connector, primary).await;
+        }
+        Ok(())
+    }
+
+    /// Checks the data that a copy has just produced, and notes what is wrong with them.
+    async fn verify_copy(
+        &mut self,
+        facts: &mut Facts,
+        primary: &Endpoint,
+    ) -> Result<(), StoreError> {
+        if !facts.can_verify_copy() {
+            return Ok(());
+        }
+        let fault = self.fault_of_copy(facts, primary).await?;
+        self.journal.note(|notes| {
+            notes.unverified_copy = None;
+            notes.suspicion = notes.suspicion.take().or(fault.map(Suspicion::BadCopy));
+        });
+        facts.notes = self.journal.notes().clone();
+        Ok(())
+    }
+
+    /// What is wrong with the data of a copy. None if nothing is.
     async fn fault_of_copy(
         &mut self,
-        own: &Status,
+        facts: &Facts,
         primary: &Endpoint,
-    ) -> Result<Option<String>, DriverError> {
-        let method = Method::of(&self.settings, own.dialect);
+    ) -> Result<Option<String>, StoreError> {
+        let method = facts.settings.copy_method;
         let copy = Tables::of(&self.connections.connector).await?;
         // Somebody may have created such a table since the check before the copy.
-        if let Some(why) = copy.left_behind_by(method, Path::new(own.values.text("datadir"))) {
+        if let Some(why) = copy.left_behind_by(method, Path::new(facts.own.values.text("datadir")))
+        {
             return Ok(Some(why));
         }
         // A program may restore an older backup. Replication then brings the tables that were created since.
-        let began_at = Gtids::read(own.dialect, &self.journal.notes().copy_began_at);
-        let is_recent = began_at.is_none_or(|it| own.replication.done.has_all_of(&it));
-        if method == Method::Program && !is_recent {
+        if method == CopyMethod::Program && !facts.has_recent_copy() {
             return Ok(None);
         }
         let now = Tables::of(&self.connections.connector.to(primary)).await?;
-        let missing = now.missing_in(&copy, self.copier.original.as_ref().unwrap_or(&now));
+        let missing = now.missing_in(&copy, self.copied_tables.as_ref().unwrap_or(&now));
         Ok(missing.map(|tables| format!("the copy of all data lacks {tables}")))
     }
 
@@ -348,34 +443,21 @@ impl Mysql {
     pub(crate) fn forget_other_source(&mut self, epoch: Epoch, primary: &Endpoint) {
         self.earlier
             .source
-            .take_if(|it| it.epoch < epoch.0 || it.primary != *primary);
+            .take_if(|source| !source.is_of(epoch, primary));
     }
 
     /// Records the epoch of the transactions that the instance receives from now on.
     pub(crate) fn note_source(&mut self, own: &Status, primary: &Endpoint, theirs: &Status) {
-        let data = theirs.data();
-        self.recovery.aim_at(data.gtids.clone());
-        let known = self
-            .earlier
-            .source
-            .take()
-            .filter(|it| Some(it.epoch) == data.lineage.epoch());
-        self.earlier.source = data.lineage.epoch().map(|epoch| Source {
-            primary: primary.clone(),
-            epoch,
-            lineage: data.lineage.clone(),
-            from: known.map_or(data.gtids.clone(), |it| it.from),
-            strays: ErrantTransactions::beyond(&data, own.server_id()),
-            compared: data.gtids.clone(),
-        });
+        self.recovery.aim_at(theirs.data().gtids);
+        self.earlier.source = Source::after(self.earlier.source.take(), own, primary, theirs);
     }
 
     async fn read_primary(
         &mut self,
         own: &Status,
         primary: &Endpoint,
-    ) -> Result<Primary, DriverError> {
-        let about = |error: StoreError| error.about(primary, "the agent's request");
+    ) -> Result<Primary, StoreError> {
+        let about = |error: ConnectionError| error.about(primary, "the agent's request");
         let status = self
             .connections
             .status(On::Other(primary), own.dialect)
@@ -417,7 +499,7 @@ impl Mysql {
         &mut self,
         dialect: Dialect,
         has_old_password: bool,
-    ) -> Result<Vec<Setup>, DriverError> {
+    ) -> Result<Vec<Setup>, StoreError> {
         let members = self.member_accounts();
         let mut found = accounts::read(&mut self.connections, &self.settings, dialect).await?;
         for account in &mut found {
@@ -450,7 +532,7 @@ impl Mysql {
     pub(crate) async fn read_non_members(
         &mut self,
         dialect: Dialect,
-    ) -> Result<Vec<NonMember>, DriverError> {
+    ) -> Result<Vec<NonMember>, StoreError> {
         let Some(members) = self.member_accounts() else {
             return Ok(Vec::new());
         };
@@ -464,11 +546,7 @@ impl Mysql {
         let is_reader = |user: &str| self.settings.readers.iter().any(|it| it == user);
         let mut may_read = true;
         if others.iter().any(|it| is_reader(it.text("user"))) {
-            let status = self.connections.status(On::Acting, dialect).await;
-            let status = status.map_err(|error| {
-                self.connections
-                    .about("the query for the replication status", error)
-            })??;
+            let status = self.connections.own_status(dialect).await?;
             may_read = usize::try_from(status.semi.clients).is_ok_and(|it| it <= own.len());
         }
         let non_members = others
@@ -482,4 +560,9 @@ impl Mysql {
         };
         Ok(non_members.filter_map(non_member).collect())
     }
+}
+
+/// Whether the primary has all transactions of the instance.
+pub(crate) fn is_shared(own: &Status, theirs: &Status) -> bool {
+    compare(own.dialect, &own.data(), &theirs.data()).is_some_and(|found| found.own.is_empty())
 }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::reconcile::Journal;
+use tenure_agent::driver::Journal;
 use tenure_core::Endpoint;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;

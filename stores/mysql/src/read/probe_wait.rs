@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::store::Wait;
+use tenure_agent::driver::health::Wait;
 
 use crate::connection::commit_group::waits_for_replicas;
 

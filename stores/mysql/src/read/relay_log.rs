@@ -9,7 +9,7 @@ use crate::facts::gtid::Gtids;
 use crate::facts::status::Replication;
 
 /// What the agent knows of a replica's relay log.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct RelayLog {
     /// All transactions of the replica at the previous reading. None if it had applied them all.
     received: Option<Gtids>,

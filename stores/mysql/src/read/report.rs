@@ -2,20 +2,24 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::{StoreError, warn};
-use tenure_core::agent::{Observation, Observed};
+use tenure_agent::driver::LongStepState;
+use tenure_agent::driver::net::ConnectionError;
+use tenure_agent::driver::process::StartFacts;
+use tenure_client::store::{StoreError, warn};
+use tenure_core::store::{Observation, Observed};
 use tenure_core::{Attributes, Health, InstanceFacts, Millis, Note, Presence, Unmanaged};
 use tokio::time::Instant;
 
-use super::accounts;
 use super::checks::{self, Checks};
+use super::{accounts, copy_record, probe_wait};
 use crate::connection::process::is_same;
 use crate::connection::{On, at_login};
 use crate::facts::dialect::Dialect;
-use crate::facts::gtid::BinlogState;
+use crate::facts::gtid::{BinlogState, Gtids};
 use crate::facts::status::{Replica, Status};
-use crate::facts::{Facts, Role, Suspicion, errant, lineage, variables};
+use crate::facts::{
+    BeforeAdoption, Facts, Reading, Role, Stopped, Suspicion, errant, lineage, variables,
+};
 use crate::plan::filtered;
 use crate::{Mysql, sql};
 
@@ -31,16 +35,10 @@ const SEMI_SYNC_IN_FILE: &str = "the configuration file sets rpl_semi_sync_slave
      Remove that line";
 
 impl Mysql {
-    pub(crate) async fn look_at(
-        &mut self,
-        in_maintenance: bool,
-    ) -> Result<Facts, Box<Observation>> {
+    /// Reads the facts of an observation.
+    pub(crate) async fn observe(&mut self) -> Reading {
         self.supervisor.probe();
-        if let Err(error @ (DriverError::Local { .. } | DriverError::Refused { .. })) =
-            self.await_copy(Duration::ZERO).await
-        {
-            tracing::warn!(%error, "cannot copy all data from the primary");
-        }
+        self.note_end_of_copy();
         let run = self.journal.notes().run;
         let theirs = self.primary_reader.finished().await;
         let seen = match self.read_status().await {
@@ -53,20 +51,36 @@ impl Mysql {
                     &mut self.journal,
                     &self.connections,
                 );
-                return Ok(self.answered(own, in_maintenance).await);
+                let mut facts = self.answered(own).await;
+                self.read_upkeep(&mut facts).await;
+                self.read_for_report(&mut facts).await;
+                return Reading::Running(Box::new(facts));
             }
             Ok(Err(error)) => {
                 self.supervisor
                     .unanswered(run, Presence::Running, &error.to_string())
             }
-            Err(StoreError::Refused) => self.gone(in_maintenance).await,
+            Err(ConnectionError::Refused) => match self.supervisor.note_refusal().await {
+                Some(start) => return Reading::Stopped(self.stopped(start)),
+                None => self.supervisor.unseen(run, &ConnectionError::Refused),
+            },
             Err(error) => self.supervisor.unseen(run, &at_login(error)),
         };
-        self.supervisor.saw(&seen, None);
-        Err(Box::new(seen))
+        Reading::Unanswered(Box::new(seen))
     }
 
-    async fn read_status(&mut self) -> Result<Result<Status, DriverError>, StoreError> {
+    fn stopped(&mut self, start: StartFacts) -> Stopped {
+        let copy = self.journal.notes().unverified_copy.as_ref();
+        let datadir = copy.map(|copy| copy.datadir.clone());
+        Stopped {
+            start,
+            is_copying: self.copying.is_some(),
+            is_lingering: self.waits.is_lingering(),
+            half_swapped: datadir.filter(|datadir| copy_record::is_half_swapped(datadir)),
+        }
+    }
+
+    async fn read_status(&mut self) -> Result<Result<Status, StoreError>, ConnectionError> {
         let conn = match self.connections.watching.take() {
             Some(conn) => conn,
             None => self.connections.connector.open().await?,
@@ -75,7 +89,7 @@ impl Mysql {
         self.connections.status(On::Watching, dialect).await
     }
 
-    async fn answered(&mut self, own: Status, in_maintenance: bool) -> Facts {
+    async fn answered(&mut self, own: Status) -> Facts {
         self.supervisor.note_running();
         self.note_process(&own);
         if let Some(former) = own.semi.former().filter(|_| !self.supervisor.managed) {
@@ -85,7 +99,7 @@ impl Mysql {
             self.note_new_data();
         }
         self.checks.is_durable = Some(variables::is_durable(&own));
-        self.earlier.in_maintenance = in_maintenance;
+
         self.checks
             .read_log_filter(&mut self.connections, &own)
             .await;
@@ -93,7 +107,11 @@ impl Mysql {
         {
             self.journal.note(|notes| notes.role = Some(Role::Replica));
         }
-        let mut facts = self.facts(own);
+        self.facts(own)
+    }
+
+    /// Reads what the repairs depend on.
+    async fn read_upkeep(&mut self, facts: &mut Facts) {
         facts.upkeep.as_primary = self
             .checks
             .promoted_at
@@ -103,21 +121,35 @@ impl Mysql {
             .connections
             .cut_off
             .is_some_and(|at| at.elapsed() < CUT_OFF_FOR);
-        facts.upkeep.is_copying = self.copier.progress_note().is_some();
-        if !facts.settings.is_managed || facts.settings.is_fence_due {
-            return facts;
+        facts.upkeep.may_be_restored = self.earlier.maybe_restored.is_some();
+        if !facts.settings.is_managed {
+            return;
         }
-        self.read_waits(&mut facts).await;
+        self.limit.check(&mut self.connections).await;
+        facts.upkeep.limit_raise = self.limit.raise;
+        if facts.settings.is_fence_due {
+            return;
+        }
+        let mut times = self.old_clients.iter().flat_map(|old| &old.due);
+        facts.upkeep.has_old_clients = times.any(|due| Instant::now() >= *due);
+        if let LongStepState::Failed {
+            key,
+            is_retry_due: true,
+            ..
+        } = self.deposing.state()
+        {
+            facts.upkeep.unfenced = Some(key);
+        }
+        self.read_waits(facts).await;
         if let Some(stuck) = self.earlier.stuck.as_mut().filter(|_| !facts.was_primary()) {
             facts.upkeep.retry = stuck.retry(&mut self.connections, &facts.own).await;
         }
         if !facts.is_busy() && self.checks.catalog.is_due(CATALOG_EVERY) {
             self.checks.remarks = self
-                .read_catalog(&mut facts)
+                .read_catalog(facts)
                 .await
                 .unwrap_or_else(|error| vec![error.to_string()]);
         }
-        facts
     }
 
     /// Records which run of the server answers. A restarted primary that keeps its commits is the same store.
@@ -167,7 +199,7 @@ impl Mysql {
     /// At a primary: reads who is attached, and whether commits wait for ever.
     async fn read_waits(&mut self, facts: &mut Facts) {
         let own = &facts.own;
-        let lines = &mut self.connections;
+        let connections = &mut self.connections;
         match facts
             .notes
             .primary_role()
@@ -182,16 +214,16 @@ impl Mysql {
                     .filter(|_| is_waiting)
                     .unwrap_or_default();
                 facts.upkeep.count = (own.dialect == Dialect::MySql)
-                    .then(|| self.waits.wanted_count(lines, own, primary_role.acks));
+                    .then(|| self.waits.wanted_count(connections, own, primary_role.acks));
                 facts.upkeep.deadlock = self
                     .waits
-                    .deadlock(lines, own, primary_role.acks, members)
+                    .deadlock(connections, own, primary_role.acks, members)
                     .await;
             }
         }
         if !own.read_only
             && self.members.is_some()
-            && self.checks.may_have_non_members(lines, own).await
+            && self.checks.may_have_non_members(connections, own).await
         {
             let non_members = self.read_non_members(own.dialect).await;
             // The next observation lists them again.
@@ -203,7 +235,7 @@ impl Mysql {
     }
 
     /// Reads accounts, tables and events. Returns what only an operator can do about them.
-    async fn read_catalog(&mut self, facts: &mut Facts) -> Result<Vec<String>, DriverError> {
+    async fn read_catalog(&mut self, facts: &mut Facts) -> Result<Vec<String>, StoreError> {
         let dialect = facts.own.dialect;
         let settings = self.settings.clone();
         let mut remarks = Vec::from_iter(
@@ -236,50 +268,75 @@ impl Mysql {
         Ok(remarks)
     }
 
-    pub(crate) async fn observation(&mut self, facts: &Facts, in_maintenance: bool) -> Observation {
-        self.keep_probing(facts).await;
-        self.supervisor.writable = !facts.own.read_only;
-        self.supervisor.position = facts.position();
-        let mut seen = self.health(facts);
-        if let Some(run) = self.recovery.complete_run() {
-            self.journal.note(|notes| notes.complete_run = run);
+    /// Reads what only the report needs. A fence must not wait for this, and another reading follows it.
+    async fn read_for_report(&mut self, facts: &mut Facts) {
+        let own = &facts.own;
+        let primary_role = facts
+            .notes
+            .primary_role()
+            .filter(|role| !own.read_only && !role.is_adopting);
+        let has_gap = primary_role.is_some_and(|role| own.semi.gap(role.acks).is_some());
+        if facts.settings.is_fence_due || has_gap {
+            return;
         }
-        self.supervisor.saw(
-            &seen,
-            self.connections.watching.as_ref().and_then(|it| it.id),
-        );
-        if seen.health.serves() {
-            if self.checks.tls.begin(self.settings.tls.as_ref()) {
-                self.checks
-                    .tls
-                    .connected(self.connections.connector.certificate_days().await);
-            }
-            warn(&mut seen, self.checks.tls.said());
+        self.read_wait_of_probe(facts).await;
+        if self.checks.tls.begin(self.settings.tls.as_ref()) {
+            let days = self.connections.connector.certificate_days().await;
+            self.checks.tls.connected(days);
         }
         if facts.settings.is_managed {
             self.connections.warm_up().await;
-            warn(
-                &mut seen,
-                self.end_old_clients()
-                    .await
-                    .err()
-                    .map(|why| why.to_string()),
-            );
-            if !in_maintenance {
-                self.keep_room().await;
-            }
-            warn(&mut seen, self.connections.connector.limit.lock().said());
-        }
-        if !facts.settings.is_managed {
-            self.before_adoption(&facts.own, &mut seen).await;
+        } else {
+            facts.upkeep.before_adoption = Some(self.before_adoption(&facts.own).await);
         }
         checks::check_readiness(&mut self.connections, &mut self.supervisor).await;
+    }
+
+    /// Says what the facts of an observation mean.
+    pub(crate) fn observation(&mut self, reading: Reading) -> Observation {
+        let seen = match reading {
+            Reading::Running(facts) => return self.of_running(*facts),
+            Reading::Stopped(_) => self.supervisor.exited(),
+            Reading::Unanswered(seen) => *seen,
+            Reading::Copying(progress) => {
+                let run = self.journal.notes().run;
+                self.supervisor
+                    .unanswered(run, Presence::Unknown, &progress)
+            }
+        };
+        self.supervisor.saw(&seen, None);
+        seen
+    }
+
+    fn of_running(&mut self, facts: Facts) -> Observation {
+        let primary_role = facts.notes.primary_role().filter(|_| !facts.own.read_only);
+        self.supervisor
+            .keep_probing(primary_role.map(|role| role.epoch));
+        self.supervisor.writable = !facts.own.read_only;
+        self.supervisor.position = facts.position();
+        let mut seen = self.health(&facts);
+        if let Some(run) = self.recovery.complete_run() {
+            self.journal.note(|notes| notes.complete_run = run);
+        }
+        let process = self.connections.watching.as_ref().and_then(|conn| conn.id);
+        self.supervisor.saw(&seen, process);
+        if seen.health.serves() {
+            warn(&mut seen, self.checks.tls.said());
+        }
+        warn(&mut seen, self.limit.limit.said());
+        if let Some(found) = facts.upkeep.before_adoption {
+            seen.facts.unmanaged = Some(found.unmanaged);
+            if let Some(why) = found.errant {
+                seen.health = Health::Failing;
+                seen.note = Note::truncated(&why);
+            }
+        }
         self.supervisor.readiness.report(&mut seen);
         seen
     }
 
-    /// Adds what the leader must know of the replication that somebody has set up by hand.
-    async fn before_adoption(&mut self, own: &Status, seen: &mut Observation) {
+    /// Reads what the leader must know of the replication that somebody has set up by hand.
+    async fn before_adoption(&mut self, own: &Status) -> BeforeAdoption {
         let attached = self
             .connections
             .query(On::Watching, &sql::registered_replicas(own.dialect))
@@ -289,7 +346,7 @@ impl Mysql {
             .upstream()
             .filter(|it| it.receives())
             .and_then(Replica::primary);
-        seen.facts.unmanaged = Some(Unmanaged {
+        let unmanaged = Unmanaged {
             has_data: !schemas.is_ok_and(|it| {
                 it.concat()
                     .iter()
@@ -299,22 +356,18 @@ impl Mysql {
                 u32::try_from(it.concat().len()).unwrap_or(u32::MAX)
             }),
             follows: primary.is_some(),
-        });
-        let Some(primary) = primary else {
-            return;
         };
-        let theirs = self.connections.glance(&primary, own.dialect).await;
-        if let Some(why) = theirs.and_then(|it| errant::before_adoption(own, &it)) {
-            seen.health = Health::Failing;
-            seen.note = Note::truncated(&why);
+        let mut theirs = None;
+        if let Some(primary) = primary {
+            theirs = self.connections.glance(&primary, own.dialect).await;
         }
+        let errant = theirs.and_then(|theirs| errant::before_adoption(own, &theirs));
+        BeforeAdoption { unmanaged, errant }
     }
 
-    /// Turns the probe's writes on or off, and finds out what an overdue one waits for.
-    async fn keep_probing(&mut self, facts: &Facts) {
+    /// Finds out what an overdue test write waits for.
+    async fn read_wait_of_probe(&mut self, facts: &Facts) {
         let primary_role = facts.notes.primary_role().filter(|_| !facts.own.read_only);
-        self.supervisor
-            .keep_probing(primary_role.map(|it| it.epoch));
         let Some(connection) = self.supervisor.probe().overdue() else {
             return;
         };
@@ -329,10 +382,9 @@ impl Mysql {
         {
             let is_enough =
                 facts.own.semi.clients >= u64::from(primary_role.map_or(1, |it| it.acks.max(1)));
-            self.supervisor.probe().waits_for(
-                connection,
-                super::probe_wait::wait(found.text("state"), is_enough),
-            );
+            self.supervisor
+                .probe()
+                .waits_for(connection, probe_wait::wait(found.text("state"), is_enough));
         }
     }
 
@@ -344,9 +396,10 @@ impl Mysql {
             .failed
             .as_ref()
             .filter(|(error, at)| !error.retry_helps() && at.elapsed() < DELAYED_FOR);
-        let waits = self
-            .copier
-            .progress_note()
+        let waits = facts
+            .copy
+            .progress
+            .clone()
             .or(held.map(|it| it.0.to_string()));
         let of_replica = facts.replica().and_then(|replica| {
             let stuck = self.earlier.stuck.as_ref().map(|it| it.describe());
@@ -355,50 +408,6 @@ impl Mysql {
                 .or(self.checks.log_filter.clone().flatten())
         });
         of_replica.or(waits.filter(|_| facts.own.read_only))
-    }
-
-    /// How the GTIDs of a replica differ from those of its primary.
-    ///
-    /// For errant transactions this compares what was applied at the previous observation with what is received now. A
-    /// replica must receive before it applies.
-    fn difference(&mut self, facts: &Facts) -> Option<String> {
-        let own = &facts.own;
-        let before = self
-            .earlier
-            .done_when_observed
-            .replace(own.replication.done.clone());
-        match &facts.notes.suspicion {
-            Some(Suspicion::Shrunk) => {
-                return Some(
-                    "this instance's GTID set was reset, so it needs a copy of all data from the primary. On a \
-                     replica, the agent replaces the data by itself, or reports why it cannot".to_owned(),
-                );
-            }
-            Some(Suspicion::BadCopy(why)) => return Some(why.clone()),
-            Some(Suspicion::Filtered(_)) | None => {}
-        }
-        // The agent does not begin the copy by itself. One that is made during an import would lack the rest of it unnoticed.
-        if let Some(gtids) = &facts.notes.lacks_for_good {
-            return Some(format!(
-                "this replica cannot be promoted, because its primary has transactions that are in no binary log, as \
-                 after loading a dump with GTID_PURGED. Once the import has ended, run `STOP REPLICA` on this \
-                 replica, and the agent copies all data (it lacks {gtids})"
-            ));
-        }
-        if facts.has_hole() {
-            return Some(
-                "this replica's GTID set has a gap, so it lacks transactions of its primary. The agent tries to fetch \
-                 them again"
-                    .to_owned(),
-            );
-        }
-        let source = facts.source.as_ref()?;
-        let alone = before?.without(&source.compared.with(&facts.replica()?.received));
-        let written = BinlogState::read(own.values.text("written")).unwrap_or_default();
-        let alone = alone.with(&source.strays.among(&written));
-        (!alone.is_empty()).then(|| {
-            format!("this replica has errant transactions ({alone}), which the agent will remove")
-        })
     }
 
     /// What an operator should change in the server's configuration.
@@ -433,7 +442,8 @@ impl Mysql {
         let replica = facts.replica();
         let probe_status = self.supervisor.probe().status();
         let failing = self.why_failing(facts);
-        let difference = self.difference(facts);
+        let done = own.replication.done.clone();
+        let difference = difference(facts, self.earlier.done_when_observed.replace(done));
         let warnings = [Vec::from_iter(failing.clone()), self.advice(own)].concat();
         let failed = self
             .checks
@@ -495,10 +505,54 @@ impl Mysql {
     }
 }
 
+/// How the GTIDs of a replica differ from those of its primary.
+///
+/// For errant transactions this compares what was applied at the previous observation (`before`) with what is received now. A
+/// replica must receive before it applies.
+pub(crate) fn difference(facts: &Facts, before: Option<Gtids>) -> Option<String> {
+    let own = &facts.own;
+    if facts.has_unfinished_clone() && facts.copy.progress.is_none() {
+        return Some("a copy of all data from the primary was interrupted, so this instance's data cannot be used. The agent \
+             copies them again, or reports why it cannot".to_owned());
+    }
+    match &facts.notes.suspicion {
+        Some(Suspicion::Shrunk) => {
+            return Some(
+                "this instance's GTID set was reset, so it needs a copy of all data from the primary. On a \
+                 replica, the agent replaces the data by itself, or reports why it cannot".to_owned(),
+            );
+        }
+        Some(Suspicion::BadCopy(why)) => return Some(why.clone()),
+        Some(Suspicion::Filtered(_)) | None => {}
+    }
+    // The agent does not begin the copy by itself. One that is made during an import would lack the rest of it unnoticed.
+    if let Some(gtids) = &facts.notes.lacks_for_good {
+        return Some(format!(
+            "this replica cannot be promoted, because its primary has transactions that are in no binary log, as \
+             after loading a dump with GTID_PURGED. Once the import has ended, run `STOP REPLICA` on this \
+             replica, and the agent copies all data (it lacks {gtids})"
+        ));
+    }
+    if facts.has_hole() {
+        return Some(
+            "this replica's GTID set has a gap, so it lacks transactions of its primary. The agent tries to fetch \
+             them again"
+                .to_owned(),
+        );
+    }
+    let source = facts.source.as_ref()?;
+    let alone = before?.without(&source.compared.with(&facts.replica()?.received));
+    let written = BinlogState::read(own.values.text("written")).unwrap_or_default();
+    let alone = alone.with(&source.strays.among(&written));
+    (!alone.is_empty()).then(|| {
+        format!("this replica has errant transactions ({alone}), which the agent will remove")
+    })
+}
+
 fn instance_facts(facts: &Facts, warnings: &[String]) -> InstanceFacts {
     let own = &facts.own;
     let replica = facts.replica();
-    let has_bad_copy = facts.notes.is_copy_unverified
+    let has_bad_copy = facts.notes.unverified_copy.is_some()
         || matches!(facts.notes.suspicion, Some(Suspicion::BadCopy(_)));
     InstanceFacts {
         version: Some(Note::truncated(own.values.text("version"))),

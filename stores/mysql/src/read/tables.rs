@@ -8,13 +8,13 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::StoreError;
+use tenure_agent::driver::net::ConnectionError;
+use tenure_client::store::StoreError;
 
 use crate::connection::Connector;
+use crate::facts::CopyMethod;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::rows;
-use crate::settings::Settings;
 use crate::sql;
 
 /// How long a listing may take. MariaDB opens one file for each table.
@@ -37,24 +37,7 @@ const OF_BACKUP: [&str; 6] = ["InnoDB", "Aria", "MyISAM", "CSV", "ARCHIVE", "ROC
 /// The endings of the files in which MySQL's other engines keep their rows.
 const DATA_FILES: [(&str, &str); 3] = [("MYD", "MyISAM"), ("CSV", "CSV"), ("ARZ", "ARCHIVE")];
 
-/// How the agent copies all data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Method {
-    ClonePlugin,
-    MariadbBackup,
-    /// The operator's `reclone`.
-    Program,
-}
-
-impl Method {
-    pub(crate) fn of(settings: &Settings, dialect: Dialect) -> Self {
-        match (&settings.reclone, dialect) {
-            (Some(_), _) => Self::Program,
-            (None, Dialect::MySql) => Self::ClonePlugin,
-            (None, Dialect::MariaDb) => Self::MariadbBackup,
-        }
-    }
-
+impl CopyMethod {
     fn carries(self, engine: &str) -> bool {
         let is_among = |engines: &[&str]| engines.iter().any(|it| it.eq_ignore_ascii_case(engine));
         match self {
@@ -83,8 +66,8 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    pub(crate) async fn of(server: &Connector) -> Result<Self, DriverError> {
-        let about = |error: StoreError| error.about(&server.endpoint, "listing the tables");
+    pub(crate) async fn of(server: &Connector) -> Result<Self, StoreError> {
+        let about = |error: ConnectionError| error.about(&server.endpoint, "listing the tables");
         let mut connection = server.open().await.map_err(about)?;
         let dialect = connection.dialect;
         let answers = connection
@@ -103,10 +86,13 @@ impl Tables {
     /// Says which tables `method` would not copy, and what helps. None if it copies them all.
     ///
     /// If the account cannot see every table, the files in this instance's `datadir` stand in for the list.
-    pub(crate) fn left_behind_by(&self, method: Method, datadir: &Path) -> Option<String> {
+    pub(crate) fn left_behind_by(&self, method: CopyMethod, datadir: &Path) -> Option<String> {
         const GRANT: &str =
             "grant REFERENCES ON *.* to the agent's account, so that it sees all tables";
-        let (engines, and_grant) = match (self.is_complete || method == Method::Program, datadir) {
+        let (engines, and_grant) = match (
+            self.is_complete || method == CopyMethod::Program,
+            datadir,
+        ) {
             (true, _) => (self.engines.clone(), String::new()),
             (false, datadir) => match outside_innodb(datadir) {
                 Ok(engines) => (engines, format!("; then {GRANT}")),
@@ -190,14 +176,14 @@ mod tests {
     #[test]
     fn each_method_carries_only_the_engines_that_it_is_known_to() {
         let rows = [
-            (Method::ClonePlugin, "InnoDB", true),
-            (Method::ClonePlugin, "MEMORY", true),
-            (Method::ClonePlugin, "MyISAM", false),
-            (Method::ClonePlugin, "ROCKSDB", false),
-            (Method::ClonePlugin, "", false),
-            (Method::MariadbBackup, "MyISAM", true),
-            (Method::MariadbBackup, "Columnstore", false),
-            (Method::Program, "Columnstore", true),
+            (CopyMethod::ClonePlugin, "InnoDB", true),
+            (CopyMethod::ClonePlugin, "MEMORY", true),
+            (CopyMethod::ClonePlugin, "MyISAM", false),
+            (CopyMethod::ClonePlugin, "ROCKSDB", false),
+            (CopyMethod::ClonePlugin, "", false),
+            (CopyMethod::MariadbBackup, "MyISAM", true),
+            (CopyMethod::MariadbBackup, "Columnstore", false),
+            (CopyMethod::Program, "Columnstore", true),
         ];
         for (method, engine, is_carried) in rows {
             let found = tables(&[("app.t", engine)]).left_behind_by(method, Path::new("/none"));
@@ -216,7 +202,7 @@ mod tests {
             is_complete: false,
             ..tables(&[])
         };
-        let found = |datadir: &Path| seen.left_behind_by(Method::ClonePlugin, datadir);
+        let found = |datadir: &Path| seen.left_behind_by(CopyMethod::ClonePlugin, datadir);
         let create = |schema: &str, file: &str| {
             std::fs::create_dir_all(datadir.path().join(schema)).unwrap();
             std::fs::write(datadir.path().join(schema).join(file), "").unwrap();

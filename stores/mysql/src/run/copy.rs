@@ -12,22 +12,23 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::run::{CommandSpec, run};
-use tenure_agent::driver::store::StoreError;
+use tenure_agent::driver::StepProgress;
+use tenure_agent::driver::net::ConnectionError;
+use tenure_agent::driver::process::program::{CommandSpec, run};
+use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::swap::{Options, beside, remove, remove_log_index, remove_old, replace, set_logs_aside};
+use super::swap::{Options, remove, remove_log_index, remove_old, replace, set_logs_aside};
 use crate::connection::Connector;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::Row;
+use crate::read::copy_record::{NEW, beside};
 use crate::settings::Settings;
 use crate::sql;
 
@@ -46,14 +47,6 @@ const OF_INNODB: [&str; 3] = [
     "innodb_undo_directory",
 ];
 
-/// The progress of a copy.
-#[derive(Debug, Default)]
-pub(crate) struct Progress {
-    pub(crate) bytes: AtomicU64,
-    /// The estimated total size of the copy, in bytes; 0 if not known.
-    pub(crate) about: AtomicU64,
-}
-
 /// The parameters of one copy of all data from the primary.
 #[derive(Debug, Clone)]
 pub(crate) struct Job {
@@ -67,7 +60,6 @@ pub(crate) struct Job {
     /// The answer to [`sql::file_places`].
     pub(crate) places: Row,
     pub(crate) service: String,
-    pub(crate) progress: Arc<Progress>,
 }
 
 /// Reads a program's error output, and returns its end. The end says why the program failed.
@@ -111,17 +103,22 @@ impl Job {
             .then(|| start.to_owned())
     }
 
-    pub(crate) async fn run(self) -> Result<(), DriverError> {
+    pub(crate) async fn run(
+        self,
+        progress: StepProgress,
+        access: WriteAccess,
+    ) -> Result<(), StoreError> {
+        let access = &access;
         if let Some(reclone) = &self.settings.reclone {
-            return self.by_program(reclone).await;
+            return self.by_program(reclone, access).await;
         }
         match self.dialect {
-            Dialect::MySql => self.by_plugin().await,
-            Dialect::MariaDb => self.by_backup().await,
+            Dialect::MySql => self.by_plugin(access).await,
+            Dialect::MariaDb => self.by_backup(&progress, access).await,
         }
     }
 
-    async fn by_program(&self, argv: &[String]) -> Result<(), DriverError> {
+    async fn by_program(&self, argv: &[String], _: &WriteAccess) -> Result<(), StoreError> {
         // The server reports this directory with a slash at its end. A program might take that for a directory
         // inside it.
         let datadir = self.datadir.components().as_path();
@@ -146,24 +143,29 @@ impl Job {
     }
 
     /// The server replaces its own data. It runs again only if a service manager or `start` starts it.
-    async fn by_plugin(&self) -> Result<(), DriverError> {
+    async fn by_plugin(&self, access: &WriteAccess) -> Result<(), StoreError> {
         let clone = sql::clone_instance(
             &self.primary,
             &self.settings.login,
             self.settings.tls.as_ref(),
         );
-        let about = |error: StoreError| error.about(&self.connector.endpoint, "CLONE INSTANCE");
-        self.has_clone_plugin(&self.connector.to(&self.primary))
+        let about =
+            |error: ConnectionError| error.about(&self.connector.endpoint, "CLONE INSTANCE");
+        self.has_clone_plugin(&self.connector.to(&self.primary), access)
             .await?;
         let mut conn = self.connector.open().await.map_err(about)?;
-        conn.execute(&sql::allow_administrators(), self.connector.within)
+        conn.execute(&sql::allow_administrators(), self.connector.within, access)
             .await
             .map_err(about)?;
-        self.has_clone_plugin(&self.connector).await?;
-        match conn.execute(&clone, self.settings.reclone_within).await {
+        self.has_clone_plugin(&self.connector, access).await?;
+        match conn
+            .execute(&clone, self.settings.reclone_within, access)
+            .await
+        {
             // After cloning, MySQL ends its connections. Error 3707 says that no service manager will restart
             // it.
-            Ok(()) | Err(StoreError::Unreachable(_) | StoreError::Server { code: 3707, .. }) => {
+            Ok(())
+            | Err(ConnectionError::Unreachable(_) | ConnectionError::Server { code: 3707, .. }) => {
                 Ok(())
             }
             Err(error) => Err(about(error)),
@@ -171,16 +173,21 @@ impl Job {
     }
 
     /// Installs the clone plug-in, which both ends of a copy need.
-    async fn has_clone_plugin(&self, at: &Connector) -> Result<(), DriverError> {
+    async fn has_clone_plugin(
+        &self,
+        at: &Connector,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         const THERE_ALREADY: u16 = 1125;
-        let about = |error: StoreError| error.about(&at.endpoint, "installing the clone plug-in");
+        let about =
+            |error: ConnectionError| error.about(&at.endpoint, "installing the clone plug-in");
         let mut conn = at.open().await.map_err(about)?;
         match conn
-            .execute(&sql::install_clone_plugin(), PLUGIN_WITHIN)
+            .execute(&sql::install_clone_plugin(), PLUGIN_WITHIN, access)
             .await
         {
             Ok(())
-            | Err(StoreError::Server {
+            | Err(ConnectionError::Server {
                 code: THERE_ALREADY,
                 ..
             }) => Ok(()),
@@ -188,19 +195,27 @@ impl Job {
         }
     }
 
-    async fn by_backup(&self) -> Result<(), DriverError> {
-        let copy = beside(&self.datadir, "tenure-copy");
-        remove(&copy)?;
+    async fn by_backup(
+        &self,
+        progress: &StepProgress,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let copy = beside(&self.datadir, NEW);
+        remove(&copy, access)?;
         // Otherwise the disk would need room for the data three times.
-        remove_old(&self.datadir)?;
+        remove_old(&self.datadir, access)?;
         fs::create_dir_all(&copy)
-            .map_err(|error| DriverError::file("cannot create directory", &copy, error))?;
-        self.estimate().await;
-        let options = Options::write(&self.settings, &self.primary)?;
-        let received = timeout(self.settings.reclone_within, self.receive(&copy, &options)).await;
+            .map_err(|error| StoreError::file("cannot create directory", &copy, error))?;
+
+        let options = Options::write(&self.settings, &self.primary, access)?;
+        let received = timeout(
+            self.settings.reclone_within,
+            self.receive(&copy, &options, progress),
+        )
+        .await;
         drop(options);
         received
-            .map_err(|_| DriverError::timed_out("the backup", self.settings.reclone_within))??;
+            .map_err(|_| StoreError::timed_out("the backup", self.settings.reclone_within))??;
         let target = format!("--target-dir={}", copy.display());
         let argv = ["mariadb-backup", "--prepare", &target].map(str::to_owned);
         let prepared = run(CommandSpec {
@@ -214,28 +229,22 @@ impl Job {
         if !prepared.status.success() {
             return Err(failed(&argv, &prepared.complaint));
         }
-        self.stop().await?;
-        replace(&self.datadir, &copy)?;
+        self.stop(access).await?;
+        replace(&self.datadir, &copy, access)?;
         let [logs, index] = ["logs", "log_index"].map(|it| self.datadir.join(self.places.text(it)));
         if !logs.starts_with(&self.datadir) {
-            set_logs_aside(&logs)?;
+            set_logs_aside(&logs, access)?;
         }
-        remove_log_index(&index)
-    }
-
-    /// Estimates how many bytes there are to copy.
-    async fn estimate(&self) {
-        let Ok(mut conn) = self.connector.to(&self.primary).open().await else {
-            return;
-        };
-        let answers = conn.query(&sql::data_size(), Duration::from_secs(10)).await;
-        let bytes = answers.iter().flatten().flatten().next();
-        let bytes = bytes.and_then(|row| row.number("bytes")).unwrap_or(0);
-        self.progress.about.store(bytes, Ordering::Relaxed);
+        remove_log_index(&index, access)
     }
 
     /// Unpacks the stream of the backup into a directory, and counts its bytes.
-    async fn receive(&self, copy: &Path, options: &Options) -> Result<(), DriverError> {
+    async fn receive(
+        &self,
+        copy: &Path,
+        options: &Options,
+        progress: &StepProgress,
+    ) -> Result<(), StoreError> {
         let own = [
             "mariadb-backup".to_owned(),
             format!("--defaults-file={}", options.path.display()),
@@ -248,7 +257,7 @@ impl Job {
         let mut sink = self.spawn(&unpack, Stdio::piped())?;
         // A program blocks on a full pipe if its output is not read.
         let complaints = [complaint(&mut source), complaint(&mut sink)];
-        self.pour(&mut source, &mut sink)
+        self.pour(&mut source, &mut sink, progress)
             .await
             .map_err(|error| failed(&backup, &error.to_string()))?;
         let sent = source
@@ -268,7 +277,7 @@ impl Job {
         Ok(())
     }
 
-    fn spawn(&self, argv: &[String], stdin: Stdio) -> Result<Child, DriverError> {
+    fn spawn(&self, argv: &[String], stdin: Stdio) -> Result<Child, StoreError> {
         let (program, arguments) = argv
             .split_first()
             .ok_or_else(|| failed(argv, "the command is empty"))?;
@@ -284,7 +293,12 @@ impl Job {
             .map_err(|error| failed(argv, &error.to_string()))
     }
 
-    async fn pour(&self, source: &mut Child, sink: &mut Child) -> io::Result<()> {
+    async fn pour(
+        &self,
+        source: &mut Child,
+        sink: &mut Child,
+        progress: &StepProgress,
+    ) -> io::Result<()> {
         let (Some(mut from), Some(mut to)) = (source.stdout.take(), sink.stdin.take()) else {
             return Err(io::Error::other("its output cannot be read"));
         };
@@ -296,12 +310,12 @@ impl Job {
             }
             to.write_all(&chunk[..count]).await?;
             let count = u64::try_from(count).unwrap_or(0);
-            self.progress.bytes.fetch_add(count, Ordering::Relaxed);
+            progress.add(count);
         }
     }
 
     /// Stops the instance by the operator's `stop`, or else by `SHUTDOWN`, and waits until it is gone.
-    async fn stop(&self) -> Result<(), DriverError> {
+    async fn stop(&self, access: &WriteAccess) -> Result<(), StoreError> {
         let within = self.settings.process.start_within;
         if let Some(argv) = &self.settings.process.stop {
             let stopped = run(CommandSpec {
@@ -316,20 +330,20 @@ impl Job {
                 return Err(failed(argv, &stopped.complaint));
             }
         } else {
-            let about = |error: StoreError| error.about(&self.connector.endpoint, "SHUTDOWN");
+            let about = |error: ConnectionError| error.about(&self.connector.endpoint, "SHUTDOWN");
             let mut conn = self.connector.open().await.map_err(about)?;
             let process = conn.process.clone();
             // The server may be gone before it answers.
-            let _ = conn.execute(&sql::shutdown(), within).await;
+            let _ = conn.execute(&sql::shutdown(), within, access).await;
             if let Some(process) = process {
                 let gone = timeout(within, process.local.gone()).await;
-                gone.map_err(|_| DriverError::timed_out("SHUTDOWN", within))?;
+                gone.map_err(|_| StoreError::timed_out("SHUTDOWN", within))?;
             }
         }
         let until = Instant::now() + within;
-        while !matches!(self.connector.tcp().await, Err(StoreError::Refused)) {
+        while !matches!(self.connector.tcp().await, Err(ConnectionError::Refused)) {
             if Instant::now() >= until {
-                return Err(DriverError::timed_out("stopping the instance", within));
+                return Err(StoreError::timed_out("stopping the instance", within));
             }
             sleep(LOOK_EVERY).await;
         }
@@ -346,8 +360,8 @@ fn misplaced(datadir: &Path, places: &Row) -> Option<&'static str> {
     other.or(is_in_subdirectory.then_some("log_bin"))
 }
 
-fn failed(argv: &[String], why: &str) -> DriverError {
-    DriverError::Local {
+fn failed(argv: &[String], why: &str) -> StoreError {
+    StoreError::Local {
         what: format!("{} failed", argv.first().map_or("", String::as_str)),
         why: why.to_owned(),
     }

@@ -12,8 +12,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::StoreError;
+use tenure_agent::driver::net::ConnectionError;
+use tenure_client::store::{StoreError, WriteAccess};
 use tokio::time::{Instant, sleep};
 
 use crate::connection::commit_group::{outside_groups, waiting_last};
@@ -41,11 +41,12 @@ async fn end_in_order(
     conn: &mut Connection,
     ids: Vec<u64>,
     within: Duration,
-) -> Result<(), StoreError> {
+    access: &WriteAccess,
+) -> Result<(), ConnectionError> {
     for id in ids {
-        match conn.execute(&sql::kill(id), within).await {
+        match conn.execute(&sql::kill(id), within, access).await {
             // An error of the server mostly means that the connection is already gone.
-            Ok(()) | Err(StoreError::Server { .. }) => {}
+            Ok(()) | Err(ConnectionError::Server { .. }) => {}
             Err(error) => return Err(error),
         }
     }
@@ -59,6 +60,7 @@ async fn end_again_and_again(
     agent: String,
     time_limit: Duration,
     ends_waits_after: Duration,
+    access: &WriteAccess,
 ) {
     let began = Instant::now();
     loop {
@@ -81,21 +83,24 @@ async fn end_again_and_again(
             Whose::Writers => outside_groups(&answers),
             Whose::Applications | Whose::Clients => waiting_last(&answers),
         };
-        let ended = end_in_order(&mut conn, ids, ENDED_WITHIN).await;
+        let ended = end_in_order(&mut conn, ids, ENDED_WITHIN, access).await;
         if ended.is_ok() && elapsed >= ends_waits_after {
-            end_waits(&mut conn, &agent).await;
+            end_waits(&mut conn, &agent, access).await;
         }
         sleep(LOOK_EVERY).await;
     }
 }
 
 /// Ends the commits' wait for replicas in MySQL, where `KILL` does not end it.
-async fn end_waits(conn: &mut Connection, agent: &str) {
+async fn end_waits(conn: &mut Connection, agent: &str, access: &WriteAccess) {
     if conn.dialect == Dialect::MariaDb {
         return;
     }
     // A client that is still connected would be told that its commit succeeded. So the waits must go on.
-    if let Err(error) = conn.execute(&sql::keep_clients_out(), ENDED_WITHIN).await {
+    if let Err(error) = conn
+        .execute(&sql::keep_clients_out(), ENDED_WITHIN, access)
+        .await
+    {
         tracing::warn!(%error, "cannot disconnect clients by turning offline_mode on, so their commits keep waiting");
         return;
     }
@@ -106,24 +111,27 @@ async fn end_waits(conn: &mut Connection, agent: &str) {
     else {
         return;
     };
-    let ended = end_in_order(conn, waiting_last(&answers), ENDED_WITHIN).await;
+    let ended = end_in_order(conn, waiting_last(&answers), ENDED_WITHIN, access).await;
     if ended.is_err() {
         return;
     }
     // Only one of the two plug-ins exists. If both fail, the fence does not complete, and the caller sees that.
     for change in sql::end_waits() {
-        let _ = conn.execute(&change, ENDED_WITHIN).await;
+        let _ = conn.execute(&change, ENDED_WITHIN, access).await;
     }
 }
 
 impl Connections {
     /// Opens the connection for steps, and retries for some time. None if no process runs.
-    pub(crate) async fn reach(&mut self, within: Duration) -> Result<Option<Dialect>, StoreError> {
+    pub(crate) async fn reach(
+        &mut self,
+        within: Duration,
+    ) -> Result<Option<Dialect>, ConnectionError> {
         let until = Instant::now() + within;
         loop {
             match self.dialect().await {
                 Ok(dialect) => return Ok(Some(dialect)),
-                Err(StoreError::Refused) => return Ok(None),
+                Err(ConnectionError::Refused) => return Ok(None),
                 Err(error) if Instant::now() >= until => return Err(error),
                 Err(_) => sleep(LOOK_EVERY).await,
             }
@@ -137,7 +145,8 @@ impl Connections {
         dialect: Dialect,
         orderly: bool,
         time_limit: Duration,
-    ) -> Result<(), StoreError> {
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         // Ending the waits disconnects replicas too, but an orderly fence must keep them attached.
         let ends_waits_after = if orderly { time_limit } else { HELD_UP_AFTER };
         self.cut_off = Some(Instant::now());
@@ -148,17 +157,23 @@ impl Connections {
                 sleep(time_limit / 2).await;
             }
             match connector.open().await {
-                Ok(conn) => end_again_and_again(conn, agent, time_limit, ends_waits_after).await,
+                Ok(conn) => {
+                    end_again_and_again(conn, agent, time_limit, ends_waits_after, access).await
+                }
                 // The connection for steps may still work.
                 Err(_) => std::future::pending().await,
             }
         };
         let read_only = sql::read_only(dialect);
         let closing = async {
-            match self.execute_on_any(&read_only, time_limit * 2).await {
+            match self
+                .execute_on_any(&read_only, time_limit * 2, access)
+                .await
+            {
                 // The connection broke during the statement, or was dead before. Try once more.
-                Err(StoreError::Unreachable(_)) => {
-                    self.execute_on_any(&read_only, time_limit * 2).await
+                Err(ConnectionError::Unreachable(_)) => {
+                    self.execute_on_any(&read_only, time_limit * 2, access)
+                        .await
                 }
                 done => done,
             }
@@ -168,7 +183,7 @@ impl Connections {
             done = closing => done?,
         }
         if dialect == Dialect::MySql {
-            self.execute_on_any(&sql::let_clients_in(), time_limit)
+            self.execute_on_any(&sql::let_clients_in(), time_limit, access)
                 .await?;
         }
         Ok(())
@@ -180,13 +195,14 @@ impl Connections {
         &mut self,
         dialect: Dialect,
         orderly: bool,
-    ) -> Result<Status, DriverError> {
+        access: &WriteAccess,
+    ) -> Result<Status, StoreError> {
         let own = self.status(On::Acting, dialect).await;
         let own = own.map_err(|error| self.about("the query for read_only", error))??;
         if !own.read_only {
             let what = "the switch to read-only".to_owned();
             let answer = "the instance is still not read-only".to_owned();
-            return Err(DriverError::Refused { what, answer });
+            return Err(StoreError::Refused { what, answer });
         }
         if !orderly {
             let answers = self
@@ -195,7 +211,7 @@ impl Connections {
                     &sql::writers_and_replicas(&self.agent),
                 )
                 .await?;
-            self.end(&waiting_last(&answers)).await?;
+            self.end(&waiting_last(&answers), access).await?;
         }
         Ok(own)
     }
@@ -207,7 +223,8 @@ impl Connections {
         change: &Change,
         time_limit: Duration,
         ends_appliers: bool,
-    ) -> Result<(), StoreError> {
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         let agent = self.agent.clone();
         let connector = self.connector.clone();
         let ending = async {
@@ -221,45 +238,56 @@ impl Connections {
                     .query(&sql::appliers_and_clients(&agent), ENDED_WITHIN)
                     .await
             {
-                let _next_time = end_in_order(&mut conn, waiting_last(&found), ENDED_WITHIN).await;
+                let _next_time =
+                    end_in_order(&mut conn, waiting_last(&found), ENDED_WITHIN, access).await;
                 sleep(LOOK_EVERY).await;
             }
-            end_again_and_again(conn, agent, Duration::ZERO, Duration::MAX).await;
+            end_again_and_again(conn, agent, Duration::ZERO, Duration::MAX, access).await;
         };
         let within = self.within.max(UNBLOCKED_WITHIN);
         tokio::select! {
-            () = ending => Err(StoreError::Timeout(within)),
-            answered = self.execute_once(change, within) => answered,
+            () = ending => Err(ConnectionError::Timeout(within)),
+            answered = self.execute_once(change, within, access) => answered,
         }
     }
 
     /// Ends all clients, because one of them blocks the agent.
-    pub(crate) async fn end_clients(&mut self) -> Result<(), StoreError> {
-        self.end_all(Whose::Clients).await
+    pub(crate) async fn end_clients(
+        &mut self,
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
+        self.end_all(Whose::Clients, access).await
     }
 
     /// Ends the connections of all accounts except the agents'.
-    pub(crate) async fn end_applications(&mut self) -> Result<(), StoreError> {
-        self.end_all(Whose::Applications).await
+    pub(crate) async fn end_applications(
+        &mut self,
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
+        self.end_all(Whose::Applications, access).await
     }
 
-    async fn end_all(&mut self, whose: Whose) -> Result<(), StoreError> {
+    async fn end_all(&mut self, whose: Whose, access: &WriteAccess) -> Result<(), ConnectionError> {
         let answers = self
             .query(On::Acting, &sql::connections(whose, &self.agent))
             .await?;
-        self.kill(&waiting_last(&answers)).await
+        self.kill(&waiting_last(&answers), access).await
     }
 
     /// Ends connections in order. Succeeds for those that are gone already.
-    pub(crate) async fn end(&mut self, ids: &[u64]) -> Result<(), DriverError> {
-        let ended = self.kill(ids).await;
+    pub(crate) async fn end(
+        &mut self,
+        ids: &[u64],
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let ended = self.kill(ids, access).await;
         ended.map_err(|error| self.about("ending connections", error))
     }
 
-    async fn kill(&mut self, ids: &[u64]) -> Result<(), StoreError> {
+    async fn kill(&mut self, ids: &[u64], access: &WriteAccess) -> Result<(), ConnectionError> {
         for id in ids {
-            match self.execute(&sql::kill(*id)).await {
-                Ok(()) | Err(StoreError::Server { .. }) => {}
+            match self.execute(&sql::kill(*id), access).await {
+                Ok(()) | Err(ConnectionError::Server { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -269,7 +297,11 @@ impl Connections {
     /// Stops receiving. While the primary is silent, MariaDB's receiver thread takes two seconds to notice
     /// the statement. The same happens if the thread is just ending. So the agent first kills the thread and
     /// waits until it is gone.
-    pub(crate) async fn stop_receiver(&mut self, dialect: Dialect) -> Result<(), StoreError> {
+    pub(crate) async fn stop_receiver(
+        &mut self,
+        dialect: Dialect,
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         let until = Instant::now() + RECEIVER_GONE_WITHIN;
         let mut ended = BTreeSet::new();
         while dialect == Dialect::MariaDb && Instant::now() < until {
@@ -278,7 +310,7 @@ impl Connections {
                 break;
             };
             if ended.insert(id) {
-                self.kill(&[id]).await?
+                self.kill(&[id], access).await?
             } else {
                 sleep(Duration::from_millis(1)).await
             }
@@ -286,6 +318,7 @@ impl Connections {
         self.execute_once(
             &sql::stop_receiver(dialect),
             self.within.max(UNBLOCKED_WITHIN),
+            access,
         )
         .await
     }

@@ -1,14 +1,11 @@
 //! Takes steps, and fences an instance. Notes come before the statements, because those may take effect without an
 //! answer.
 
-mod connection_limit;
 mod copy;
 mod depose;
-mod exit;
 mod fence;
 pub(crate) mod pause;
 pub(crate) mod probe;
-pub(crate) mod reclone;
 mod swap;
 mod tail;
 
@@ -16,9 +13,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::{RejoinResult, StoreError, host_and_port};
-use tenure_core::agent::Observation;
+use tenure_agent::driver::history::RejoinResult;
+use tenure_agent::driver::net::{ConnectionError, host_and_port};
+use tenure_agent::driver::process::KillOrder;
+use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::{Endpoint, Epoch, Position};
 use tokio::time::Instant;
 
@@ -31,9 +29,13 @@ use crate::facts::events::Event;
 use crate::facts::gtid::{BinlogState, Gtids};
 use crate::facts::row::rows;
 use crate::facts::status::{Replica, Status};
-use crate::facts::{Facts, PrimaryRole, Role, Setup, Suspicion, TailKey};
-use crate::plan::{COPY, Step};
-use crate::read::tables::{Method, Tables};
+use crate::facts::{
+    CopyNote, Facts, LimitRaise, Predecessor, PrimaryRole, Reading, Role, Setup, TailKey,
+};
+use crate::plan::Step;
+use crate::read::copy_progress::Copying;
+use crate::read::room::binary_logs;
+use crate::read::tables::Tables;
 use crate::sql::{self, Change};
 use copy::Job;
 use fence::{BACKUP_LOCK, HELD_UP_AFTER};
@@ -42,12 +44,39 @@ use tail::TailSpec;
 
 /// A statement at a replica counts as blocked after this time. Clients of a replica have no writes to lose.
 const REPLICA_HELD_UP_AFTER: Duration = Duration::from_millis(400);
+/// How long a killed process may take to exit.
+const KILLED_WITHIN: Duration = Duration::from_secs(2);
 /// How long one step waits until transactions or logs are saved.
 const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Mysql {
-    pub(crate) async fn take(&mut self, step: &Step, facts: &Facts) -> Result<(), DriverError> {
-        let done = self.take_once(step, facts).await;
+    pub(crate) async fn run_step(
+        &mut self,
+        step: &Step,
+        reading: &Reading,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        if let Reading::Running(facts) = reading {
+            return self.take(step, facts, access).await;
+        }
+        if *step == Step::Start {
+            self.supervisor.start(access);
+        } else if *step == Step::KillLingering {
+            self.kill_lingering(access).await;
+        } else if let Step::RestoreOldData(datadir) = step {
+            swap::undo_half_a_swap(datadir, access)?;
+        }
+        Ok(())
+    }
+
+    /// Takes a step at a running instance.
+    async fn take(
+        &mut self,
+        step: &Step,
+        facts: &Facts,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let done = self.take_once(step, facts, access).await;
         // A client's lock must not keep a replica from its primary. The clients of a replica have no writes to lose. Nor
         // have those of a primary that no replica acknowledges.
         let own = &facts.own;
@@ -66,75 +95,119 @@ impl Mysql {
                 | Step::Reset
                 | Step::TryDisableEvents(_)
         );
-        if needs_locks && is_in_the_way && matches!(done, Err(DriverError::TimedOut { .. })) {
-            let _at_the_next_timeout = self.connections.end_clients().await;
+        if needs_locks && is_in_the_way && matches!(done, Err(StoreError::TimedOut { .. })) {
+            let _at_the_next_timeout = self.connections.end_clients(access).await;
         }
         done
     }
 
     #[expect(clippy::too_many_lines, reason = "a table with one row for each step")]
-    async fn take_once(&mut self, step: &Step, facts: &Facts) -> Result<(), DriverError> {
+    async fn take_once(
+        &mut self,
+        step: &Step,
+        facts: &Facts,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let own = &facts.own;
         let dialect = facts.own.dialect;
         let (what, done) = match step {
-            Step::SetUp(changes) => return self.set_up(own, changes).await,
-            Step::SetVariable { name, value } => {
-                return self.run(step, &sql::set_variable(name, value)).await;
+            // Only a stopped instance gets these steps.
+            Step::Start | Step::KillLingering | Step::RestoreOldData(_) => return Ok(()),
+            Step::RaiseConnectionLimit(raise) => {
+                self.raise_connection_limit(*raise, access).await;
+                return Ok(());
             }
-            Step::StopAdministrators => return self.run(step, &sql::read_only(dialect)).await,
-            Step::LetClientsIn => return self.run(step, &sql::let_clients_in()).await,
-            Step::SetAckCount(count) => {
+            Step::ConfirmReset => {
+                self.supervisor.fence_due |= self.earlier.maybe_restored.take().is_some();
+                return Ok(());
+            }
+            Step::AcceptRestore => {
+                if let Some(restored) = self.earlier.maybe_restored.take() {
+                    self.journal
+                        .note(|notes| notes.suspicion = restored.suspicion_before);
+                }
+                return Ok(());
+            }
+            Step::EndOldClients => return self.end_old_clients(access).await,
+            Step::Depose(former) => {
+                self.begin_deposing(former, dialect, access);
+                return Ok(());
+            }
+            Step::SetUp(changes) => return self.set_up(own, changes, access).await,
+            Step::SetVariable { name, value } => {
                 return self
-                    .run(step, &sql::set_ack_count(own.semi.plugins, *count))
+                    .change(step, &sql::set_variable(name, value), access)
                     .await;
             }
-            Step::ForgetPrimary => return self.run(step, &sql::forget_primary(dialect)).await,
+            Step::StopAdministrators => {
+                return self.change(step, &sql::read_only(dialect), access).await;
+            }
+            Step::LetClientsIn => return self.change(step, &sql::let_clients_in(), access).await,
+            Step::SetAckCount(count) => {
+                return self
+                    .change(step, &sql::set_ack_count(own.semi.plugins, *count), access)
+                    .await;
+            }
+            Step::ForgetPrimary => {
+                return self
+                    .change(step, &sql::forget_primary(dialect), access)
+                    .await;
+            }
             Step::RecreateTables(broken, epoch) => {
                 return self
-                    .run(
+                    .change(
                         step,
                         &sql::recreate_tables(broken, *epoch, &own.replication.done),
+                        access,
                     )
                     .await;
             }
             Step::DeleteEpoch(epoch) => {
                 return self
-                    .run_unlogged(own, vec![(step.to_string(), sql::delete_epoch(*epoch))])
+                    .run_unlogged(
+                        own,
+                        vec![(step.to_string(), sql::delete_epoch(*epoch))],
+                        access,
+                    )
                     .await;
             }
-            Step::EnableEvents(events) => return self.enable_events(events).await,
-            Step::DisableEvents(events) => return self.disable_events(own, events).await,
-            Step::EndConnections(ids) => return self.connections.end(ids).await,
-            Step::EndClients => ("ending connections", self.connections.end_clients().await),
-            Step::Fence => return self.fence_or_kill(false).await.map(drop),
+            Step::EnableEvents(events) => return self.enable_events(events, access).await,
+            Step::DisableEvents(events) => return self.disable_events(own, events, access).await,
+            Step::EndConnections(ids) => return self.connections.end(ids, access).await,
+            Step::EndClients => (
+                "ending connections",
+                self.connections.end_clients(access).await,
+            ),
+            Step::Fence => return self.fence_or_kill(false, access).await.map(drop),
             Step::Close { gently } => (
                 "the switch to read-only",
                 self.connections
-                    .close(dialect, *gently, self.settings.fence_within)
+                    .close(dialect, *gently, self.settings.fence_within, access)
                     .await,
             ),
             Step::Assume(primary_role) => {
                 self.assume(*primary_role);
                 return Ok(());
             }
-            Step::Open(primary_role) | Step::WriteEpoch(primary_role) => {
-                ("the promotion", self.promote(*primary_role, own).await)
-            }
+            Step::Open(primary_role) | Step::WriteEpoch(primary_role) => (
+                "the promotion",
+                self.promote(*primary_role, own, access).await,
+            ),
             Step::WaitForReplicas(primary_role) => {
-                return self.wait_for_replicas(*primary_role, own).await;
+                return self.wait_for_replicas(*primary_role, own, access).await;
             }
             Step::CommitOnceMore(epoch) => (
                 "a commit to release waiting commits",
-                self.commit_once_more(*epoch).await,
+                self.commit_once_more(*epoch, access).await,
             ),
             Step::ListEvents(listing) => {
-                self.run("writing tenure.events", &sql::list_events(listing))
+                self.change("writing tenure.events", &sql::list_events(listing), access)
                     .await?;
                 self.checks.listed_events_in = facts.notes.primary_role().map(|it| it.epoch);
                 return Ok(());
             }
             Step::TryDisableEvents(events) => {
-                let done = self.disable_events(own, events).await;
+                let done = self.disable_events(own, events, access).await;
                 return done.or_else(|error| {
                     if error.is_unknown() {
                         Err(error)
@@ -145,16 +218,16 @@ impl Mysql {
             }
             Step::Pause(lasting) => (
                 "FLUSH TABLES WITH READ LOCK",
-                self.begin_pause(*lasting).await,
+                self.begin_pause(*lasting, access).await,
             ),
             Step::PauseAndWait(lasting, primary_role) => {
-                let _without_a_pause = self.begin_pause(*lasting).await;
-                return self.wait_for_replicas(*primary_role, own).await;
+                let _without_a_pause = self.begin_pause(*lasting, access).await;
+                return self.wait_for_replicas(*primary_role, own, access).await;
             }
-            Step::Resume => return self.resume(own).await,
+            Step::Resume => return self.resume(own, access).await,
             Step::StopReceiver => (
                 "stopping the replication I/O thread",
-                self.connections.stop_receiver(dialect).await,
+                self.connections.stop_receiver(dialect, access).await,
             ),
             Step::StopApplier => {
                 let stop = sql::stop_replication(dialect);
@@ -162,22 +235,24 @@ impl Mysql {
                     &stop,
                     REPLICA_HELD_UP_AFTER,
                     dialect == Dialect::MariaDb,
+                    access,
                 );
                 ("stopping replication", stopping.await)
             }
             Step::StartApplier(account) => {
-                return self.start_applier(own, account.as_deref()).await;
+                return self.start_applier(own, account.as_deref(), access).await;
             }
             Step::RestartReceiver => {
-                let stopped = self.connections.stop_receiver(dialect).await;
+                let stopped = self.connections.stop_receiver(dialect, access).await;
                 stopped.map_err(|error| {
                     self.connections
                         .about("stopping the replication I/O thread", error)
                 })?;
                 return self
-                    .run(
+                    .change(
                         "restarting the replication I/O thread",
                         &sql::start_replication(dialect),
+                        access,
                     )
                     .await;
             }
@@ -200,7 +275,7 @@ impl Mysql {
                 (
                     "removing a replication channel",
                     self.connections
-                        .send_despite_locks(&change, REPLICA_HELD_UP_AFTER, false)
+                        .send_despite_locks(&change, REPLICA_HELD_UP_AFTER, false, access)
                         .await,
                 )
             }
@@ -208,7 +283,7 @@ impl Mysql {
                 let (what, change) = self.account_creation(&facts.settings.account);
                 let done = self
                     .connections
-                    .execute_at(primary, &sql::unlogged(change))
+                    .execute_at(primary, &sql::unlogged(change), access)
                     .await;
                 return done.map_err(|error| error.about(primary, &what));
             }
@@ -218,14 +293,16 @@ impl Mysql {
                 compared,
             } => (
                 "setting up replication",
-                self.attach(facts, *epoch, primary, compared).await,
+                self.attach(facts, *epoch, primary, compared, access).await,
             ),
             Step::SaveTail(epoch, found) => {
-                return self.save_tail(facts, *epoch, found.as_ref()).await;
+                return self.save_tail(facts, *epoch, found.as_ref(), access).await;
             }
-            Step::CommitEmpty(primary, gtids) => return self.commit_empty(primary, gtids).await,
+            Step::CommitEmpty(primary, gtids) => {
+                return self.commit_empty(primary, gtids, access).await;
+            }
             Step::Rewind(fork, result) => {
-                let kept = self.keep_logs(own).await?;
+                let kept = self.keep_logs(own, access).await?;
                 let result = (
                     result.0,
                     format!(
@@ -239,33 +316,52 @@ impl Mysql {
                 let state = BinlogState::read(own.values.text("written"))
                     .unwrap_or_default()
                     .up_to(fork);
-                (
-                    "removing the agent's own transactions",
-                    self.set_gtids(own, &state, fork).await,
-                )
+                return self
+                    .set_gtids(
+                        "removing the agent's own transactions",
+                        own,
+                        &state,
+                        fork,
+                        access,
+                    )
+                    .await;
             }
             Step::SetPosition(gtids) => {
-                let done = self.set_gtids(own, &gtids.to_string(), gtids).await;
-                (
+                self.set_gtids(
                     "setting the GTID position",
-                    done.map(|()| swap::forget_copy(Path::new(own.values.text("datadir")))),
+                    own,
+                    &gtids.to_string(),
+                    gtids,
+                    access,
                 )
+                .await?;
+                swap::forget_copy(Path::new(own.values.text("datadir")), access);
+                return Ok(());
             }
             Step::Reset => {
-                self.keep_logs_if_readable(own).await?;
-                (
-                    "resetting the binary log of an empty instance",
-                    self.set_gtids(own, "", &Gtids::none(dialect)).await,
-                )
+                self.keep_logs_if_readable(own, access).await?;
+                let what = "resetting the binary log of an empty instance";
+                return self
+                    .set_gtids(what, own, "", &Gtids::none(dialect), access)
+                    .await;
             }
-            Step::Copy(primary, result) => return self.copy(facts, primary, result.clone()).await,
+            Step::Copy(primary, result) => {
+                return self
+                    .begin_copy(facts, primary, result.clone(), access)
+                    .await;
+            }
         };
         done.map_err(|error| self.connections.about(what, error))
     }
 
     /// Makes a change that is safe to repeat. `what` names its purpose in errors.
-    async fn run(&mut self, what: impl ToString, change: &Change) -> Result<(), DriverError> {
-        let done = self.connections.execute(change).await;
+    async fn change(
+        &mut self,
+        what: impl ToString,
+        change: &Change,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let done = self.connections.execute(change, access).await;
         done.map_err(|error| self.connections.about(&what.to_string(), error))
     }
 
@@ -274,7 +370,8 @@ impl Mysql {
         &mut self,
         own: &Status,
         changes: Vec<(String, Change)>,
-    ) -> Result<(), DriverError> {
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let is_super_read_only = own.dialect == Dialect::MySql && own.read_only;
         let mut done = Ok(());
         for (what, change) in changes {
@@ -283,24 +380,33 @@ impl Mysql {
             } else {
                 sql::unlogged(change)
             };
-            done = self.run(what, &change).await;
+            done = self.change(what, &change, access).await;
             if done.is_err() {
                 break;
             }
         }
         if is_super_read_only {
-            self.run("the switch to read-only", &sql::read_only(own.dialect))
-                .await?;
+            self.change(
+                "the switch to read-only",
+                &sql::read_only(own.dialect),
+                access,
+            )
+            .await?;
         }
         done
     }
 
-    async fn set_up(&mut self, own: &Status, changes: &[Setup]) -> Result<(), DriverError> {
+    async fn set_up(
+        &mut self,
+        own: &Status,
+        changes: &[Setup],
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let secret = &self.settings.replication_password;
         let tls = self.settings.tls.as_ref();
         let described = |setup: &Setup| (setup.to_string(), sql::set_up(setup, secret, tls));
         let changes = changes.iter().map(described).collect();
-        self.run_unlogged(own, changes).await
+        self.run_unlogged(own, changes, access).await
     }
 
     /// Creates a replica's account if it is missing.
@@ -310,71 +416,88 @@ impl Mysql {
         (format!("creating the account {user}"), change)
     }
 
-    async fn enable_events(&mut self, events: &[Event]) -> Result<(), DriverError> {
+    async fn enable_events(
+        &mut self,
+        events: &[Event],
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         for event in events {
-            self.run("enabling a scheduled event", &sql::enable_event(event))
-                .await?;
+            self.change(
+                "enabling a scheduled event",
+                &sql::enable_event(event),
+                access,
+            )
+            .await?;
         }
         Ok(())
     }
 
-    async fn disable_events(&mut self, own: &Status, events: &[Event]) -> Result<(), DriverError> {
+    async fn disable_events(
+        &mut self,
+        own: &Status,
+        events: &[Event],
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let described = |event| {
             (
                 "disabling a scheduled event".to_owned(),
                 sql::disable_event(event),
             )
         };
-        self.run_unlogged(own, events.iter().map(described).collect())
+        self.run_unlogged(own, events.iter().map(described).collect(), access)
             .await
     }
 
-    /// Reports that the process is gone, because its port refuses connections.
-    pub(crate) async fn gone(&mut self, in_maintenance: bool) -> Observation {
-        self.supervisor.note_exit();
-        self.waits.end_lingering().await;
-        // The instance must not run while its data is replaced.
-        if self.copier.progress_note().is_none() && !in_maintenance {
-            if let Some(copy) = self.journal.open().filter(|it| it.what == COPY) {
-                swap::undo_half_a_swap(Path::new(&copy.detail));
+    /// Kills MySQL if it was told to stop but still waits for replicas.
+    async fn kill_lingering(&mut self, _: &WriteAccess) {
+        let Some(process) = &self.waits.process else {
+            return;
+        };
+        match process.kill(KILLED_WITHIN).await {
+            Ok(()) => tracing::info!(
+                "killed MySQL, because its shutdown hung on commits that waited for replicas"
+            ),
+            Err(why) => {
+                tracing::info!(%why, "could not kill MySQL, whose shutdown hangs on commits that wait for replicas. \
+                    Kill mysqld by hand")
             }
-            self.supervisor.start_if_due().await;
         }
-        self.supervisor.exited()
+        self.waits.process = None;
     }
 
-    /// Ends the clients' connections at a former primary, twice for each successor. A pool would otherwise keep its
-    /// idle connections, and get error 1290 for ever. The next observation retries a failure.
-    pub(crate) async fn end_old_clients(&mut self) -> Result<(), DriverError> {
+    /// The next observation retries a failure.
+    async fn end_old_clients(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
         let now = Instant::now();
-        if let Some((_, times)) = self
-            .successor
-            .as_mut()
-            .filter(|it| it.1.iter().any(|due| now >= *due))
-        {
-            let ended = self.connections.end_applications().await;
-            ended.map_err(|error| self.connections.about("ending old connections", error))?;
-            times.retain(|due| now < *due);
-            tracing::info!(
-                "disconnected the former primary's clients, so that they reconnect to the new primary"
-            );
+        let ended = self.connections.end_applications(access).await;
+        ended.map_err(|error| self.connections.about("ending old connections", error))?;
+        if let Some(old) = &mut self.old_clients {
+            old.due.retain(|due| now < *due);
         }
+        tracing::info!(
+            "disconnected the former primary's clients, so that they reconnect to the new primary"
+        );
         Ok(())
     }
 
-    pub(crate) async fn keep_room(&mut self) {
-        let connections = &mut self.connections;
-        let is_due = connections.connector.limit.lock().is_due();
-        // If this is cancelled, the connection is dropped. So no later query gets a late answer.
-        if let Some(mut conn) = connections.watching.take_if(|_| is_due)
-            && connections
-                .connector
-                .make_room(&mut conn, connections.within)
-                .await
-                .is_some()
+    /// A failure is no news: the report warns of the few connections anyway, and the next check asks again.
+    async fn raise_connection_limit(&mut self, raise: LimitRaise, access: &WriteAccess) {
+        self.limit.raise = None;
+        let change = sql::set_max_connections(raise.to);
+        if self
+            .connections
+            .execute_watching(&change, access)
+            .await
+            .is_ok()
         {
-            connections.watching = Some(conn);
+            self.limit.limit.raised(raise.from, raise.to);
         }
+    }
+
+    /// Begins to fence the former primary in the background.
+    fn begin_deposing(&mut self, former: &Predecessor, dialect: Dialect, access: &WriteAccess) {
+        let settings = Arc::clone(&self.settings);
+        let work = |_, access| depose::depose(settings, former.clone(), dialect, access);
+        self.deposing.begin(former.clone(), access, work);
     }
 
     /// Notes that the instance is primary.
@@ -387,22 +510,22 @@ impl Mysql {
             .is_none_or(|it| it.epoch != primary_role.epoch)
         {
             self.members = None;
-            self.successor = None;
+            self.old_clients = None;
             self.earlier.source = None;
             self.checks.promoted_at = Some(Instant::now());
         }
         self.recovery.end();
-        self.journal.note(|notes| {
-            notes.role = Some(Role::Primary(primary_role));
-            notes.rejoin = Default::default();
-            // Its data are the reference from now on.
-            notes.lacks_for_good = None;
-            notes.is_copy_unverified = false;
-        });
+        self.journal
+            .note(|notes| notes.become_primary(primary_role));
     }
 
     /// Writes the epoch into the data, and opens a read-only instance.
-    async fn promote(&mut self, primary_role: PrimaryRole, own: &Status) -> Result<(), StoreError> {
+    async fn promote(
+        &mut self,
+        primary_role: PrimaryRole,
+        own: &Status,
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         let dialect = own.dialect;
         // A primary may still have the settings of an older replication.
         let was_replica = self.journal.notes().role == Some(Role::Replica);
@@ -411,12 +534,11 @@ impl Mysql {
             .filter(|_| was_replica)
             .and_then(Replica::primary)
         {
-            self.deposing = Some(depose::start(
-                self.settings.clone(),
-                former,
-                dialect,
-                primary_role.epoch,
-            ));
+            let former = Predecessor {
+                endpoint: former,
+                replaced_in: primary_role.epoch,
+            };
+            self.begin_deposing(&former, dialect, access);
         }
         self.assume(primary_role);
         let change = sql::promote(own, primary_role);
@@ -424,28 +546,28 @@ impl Mysql {
             // MariaDB's applier may still run the first phase of an `ALTER` that the old primary never committed.
             let ends_appliers = own.read_only && dialect == Dialect::MariaDb;
             self.connections
-                .send_despite_locks(&change, HELD_UP_AFTER, ends_appliers)
+                .send_despite_locks(&change, HELD_UP_AFTER, ends_appliers, access)
                 .await
         } else {
             // An adoption must fail no commit.
             self.connections
-                .execute_once(&change, self.connections.within)
+                .execute_once(&change, self.connections.within, access)
                 .await
         };
         match done {
             // The applier has nothing left to do. So the backup may go on, and a repair stops the applier afterwards.
-            Err(StoreError::Server {
+            Err(ConnectionError::Server {
                 code: BACKUP_LOCK, ..
             }) => {
                 let rest = sql::promote_without_stop(own, primary_role);
                 self.connections
-                    .send_despite_locks(&rest, HELD_UP_AFTER, false)
+                    .send_despite_locks(&rest, HELD_UP_AFTER, false, access)
                     .await
             }
             // The data are new, or an operator has dropped a table at the old primary.
-            Err(StoreError::Server { code, .. }) if NO_TABLE[..2].contains(&code) => {
+            Err(ConnectionError::Server { code, .. }) if NO_TABLE[..2].contains(&code) => {
                 self.connections
-                    .execute_once(&sql::create_tables(), self.settings.apply_within)
+                    .execute_once(&sql::create_tables(), self.settings.apply_within, access)
                     .await
             }
             done => done,
@@ -456,63 +578,77 @@ impl Mysql {
         &mut self,
         primary_role: PrimaryRole,
         own: &Status,
-    ) -> Result<(), DriverError> {
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         self.assume(primary_role);
         let change = sql::wait_for_replicas(own.dialect, own.semi.plugins, primary_role.acks);
-        self.run("turning on semi-synchronous replication", &change)
+        self.change("turning on semi-synchronous replication", &change, access)
             .await
     }
 
     /// On the connection for steps, a commit that waits would hold up a fence.
-    async fn commit_once_more(&self, epoch: Epoch) -> Result<(), StoreError> {
+    async fn commit_once_more(
+        &self,
+        epoch: Epoch,
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         let connector = self.connections.connector.by(self.settings.probe_login());
         let mut conn = connector.open().await?;
-        conn.execute(&sql::commit_once_more(epoch), self.connections.within)
-            .await
+        conn.execute(
+            &sql::commit_once_more(epoch),
+            self.connections.within,
+            access,
+        )
+        .await
     }
 
-    async fn begin_pause(&mut self, lasting: Duration) -> Result<(), StoreError> {
+    async fn begin_pause(
+        &mut self,
+        lasting: Duration,
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         let until = Instant::now() + lasting;
-        self.pause = Some(Pause::begin(&mut self.connections, lasting).await?);
+        self.pause = Some(Pause::begin(&mut self.connections, lasting, access).await?);
         self.supervisor.quiesced_until = Some(until);
         Ok(())
     }
 
-    async fn resume(&mut self, own: &Status) -> Result<(), DriverError> {
+    async fn resume(&mut self, own: &Status, access: &WriteAccess) -> Result<(), StoreError> {
         // After a pause that never began, a stall must go on counting. Otherwise no failover would follow.
         if self.pause.is_some() {
             self.supervisor.probe().reset();
         }
-        let is_ended = self.end_pause_with(&sql::end_pause()).await;
+        let is_ended = self.end_pause_with(&sql::end_pause(), access).await;
         let abandoned = own.pause().filter(|_| !is_ended);
-        self.connections.end(abandoned.as_slice()).await
+        self.connections.end(abandoned.as_slice(), access).await
     }
 
     /// Ends the agent's own pause, as [`Pause::end_with`] does. False if there is none.
-    async fn end_pause_with(&mut self, ending: &Change) -> bool {
+    async fn end_pause_with(&mut self, ending: &Change, access: &WriteAccess) -> bool {
         self.supervisor.quiesced_until = None;
         match self.pause.take() {
-            Some(pause) => pause.end_with(ending, self.settings.fence_within).await,
+            Some(pause) => {
+                pause
+                    .end_with(ending, self.settings.fence_within, access)
+                    .await
+            }
             None => false,
         }
     }
 
-    /// Notes that the instance is a replica. If it is about to discard what it has acknowledged, it counts as a new store.
+    /// Notes that the instance is a replica, which fences no predecessor.
     fn become_replica(&mut self, own: &Status, discards_relay_log: bool) {
-        self.deposing = None;
-        self.journal.note(|notes| {
-            notes.role = Some(Role::Replica);
-            if discards_relay_log && own.replication.unapplied().is_some() {
-                notes.next_run();
-            }
-        });
+        self.deposing.forget();
+        self.journal
+            .note(|notes| notes.become_replica(own, discards_relay_log));
     }
 
     async fn start_applier(
         &mut self,
         own: &Status,
         account: Option<&str>,
-    ) -> Result<(), DriverError> {
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         if own
             .replica()
             .is_some_and(|it| it.discards_at_start(own.dialect))
@@ -520,12 +656,13 @@ impl Mysql {
             self.become_replica(own, true);
         }
         if let Some(user) = account {
-            self.run_unlogged(own, vec![self.account_creation(user)])
+            self.run_unlogged(own, vec![self.account_creation(user)], access)
                 .await?;
         }
-        self.run(
+        self.change(
             "restarting the replication SQL thread",
             &sql::start_applier(own.dialect),
+            access,
         )
         .await
     }
@@ -536,7 +673,8 @@ impl Mysql {
         epoch: Epoch,
         primary: &Endpoint,
         compared: &RejoinResult,
-    ) -> Result<(), StoreError> {
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
         let own = &facts.own;
         let applies = own.replica().is_some_and(|it| it.applies);
         self.journal
@@ -554,7 +692,7 @@ impl Mysql {
             self.settings.tls.as_ref(),
         );
         self.connections
-            .send_despite_locks(&change, REPLICA_HELD_UP_AFTER, false)
+            .send_despite_locks(&change, REPLICA_HELD_UP_AFTER, false, access)
             .await?;
         if let Some(Ok(theirs)) = &facts.primary {
             self.note_source(own, primary, &theirs.status);
@@ -569,7 +707,8 @@ impl Mysql {
         facts: &Facts,
         epoch: Epoch,
         found: Option<&Comparison>,
-    ) -> Result<(), DriverError> {
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let own = &facts.own;
         let dialect = facts.own.dialect;
         let fork = found.map_or(Gtids::none(dialect), |it| it.fork.clone());
@@ -591,7 +730,7 @@ impl Mysql {
         );
         let wanted = TailSpec {
             dialect,
-            logs: self.logs().await?,
+            logs: binary_logs(&mut self.connections).await?.paths,
             strays: found.and_then(|it| it.strays.clone()),
             named: (dialect == Dialect::MySql).then(|| key.own.clone()),
             to: facts
@@ -600,45 +739,42 @@ impl Mysql {
                 .then(|| unused(self.settings.save_dir.join(name))),
             fork,
         };
-        let spawn =
-            |_, bytes: Arc<_>| tokio::task::spawn_blocking(move || tail::read(&wanted, &bytes));
-        self.saving.tail(key, SAVE_TIMEOUT, spawn).await.map(drop)
+        let work = |progress, access| on_disk(move || tail::read(&wanted, &progress, &access));
+        let activity = "saving the transactions that exist only on this instance";
+        let saving = self.saving.run(key, activity, SAVE_TIMEOUT, access, work);
+        saving.await.map(drop)
     }
 
-    /// The paths of the binary logs. Only an agent on the same machine can read them.
-    async fn logs(&mut self) -> Result<Vec<PathBuf>, DriverError> {
-        let answers = self
-            .connections
-            .read("listing the binary logs", &sql::binary_logs())
-            .await?;
-        let base = Path::new(rows(&answers, 1).first().map_or("", |row| row.text("base")));
-        Ok(rows(&answers, 0)
-            .iter()
-            .map(|row| base.with_file_name(row.text("log_name")))
-            .collect())
-    }
-
-    async fn keep_logs(&mut self, own: &Status) -> Result<PathBuf, DriverError> {
-        let logs = self.logs().await?;
+    async fn keep_logs(
+        &mut self,
+        own: &Status,
+        access: &WriteAccess,
+    ) -> Result<PathBuf, StoreError> {
+        let logs = binary_logs(&mut self.connections).await?.paths;
         let directory = self.settings.save_dir.clone();
         let prefix = format!("{}.binlogs", self.instance.service);
-        let keep = move || {
-            let kept = swap::keep_logs(&logs, &directory, &prefix);
-            kept.map_err(|error| {
-                DriverError::file("cannot keep the binary logs in", &directory, error)
+        let work = |_, access| {
+            on_disk(move || {
+                let kept = swap::keep_logs(&logs, &directory, &prefix, &access);
+                kept.map_err(|error| {
+                    StoreError::file("cannot keep the binary logs in", &directory, error)
+                })
             })
         };
-        self.keeping
-            .tail(own.replication.done.clone(), SAVE_TIMEOUT, |_, _| {
-                tokio::task::spawn_blocking(keep)
-            })
-            .await
+        let key = own.replication.done.clone();
+        let activity = "saving the logs that exist only on this instance";
+        let keeping = self.keeping.run(key, activity, SAVE_TIMEOUT, access, work);
+        keeping.await
     }
 
     /// For logs that have nothing of their own. An agent on another machine cannot keep them.
-    async fn keep_logs_if_readable(&mut self, own: &Status) -> Result<(), DriverError> {
-        match self.keep_logs(own).await {
-            Err(error @ DriverError::Local { .. }) => {
+    async fn keep_logs_if_readable(
+        &mut self,
+        own: &Status,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        match self.keep_logs(own, access).await {
+            Err(error @ StoreError::Local { .. }) => {
                 tracing::warn!("{error}");
                 Ok(())
             }
@@ -650,8 +786,9 @@ impl Mysql {
         &mut self,
         primary: &Endpoint,
         gtids: &[String],
-    ) -> Result<(), DriverError> {
-        let about = |error: StoreError| error.about(primary, "an empty commit");
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let about = |error: ConnectionError| error.about(primary, "an empty commit");
         // After an error a connection keeps its `GTID_NEXT`. So this one is not used again.
         let mut conn = self
             .connections
@@ -661,7 +798,7 @@ impl Mysql {
             .await
             .map_err(about)?;
         tracing::info!(gtids = %gtids.join(","), %primary, "committing errant GTIDs as empty transactions on the primary, because they changed no data");
-        conn.execute(&sql::commit_empty(gtids), self.connections.within)
+        conn.execute(&sql::commit_empty(gtids), self.connections.within, access)
             .await
             .map_err(about)
     }
@@ -669,28 +806,37 @@ impl Mysql {
     /// Deletes the binary logs and the relay logs, and sets the GTIDs. `state` is MariaDB's `gtid_binlog_state`.
     async fn set_gtids(
         &mut self,
+        what: &str,
         own: &Status,
         state: &str,
         gtids: &Gtids,
+        access: &WriteAccess,
     ) -> Result<(), StoreError> {
         if own.replication.unapplied().is_some() {
             self.become_replica(own, true);
         }
         self.saving.forget();
         self.earlier = Default::default();
-        self.journal.note(|notes| notes.had.clear());
+        // A restarted agent must not take this reset for somebody else's.
+        self.journal.note(|notes| {
+            notes.had.clear();
+            notes.is_replacing = true;
+        });
+        self.journal.flush().await?;
         let within = self.settings.apply_within.max(self.connections.within);
-        self.connections
-            .execute_once(&sql::reset_gtids(own, state, gtids), within)
-            .await
+        let change = sql::reset_gtids(own, state, gtids);
+        let done = self.connections.execute_once(&change, within, access).await;
+        done.map_err(|error| self.connections.about(what, error))
     }
 
-    async fn copy(
+    async fn begin_copy(
         &mut self,
         facts: &Facts,
         primary: &Endpoint,
         result: Option<RejoinResult>,
-    ) -> Result<(), DriverError> {
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        self.has_copy_ended = false;
         let own = &facts.own;
         let port = host_and_port(primary).1;
         let places = match own.dialect {
@@ -716,57 +862,76 @@ impl Mysql {
                 .is_some_and(|it| Process::find(it, port).is_some()),
             datadir: PathBuf::from(own.values.text("datadir")),
             service: self.instance.service.to_string(),
-            progress: Arc::default(),
         };
         let Some(Ok(theirs)) = &facts.primary else {
             return Ok(());
         };
         let original = Tables::of(&self.connections.connector.to(primary)).await?;
-        let method = Method::of(&self.settings, own.dialect);
+        let method = facts.settings.copy_method;
         let left_behind = || original.left_behind_by(method, &job.datadir);
         if let Some(why) = job.impossible().or_else(left_behind) {
             let saved: String = result.iter().map(|it| format!("{}; ", it.1)).collect();
-            return Err(DriverError::Blocked(format!("{saved}{why}")));
+            return Err(StoreError::Blocked(format!("{saved}{why}")));
         }
         if own
             .replica()
             .is_some_and(|it| it.applies || it.has_receiver())
         {
-            return Box::pin(self.take(&Step::StopApplier, facts)).await;
+            return Box::pin(self.take(&Step::StopApplier, facts, access)).await;
         }
-        // No tail was saved, so these logs are the only record of the commits after the reset.
-        let needs_logs = facts.was_primary() && facts.notes.suspicion == Some(Suspicion::Shrunk);
-        match (facts.settings.keeps_old_data, needs_logs) {
-            (true, _) => {}
-            (false, true) => drop(self.keep_logs(own).await?),
-            (false, false) => self.keep_logs_if_readable(own).await?,
+        if facts.must_keep_logs() {
+            self.keep_logs(own, access).await?;
+        } else if !method.keeps_old_data() {
+            self.keep_logs_if_readable(own, access).await?;
         }
-        self.copier.start(job, original)?;
-        // The agent reports the result when the instance follows again, with its new data.
-        self.journal.note(|notes| {
-            result
-                .into_iter()
-                .for_each(|it| notes.rejoin.note(it, true));
-            notes.role = Some(Role::Replica);
-            notes.is_copy_unverified = true;
-            notes.copy_began_at = theirs.status.replication.done.to_string();
-            notes.next_run();
-        });
+        let copy = CopyNote {
+            began_at: theirs.status.replication.done.to_string(),
+            datadir: job.datadir.clone(),
+        };
+        self.note_copy(copy, result).await?;
+        if self
+            .copier
+            .begin(primary.clone(), access, |progress, access| {
+                job.run(progress, access)
+            })
+        {
+            self.copied_tables = Some(original);
+            self.copying = Some(Copying {
+                from: primary.clone(),
+                method,
+                since: Instant::now(),
+                about: facts.room.copy_bytes,
+            });
+        }
+        Ok(())
+    }
+
+    /// A clone drops the data at once, so these notes must be on disk before it begins.
+    async fn note_copy(
+        &mut self,
+        copy: CopyNote,
+        result: Option<RejoinResult>,
+    ) -> Result<(), StoreError> {
+        self.journal.note(|notes| notes.begin_copy(copy, result));
         self.journal.flush().await
     }
 
     /// Fences the instance, and checks its state afterwards. An orderly fence, during a switchover, keeps the
     /// replicas attached. Any other fence detaches them. No commit waits for their acknowledgement by then.
-    pub(crate) async fn fence_or_kill(&mut self, orderly: bool) -> Result<Position, DriverError> {
+    pub(crate) async fn fence_or_kill(
+        &mut self,
+        orderly: bool,
+        access: &WriteAccess,
+    ) -> Result<Position, StoreError> {
         self.members = None;
-        self.deposing = None;
-        let own = match self.fence_by_statement(orderly).await {
+        self.deposing.forget();
+        let own = match self.fence_by_statement(orderly, access).await {
             Ok(own) => own,
             // An orderly stop may report success for commits that no replica has. A killed process reports
             // nothing, so the agent kills it first. `stop` then keeps a service manager from restarting it.
             Err(failed) => self
                 .supervisor
-                .last_resort(failed, true)
+                .stop(failed, KillOrder::First, access)
                 .await
                 .map(|()| None)?,
         };
@@ -781,7 +946,11 @@ impl Mysql {
     }
 
     /// None if no process runs, so that nothing can take writes.
-    async fn fence_by_statement(&mut self, orderly: bool) -> Result<Option<Status>, DriverError> {
+    async fn fence_by_statement(
+        &mut self,
+        orderly: bool,
+        access: &WriteAccess,
+    ) -> Result<Option<Status>, StoreError> {
         let time_limit = self.settings.fence_within;
         let reached = self.connections.reach(time_limit * 2).await;
         let Some(dialect) = reached.map_err(|error| self.connections.about("the fence", error))?
@@ -789,19 +958,31 @@ impl Mysql {
             return Ok(None);
         };
         if !self
-            .end_pause_with(&sql::end_pause_read_only(dialect))
+            .end_pause_with(&sql::end_pause_read_only(dialect), access)
             .await
         {
-            match self.connections.close(dialect, orderly, time_limit).await {
-                Err(StoreError::Refused) => return Ok(None),
+            match self
+                .connections
+                .close(dialect, orderly, time_limit, access)
+                .await
+            {
+                Err(ConnectionError::Refused) => return Ok(None),
                 closed => closed.map_err(|error| self.connections.about("the fence", error))?,
             }
         }
         self.connections
-            .prove_fence(dialect, orderly)
+            .prove_fence(dialect, orderly, access)
             .await
             .map(Some)
     }
+}
+
+/// Runs work on files beside the thread that fences.
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let ended = tokio::task::spawn_blocking(work).await;
+    ended.map_err(std::io::Error::other)?
 }
 
 /// A path that no file has yet. Promise 11: a later tail must not replace an earlier one.

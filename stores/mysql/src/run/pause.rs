@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use tenure_agent::driver::store::StoreError;
+use tenure_agent::driver::net::ConnectionError;
+use tenure_client::store::WriteAccess;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
@@ -38,16 +39,17 @@ impl Pause {
     pub(crate) async fn begin(
         connections: &mut Connections,
         lasting: Duration,
-    ) -> Result<Self, StoreError> {
+        access: &WriteAccess,
+    ) -> Result<Self, ConnectionError> {
         let until = Instant::now() + lasting;
         let mut conn = connections.connector.open().await?;
-        conn.execute(&sql::prepare_pause(lasting), connections.within)
+        conn.execute(&sql::prepare_pause(lasting), connections.within, access)
             .await?;
         // A lock that waits behind a long statement already blocks everybody else. So give up before the
         // pause is over.
         let within = (lasting / 2).max(connections.within.min(lasting));
-        if let Err(error) = conn.execute(&sql::pause(), within).await {
-            let _at_the_resume = connections.end(&[conn.id().into()]).await;
+        if let Err(error) = conn.execute(&sql::pause(), within, access).await {
+            let _at_the_resume = connections.end(&[conn.id().into()], access).await;
             return Err(error);
         }
         Ok(Self::new(conn, until))
@@ -55,12 +57,17 @@ impl Pause {
 
     /// Ends the pause by `ending`, on the connection that holds the lock. False if the time was over, or if that failed. The
     /// lock then ends with its connection.
-    pub(crate) async fn end_with(self, ending: &Change, within: Duration) -> bool {
+    pub(crate) async fn end_with(
+        self,
+        ending: &Change,
+        within: Duration,
+        access: &WriteAccess,
+    ) -> bool {
         // This fails if the time is over.
         let _over = self.give_back.send(());
         let Ok(Some(mut conn)) = self.holding.await else {
             return false;
         };
-        conn.execute(ending, within).await.is_ok()
+        conn.execute(ending, within, access).await.is_ok()
     }
 }

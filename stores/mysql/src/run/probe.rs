@@ -3,13 +3,11 @@
 //! The probe has its own account, which cannot write while the instance is read-only. So a fence stops the
 //! probe too.
 
-use std::time::Duration;
-
-use tenure_agent::driver::store::{ProbeOutcome, ProbeWriter, StoreError};
+use tenure_agent::driver::health::{ProbeOutcome, ProbeWriter};
+use tenure_agent::driver::net::ConnectionError;
 use tenure_core::Epoch;
 
 use crate::connection::{Connection, Connector};
-use crate::sql;
 
 /// Writes the probe's row. Its connections use the probe's account.
 #[derive(Clone)]
@@ -20,7 +18,7 @@ impl ProbeWriter for RowWriter {
 
     type Connection = Connection;
 
-    async fn connect(&self) -> Result<Connection, StoreError> {
+    async fn connect(&self) -> Result<Connection, ConnectionError> {
         self.0.open().await
     }
 
@@ -29,12 +27,14 @@ impl ProbeWriter for RowWriter {
         mut conn: Connection,
         epoch: Epoch,
     ) -> (ProbeOutcome, Option<Connection>) {
-        match conn.execute(&sql::test_write(epoch), Duration::MAX).await {
+        match conn.test_write(epoch).await {
             Ok(()) => (ProbeOutcome::Written, Some(conn)),
-            Err(StoreError::Server { code, message }) => (classify(code, &message), Some(conn)),
+            Err(ConnectionError::Server { code, message }) => {
+                (classify(code, &message), Some(conn))
+            }
             // A fence ends the probe's connection. That is not a fault of the instance.
-            Err(StoreError::Unreachable(why))
-                if matches!(self.0.open().await, Ok(_) | Err(StoreError::Denied(_))) =>
+            Err(ConnectionError::Unreachable(why))
+                if matches!(self.0.open().await, Ok(_) | Err(ConnectionError::Denied(_))) =>
             {
                 let why = format!("the connection of the test write was closed ({why})");
                 (ProbeOutcome::Untested(why), None)

@@ -5,18 +5,17 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
-use tenure_agent::driver::DriverError;
-use tenure_agent::driver::store::host_and_port;
+use tenure_agent::driver::disk::create_private_directory;
+use tenure_agent::driver::net::host_and_port;
+use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 
 use crate::connection::tls;
-use crate::read::copy_record::COPY_SAYS;
+use crate::read::copy_record::{COPY_SAYS, OLD, beside};
+use crate::read::room::COPIED_BYTES_MAX;
 use crate::settings::Settings;
 
-/// The ending of the directory with the data that a copy has replaced.
-const OLD: &str = "tenure-old";
 const KEPT_DIRECTORIES: usize = 3;
-const COPIED_BYTES_MAX: u64 = 1 << 30;
 
 /// A file of options with a password. Dropping this removes the file.
 pub(crate) struct Options {
@@ -31,7 +30,11 @@ impl Drop for Options {
 }
 
 impl Options {
-    pub(crate) fn write(settings: &Settings, primary: &Endpoint) -> Result<Self, DriverError> {
+    pub(crate) fn write(
+        settings: &Settings,
+        primary: &Endpoint,
+        access: &WriteAccess,
+    ) -> Result<Self, StoreError> {
         let (host, port) = host_and_port(primary);
         let secret = settings.login.secret().unwrap_or_default();
         let secret = secret.replace('\\', "\\\\").replace('"', "\\\"");
@@ -42,7 +45,7 @@ impl Options {
         text.extend(settings.tls.as_ref().map(tls::backup_options));
         let path = settings.save_dir.join("backup.cnf");
         let write = || -> io::Result<()> {
-            tenure_agent::driver::store::create_private_directory(&settings.save_dir)?;
+            create_private_directory(&settings.save_dir, access)?;
             let mut options = fs::File::options();
             let mut file = options
                 .write(true)
@@ -52,50 +55,45 @@ impl Options {
                 .open(&path)?;
             file.write_all(text.as_bytes())
         };
-        write().map_err(|error| DriverError::file("cannot write", &path, error))?;
+        write().map_err(|error| StoreError::file("cannot write", &path, error))?;
         Ok(Self { path })
     }
 }
 
-/// A directory beside the data, on the same file system.
-pub(crate) fn beside(datadir: &Path, what: &str) -> PathBuf {
-    let name = datadir.file_name().unwrap_or_default().to_string_lossy();
-    datadir.with_file_name(format!("{name}.{what}"))
-}
-
-pub(crate) fn remove(directory: &Path) -> Result<(), DriverError> {
+pub(crate) fn remove(directory: &Path, _: &WriteAccess) -> Result<(), StoreError> {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(DriverError::file("cannot remove", directory, error))
+            Err(StoreError::file("cannot remove", directory, error))
         }
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
 /// Deletes the data that the previous copy has replaced.
-pub(crate) fn remove_old(datadir: &Path) -> Result<(), DriverError> {
-    remove(&beside(datadir, OLD))
+pub(crate) fn remove_old(datadir: &Path, access: &WriteAccess) -> Result<(), StoreError> {
+    remove(&beside(datadir, OLD), access)
 }
 
 /// Puts the old data back if an agent has ended between the two renames of [`replace`].
-pub(crate) fn undo_half_a_swap(datadir: &Path) {
-    if !datadir.exists() && fs::rename(beside(datadir, OLD), datadir).is_ok() {
-        tracing::warn!(datadir = %datadir.display(), "a copy from the primary was interrupted, so the agent put the old data directory back. No action is needed, because the agent copies again if the instance still needs it");
-    }
+pub(crate) fn undo_half_a_swap(datadir: &Path, _: &WriteAccess) -> Result<(), StoreError> {
+    fs::rename(beside(datadir, OLD), datadir)
+        .map_err(|error| StoreError::file("cannot put the old data back at", datadir, error))?;
+    tracing::warn!(datadir = %datadir.display(), "a copy from the primary was interrupted, so the agent put the old data directory back. No action is needed, because the agent copies again if the instance still needs it");
+    Ok(())
 }
 
 /// Replaces the data with the copy. Promise 11: the old data stay beside it until the next copy begins.
-pub(crate) fn replace(datadir: &Path, copy: &Path) -> Result<(), DriverError> {
+pub(crate) fn replace(datadir: &Path, copy: &Path, _: &WriteAccess) -> Result<(), StoreError> {
     let old = beside(datadir, OLD);
     let owner = fs::metadata(datadir)
-        .map_err(|error| DriverError::file("cannot read the owner of", datadir, error))?;
+        .map_err(|error| StoreError::file("cannot read the owner of", datadir, error))?;
     own(copy, owner.uid(), owner.gid())
-        .map_err(|error| DriverError::file("cannot change the owner of", copy, error))?;
+        .map_err(|error| StoreError::file("cannot change the owner of", copy, error))?;
     let moved = fs::rename(datadir, &old).and_then(|()| fs::rename(copy, datadir));
     moved.map_err(|error| {
         // The copy could not take its place, so put the old data back.
         let _ = fs::rename(&old, datadir);
-        DriverError::file(
+        StoreError::file(
             "cannot replace the data directory (which must not be a mount point)",
             datadir,
             error,
@@ -104,16 +102,16 @@ pub(crate) fn replace(datadir: &Path, copy: &Path) -> Result<(), DriverError> {
     // Without this sync, a power cut could undo the renames.
     let parent = datadir.parent().unwrap_or(datadir);
     let synced = fs::File::open(parent).and_then(|it| it.sync_all());
-    synced.map_err(|error| DriverError::file("cannot sync", parent, error))
+    synced.map_err(|error| StoreError::file("cannot sync", parent, error))
 }
 
 /// Moves binary logs that lie outside the data directory into `BASE-tenure-old`. The copy would otherwise start with the
 /// GTIDs of the old data. `base` is `log_bin_basename`.
-pub(crate) fn set_logs_aside(base: &Path) -> Result<(), DriverError> {
+pub(crate) fn set_logs_aside(base: &Path, access: &WriteAccess) -> Result<(), StoreError> {
     let name = base.file_name().unwrap_or_default().to_string_lossy();
     let old = base.with_file_name(format!("{name}-{OLD}"));
     let prefix = format!("{name}.");
-    remove(&old)?;
+    remove(&old, access)?;
     let set_aside = || -> io::Result<()> {
         fs::create_dir(&old)?;
         for entry in fs::read_dir(base.parent().unwrap_or(base))? {
@@ -125,15 +123,14 @@ pub(crate) fn set_logs_aside(base: &Path) -> Result<(), DriverError> {
         }
         Ok(())
     };
-    set_aside()
-        .map_err(|error| DriverError::file("cannot move the old binary logs to", &old, error))
+    set_aside().map_err(|error| StoreError::file("cannot move the old binary logs to", &old, error))
 }
 
 /// Deletes the list of the old binary logs. The server does not start while it names a file that is gone.
-pub(crate) fn remove_log_index(index: &Path) -> Result<(), DriverError> {
+pub(crate) fn remove_log_index(index: &Path, _: &WriteAccess) -> Result<(), StoreError> {
     match fs::remove_file(index) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(DriverError::file("cannot remove", index, error))
+            Err(StoreError::file("cannot remove", index, error))
         }
         Ok(()) | Err(_) => Ok(()),
     }
@@ -143,10 +140,15 @@ pub(crate) fn remove_log_index(index: &Path) -> Result<(), DriverError> {
 /// latest [`KEPT_DIRECTORIES`] of these directories.
 ///
 /// A hard link costs nothing. Where none is possible, this copies the newest files up to [`COPIED_BYTES_MAX`].
-pub(crate) fn keep_logs(logs: &[PathBuf], save_dir: &Path, prefix: &str) -> io::Result<PathBuf> {
+pub(crate) fn keep_logs(
+    logs: &[PathBuf],
+    save_dir: &Path,
+    prefix: &str,
+    access: &WriteAccess,
+) -> io::Result<PathBuf> {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     let directory = save_dir.join(format!("{prefix}-{}", now.as_secs()));
-    tenure_agent::driver::store::create_private_directory(&directory)?;
+    create_private_directory(&directory, access)?;
     let mut copied = 0;
     for log in logs.iter().rev() {
         let to = directory.join(log.file_name().unwrap_or_default());
@@ -169,7 +171,7 @@ pub(crate) fn keep_logs(logs: &[PathBuf], save_dir: &Path, prefix: &str) -> io::
 }
 
 /// Deletes the copy tool's record of the position. If the log is deleted later, it would give an outdated position.
-pub(crate) fn forget_copy(datadir: &Path) {
+pub(crate) fn forget_copy(datadir: &Path, _: &WriteAccess) {
     for name in COPY_SAYS {
         let _missing = fs::remove_file(datadir.join(name));
     }
@@ -202,14 +204,14 @@ mod tests {
             fs::create_dir(path).unwrap();
             fs::write(path.join("f"), text).unwrap();
         }
-        replace(&datadir, &copy).unwrap();
+        replace(&datadir, &copy, &WriteAccess::for_operator()).unwrap();
         assert_eq!(fs::read_to_string(datadir.join("f")).unwrap(), "new");
         assert_eq!(
             fs::read_to_string(beside(&datadir, OLD).join("f")).unwrap(),
             "old"
         );
         fs::rename(&datadir, &copy).unwrap();
-        undo_half_a_swap(&datadir);
+        undo_half_a_swap(&datadir, &WriteAccess::for_operator()).unwrap();
         assert_eq!(fs::read_to_string(datadir.join("f")).unwrap(), "old");
     }
 }

@@ -5,9 +5,10 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use tenure_agent::driver::DriverError;
+use tenure_agent::driver::StepProgress;
+use tenure_agent::driver::disk::create_private_directory;
+use tenure_client::store::{StoreError, WriteAccess};
 
 use crate::facts::Tail;
 use crate::facts::dialect::Dialect;
@@ -34,9 +35,13 @@ pub(crate) struct TailSpec {
 /// Copies the wanted transactions. `done` counts the bytes that were read.
 ///
 /// # Errors
-/// [`DriverError`]. A retry starts from the beginning, and overwrites what was written.
-pub(crate) fn read(wanted: &TailSpec, done: &AtomicU64) -> Result<Tail, DriverError> {
-    let mut sink = Sink::new(wanted)?;
+/// [`StoreError`]. A retry starts from the beginning, and overwrites what was written.
+pub(crate) fn read(
+    wanted: &TailSpec,
+    done: &StepProgress,
+    access: &WriteAccess,
+) -> Result<Tail, StoreError> {
+    let mut sink = Sink::new(wanted, access)?;
     let (logs, is_complete) = match &wanted.named {
         Some(named) => with_all_of(named, &wanted.logs)?,
         None => first_needed(wanted)?,
@@ -44,18 +49,18 @@ pub(crate) fn read(wanted: &TailSpec, done: &AtomicU64) -> Result<Tail, DriverEr
     sink.tail.is_complete = is_complete;
     for path in logs {
         copy(path, &mut sink, done)
-            .map_err(|error| DriverError::file("cannot read the binary log", path, error))?;
+            .map_err(|error| StoreError::file("cannot read the binary log", path, error))?;
     }
     sink.close()
 }
 
 /// The log files to read. They start with the latest file that begins before the fork and before any errant
 /// transaction. The flag says whether there is such a file.
-fn first_needed(wanted: &TailSpec) -> Result<(&[PathBuf], bool), DriverError> {
+fn first_needed(wanted: &TailSpec) -> Result<(&[PathBuf], bool), StoreError> {
     for at in (0..wanted.logs.len()).rev() {
         let path = &wanted.logs[at];
         let (before, first) = first_transaction(path, wanted.dialect)
-            .map_err(|error| DriverError::file("cannot read the binary log", path, error))?;
+            .map_err(|error| StoreError::file("cannot read the binary log", path, error))?;
         let strays = wanted.strays.as_ref();
         let follows_none = strays.is_none_or(|strays| strays.among(&before).is_empty());
         let is_before = match first {
@@ -73,7 +78,7 @@ fn first_needed(wanted: &TailSpec) -> Result<(&[PathBuf], bool), DriverError> {
 fn with_all_of<'a>(
     named: &Gtids,
     logs: &'a [PathBuf],
-) -> Result<(&'a [PathBuf], bool), DriverError> {
+) -> Result<(&'a [PathBuf], bool), StoreError> {
     let mut missing = named.clone();
     for (at, path) in logs.iter().enumerate().rev() {
         let mut search = || {
@@ -85,7 +90,7 @@ fn with_all_of<'a>(
             }
             Ok::<(), io::Error>(())
         };
-        search().map_err(|error| DriverError::file("cannot read the binary log", path, error))?;
+        search().map_err(|error| StoreError::file("cannot read the binary log", path, error))?;
         if missing.is_empty() {
             return Ok((logs.get(at..).unwrap_or_default(), true));
         }
@@ -126,12 +131,12 @@ fn encrypted() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-fn copy(path: &Path, sink: &mut Sink<'_>, done: &AtomicU64) -> io::Result<()> {
+fn copy(path: &Path, sink: &mut Sink<'_>, done: &StepProgress) -> io::Result<()> {
     let mut log = open(path)?;
     sink.wants = false;
     while let Some(event) = Event::read(&mut log)? {
         let length = u64::try_from(event.bytes.len()).unwrap_or(0);
-        done.fetch_add(length, Ordering::Relaxed);
+        done.add(length);
         sink.take(&event)?;
     }
     Ok(())
@@ -151,22 +156,21 @@ struct Sink<'a> {
 }
 
 impl<'a> Sink<'a> {
-    fn new(wanted: &'a TailSpec) -> Result<Self, DriverError> {
+    fn new(wanted: &'a TailSpec, access: &WriteAccess) -> Result<Self, StoreError> {
         let mut part = PathBuf::new();
         let mut file = None;
         if let Some(to) = &wanted.to {
             part = to.with_extension("part");
             if let Some(directory) = to.parent() {
-                tenure_agent::driver::store::create_private_directory(directory).map_err(
-                    |error| DriverError::file("cannot create directory", directory, error),
-                )?;
+                create_private_directory(directory, access).map_err(|error| {
+                    StoreError::file("cannot create directory", directory, error)
+                })?;
             }
             let mut options = File::options();
             // The transactions contain clients' data, so only the agent may read the file.
             options.write(true).create(true).truncate(true).mode(0o600);
             let opened = options.open(&part);
-            let opened =
-                opened.map_err(|error| DriverError::file("cannot create", &part, error))?;
+            let opened = opened.map_err(|error| StoreError::file("cannot create", &part, error))?;
             file = Some(BufWriter::new(opened));
         }
         Ok(Self {
@@ -241,7 +245,7 @@ impl<'a> Sink<'a> {
 
     /// Makes the file durable under its final name. Removes it if the transactions change only the agent's
     /// own tables.
-    fn close(mut self) -> Result<Tail, DriverError> {
+    fn close(mut self) -> Result<Tail, StoreError> {
         let (Some(file), Some(to)) = (self.file.take(), &self.wanted.to) else {
             return Ok(self.tail);
         };
@@ -252,7 +256,7 @@ impl<'a> Sink<'a> {
         }
         let file = file.into_inner().map_err(io::IntoInnerError::into_error);
         file.and_then(|file| tenure_host::durable::rename(&file, &self.part, to))
-            .map_err(|error| DriverError::file("cannot save", to, error))?;
+            .map_err(|error| StoreError::file("cannot save", to, error))?;
         self.tail.path = Some(to.clone());
         Ok(self.tail)
     }
@@ -300,7 +304,12 @@ mod tests {
         ];
         let to = directory.path().join("tails").join("tail.binlog");
         let wanted = wanted(logs, "0-1-2", Some(to.clone()));
-        let tail = read(&wanted, &AtomicU64::new(0)).unwrap();
+        let tail = read(
+            &wanted,
+            &StepProgress::default(),
+            &WriteAccess::for_operator(),
+        )
+        .unwrap();
         assert_eq!((tail.transactions, tail.changes), (2, 1));
         assert_eq!(tail.path, Some(to.clone()));
         let expected = [MAGIC.to_vec(), format(), own.concat(), change.concat()].concat();
@@ -315,12 +324,18 @@ mod tests {
         let to = directory.path().join("tail.binlog");
         let tail = read(
             &wanted(logs.clone(), "0-1-1", Some(to.clone())),
-            &AtomicU64::new(0),
+            &StepProgress::default(),
+            &WriteAccess::for_operator(),
         );
         let tail = tail.unwrap();
         assert_eq!((tail.transactions, tail.changes, tail.path), (1, 0, None));
         assert!(!to.exists());
-        let counted = read(&wanted(logs, "", None), &AtomicU64::new(0)).unwrap();
+        let counted = read(
+            &wanted(logs, "", None),
+            &StepProgress::default(),
+            &WriteAccess::for_operator(),
+        )
+        .unwrap();
         assert_eq!((counted.transactions, counted.changes), (2, 1));
     }
 
@@ -329,7 +344,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("log.1");
         std::fs::write(&path, b"rubbish").unwrap();
-        let error = read(&wanted(vec![path], "", None), &AtomicU64::new(0)).unwrap_err();
+        let error = read(
+            &wanted(vec![path], "", None),
+            &StepProgress::default(),
+            &WriteAccess::for_operator(),
+        )
+        .unwrap_err();
         assert!(
             error.to_string().contains("log.1: it does not begin like"),
             "{error}"

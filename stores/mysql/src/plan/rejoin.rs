@@ -1,0 +1,268 @@
+//! What happens to a former primary or a replica that returns with writes of its own.
+//!
+//! Such writes are *errant transactions*: the instance has them, and its primary does not. A primary that crashes has
+//! usually logged a few that no replica received, and an operator may have written to a replica. The instance cannot follow
+//! while it has them. It stays read-only, and `replica.rs` lets it stand still and compares the histories. Then:
+//!
+//! 1. **The agent saves them** ([`Step::SaveTail`]). It copies them from the binary logs into a file in `save_dir`, which
+//!    the receipt names. Nothing ever replays that file. Only a server without any data skips this.
+//! 2. **If they changed no data**, like the agent's own test writes or a `FLUSH`, the data stay. In MySQL the primary
+//!    commits their GTIDs as empty transactions ([`Step::CommitEmpty`]). Otherwise the agent keeps the binary logs, and
+//!    resets them to the fork ([`Step::Rewind`]).
+//! 3. **If they changed data**, the agent replaces all data with a copy of the primary ([`Step::Copy`]). The instance has
+//!    no position until the agent has verified that copy, and an interrupted copy is made again.
+//! 4. **The instance stays fenced until an operator decides** if `on_diverged` is `block`, or if its logs no longer have
+//!    all those transactions and a copy would not keep the old data. Promise 11: nothing is destroyed on a guess.
+//!
+//! The agent also copies all data to an instance whose GTIDs do not describe its data ([`Suspicion`]), or that needs logs
+//! which the primary has purged. The rewind and the copy are destructive steps, so the journal records each of them first.
+
+use tenure_core::store::{Next, Planned, Precondition, StepKind, StoreVersion};
+use tenure_core::{Endpoint, Rejoin, wording};
+
+use super::replica::Choice;
+use super::{COPY, REWIND, Step, destroy, reset, take};
+use crate::facts::comparison::Comparison;
+use crate::facts::gtid::Gtids;
+use crate::facts::lineage::SCHEMA;
+use crate::facts::status::Status;
+use crate::facts::{CopyMethod, Suspicion, Tail, TailKey};
+
+/// The most empty commits for one instance. Each waits for the primary's disk and for a replica.
+const EMPTY_COMMITS_MAX: u64 = 256;
+
+impl Choice<'_> {
+    /// Saves the transactions that only this instance has, and removes the difference.
+    pub(super) fn with_own_transactions(&self, found: Option<Comparison>) -> Next<Step> {
+        let facts = self.facts;
+        let own = &self.facts.own;
+        if facts
+            .schemas
+            .as_ref()
+            .is_some_and(|all| all.iter().all(|it| it == SCHEMA))
+        {
+            return reset(self.epoch);
+        }
+        let key = TailKey::of(own, found.as_ref());
+        let alone = &key.own;
+        let Some((_, tail)) = facts.tail.as_ref().filter(|(saved, _)| *saved == key) else {
+            // With `on_diverged = "block"` the step only counts the transactions.
+            let room = facts
+                .room
+                .for_tail
+                .clone()
+                .filter(|_| facts.settings.may_resync);
+            let saving = Planned::new(StepKind::Role, Step::SaveTail(self.epoch, found));
+            return Next::Take(saving.needing(room));
+        };
+        let errant = match &found {
+            Some(found) if found.fork.is_empty() => format!("up to {alone}"),
+            Some(found) => format!("up to {alone}, after {}", found.fork),
+            None => format!("up to {alone}, nothing in common with the primary"),
+        };
+        let rejoin = found.as_ref().map_or(Rejoin::Diverged, |it| it.rejoin);
+        if let Some(found) = found.filter(|_| tail.is_harmless()) {
+            return self.without_a_copy(&found);
+        }
+        let here = &facts.settings.endpoint;
+        let primary = self.primary;
+        let error = if !tail.is_complete {
+            format!(
+                "{here} has errant transactions that {primary} lacks ({errant}), and its binary logs no longer have \
+                 them all"
+            )
+        } else if tail.has_gap {
+            format!(
+                "{here} lacks transactions of {primary}, because it has logged errant transactions of its own \
+                 ({errant})"
+            )
+        } else {
+            format!(
+                "{here} has {} that {primary} lacks ({errant})",
+                wording::counted(tail.transactions, "errant transaction")
+            )
+        };
+        if !tail.is_complete && !facts.settings.copy_method.keeps_old_data() {
+            return Next::Blocked(format!(
+                "{error}. Save what you need, then copy all data from the primary by hand"
+            ));
+        }
+        if !facts.settings.may_resync {
+            return Next::Blocked(format!(
+                "{error}, and on_diverged is \"block\". Save what you need and copy all data from the primary, or set \
+                 on_diverged = \"save-and-resync\""
+            ));
+        }
+        self.copying(
+            "it has transactions that the primary lacks",
+            Some((rejoin, saved(tail, &errant))),
+        )
+    }
+
+    /// Removes a difference that changes only the agent's own tables. The primary's transactions overwrite those.
+    fn without_a_copy(&self, found: &Comparison) -> Next<Step> {
+        let own = &self.facts.own;
+        let theirs = &self.theirs.status;
+        // The rows of epochs that ended before they reached a replica.
+        let oldest = theirs.lineage.changes().last().map(|it| it.epoch);
+        let epochs = own.lineage.changes().iter().map(|it| it.epoch);
+        if let Some(epoch) = epochs
+            .filter(|it| Some(*it) > oldest)
+            .find(|it| !theirs.lineage.has(*it))
+        {
+            return take(Step::DeleteEpoch(epoch));
+        }
+        // This keeps the binary logs. It is impossible while commits wait for this very replica.
+        let can_commit = !theirs.semi.enabled || theirs.semi.clients >= theirs.semi.count;
+        if let Some(each) = found.own.each(EMPTY_COMMITS_MAX).filter(|_| can_commit) {
+            return take(Step::CommitEmpty(self.primary.clone(), each));
+        }
+        if let Some(replica) = own.replica().filter(|it| it.applies || it.has_receiver()) {
+            return take(if replica.has_receiver() {
+                Step::StopReceiver
+            } else {
+                Step::StopApplier
+            });
+        }
+        let rejoin = if theirs.data().gtids.count() > found.fork.count() {
+            Rejoin::Behind
+        } else {
+            Rejoin::Identical
+        };
+        let said = "it has no extra writes, except writes of the agent".to_owned();
+        let why = format!("only they have {}, which changed no data", found.own);
+        let step = Step::Rewind(found.fork.clone(), (rejoin, said));
+        let rewind = destroy(REWIND, &why, self.epoch, &found.fork, step);
+        Next::Take(rewind.needing(self.facts.room.for_logs.clone()))
+    }
+
+    /// Copies all data to an instance that has no transactions of its own.
+    pub(super) fn copy(&self, why: &str) -> Next<Step> {
+        if self.facts.settings.may_resync {
+            self.copying(
+                why,
+                self.facts.was_primary().then(|| {
+                    (
+                        Rejoin::Diverged,
+                        format!("all data was copied from the primary, because {why}"),
+                    )
+                }),
+            )
+        } else {
+            Next::Blocked(format!(
+                "{why}, and on_diverged is \"block\". Save what you need, then replace this instance's data with a \
+                 copy of {}",
+                self.primary
+            ))
+        }
+    }
+
+    fn copying(&self, why: &str, result: Option<(Rejoin, String)>) -> Next<Step> {
+        let facts = self.facts;
+        if let Some(error) = &facts.copy.failure {
+            return Next::NotYet(format!(
+                "the latest copy failed, and the agent will try again ({error})"
+            ));
+        }
+        let mut needs = Vec::new();
+        if facts.settings.copy_method == CopyMethod::ClonePlugin {
+            let theirs = &self.theirs.status;
+            needs.extend(not_older(&facts.settings.endpoint, &facts.own, theirs));
+            needs.extend(not_older(self.primary, theirs, &facts.own));
+        }
+        if facts.must_keep_logs() {
+            needs.extend(facts.room.for_logs.clone());
+        }
+        needs.extend(facts.room.for_copy.clone());
+        let datadir = facts.own.values.text("datadir");
+        let step = Step::Copy(self.primary.clone(), result);
+        Next::Take(destroy(COPY, why, self.epoch, datadir, step).needing(needs))
+    }
+
+    pub(super) fn with_purged_logs(&self) -> Next<Step> {
+        if !self.facts.notes.may_be_importing {
+            return self.copy("the primary has purged binary logs that this instance needs");
+        }
+        Next::Blocked(format!(
+            "the primary {} has transactions that are in no binary log, as during an import, and a copy made now \
+             could miss the rest of the import. Once the import has ended, run `STOP REPLICA` on {}, and the agent \
+             copies all data",
+            self.primary, self.facts.settings.endpoint
+        ))
+    }
+
+    pub(super) fn with_suspicion(&self, suspicion: &Suspicion) -> Next<Step> {
+        let facts = self.facts;
+        let primary = self.primary;
+        let never_waited = facts.notes.primary_role().is_some_and(|it| it.acks == 0);
+        match suspicion {
+            Suspicion::Filtered(filter) => {
+                self.copying(&format!("its filter {filter} left transactions out"), None)
+            }
+            // The reset has deleted the logs, so nothing shows which commits never reached a replica.
+            Suspicion::Shrunk if never_waited && !facts.settings.copy_method.keeps_old_data() => {
+                Next::Blocked(format!(
+                    "the GTID set of {} was reset, and it may have commits that the primary {primary} lacks. Save \
+                     what you need, then set it up as a new instance",
+                    facts.settings.endpoint
+                ))
+            }
+            Suspicion::Shrunk => self.copy("somebody has reset its GTID set"),
+            Suspicion::BadCopy(why) => self.copy(why),
+        }
+    }
+
+    /// Sets the position of an instance that has data but no GTIDs: after an interrupted rewind, or after a copy.
+    pub(super) fn with_empty_log(&self) -> Next<Step> {
+        let facts = self.facts;
+        let rewind = self
+            .attempt
+            .open_intent
+            .as_ref()
+            .filter(|intent| intent.what == REWIND);
+        let fork = rewind.and_then(|intent| Gtids::read(facts.own.dialect, &intent.detail));
+        match fork.or(facts.copy.copied_up_to.clone()) {
+            Some(gtids) => take(Step::SetPosition(gtids)),
+            None => Next::Blocked(format!(
+                "{} has data but an empty binary log, so its position is not known. Set gtid_binlog_state \
+             (gtid_purged in MySQL) to the position of its data",
+                facts.settings.endpoint
+            )),
+        }
+    }
+}
+
+/// MySQL clones only within one release series, so neither end may be older than the other.
+fn not_older(instance: &Endpoint, found: &Status, other: &Status) -> Option<Precondition> {
+    let version = |status: &Status| StoreVersion::parse(status.values.text("version"));
+    Some(Precondition::Version {
+        instance: instance.clone(),
+        at_least: version(other)?,
+        found: version(found),
+    })
+}
+
+/// What the agent did with the transactions that only this instance had.
+fn saved(tail: &Tail, errant: &str) -> String {
+    let rest = if tail.is_complete {
+        ""
+    } else {
+        "; the others are only in its old data directory"
+    };
+    match &tail.path {
+        Some(path) => format!(
+            "{} ({errant}, {}) saved to {}{rest}",
+            wording::counted(tail.transactions, "transaction"),
+            wording::size(tail.bytes),
+            path.display()
+        ),
+        None if tail.has_gap => format!(
+            "this instance lacked transactions of the primary, because it had logged errant transactions ({errant}), \
+             which changed no data"
+        ),
+        None => format!(
+            "nothing was saved, because this instance's binary logs no longer have its errant transactions \
+             ({errant}){rest}"
+        ),
+    }
+}
