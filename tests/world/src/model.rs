@@ -58,6 +58,19 @@ pub trait Model: Clone + 'static {
         facts: &Self::Facts,
     ) -> Result<(), RequestError>;
 
+    /// How long this step will take, for a step that waits.
+    fn time_of(&self, _world: &World, _at: At, _step: &Self::Step) -> Millis {
+        Self::STEP_TIME
+    }
+
+    /// Whether a step destroys data or logs. The world checks that the journal records each such step first.
+    fn destroys(_step: &Self::Step) -> bool {
+        false
+    }
+
+    /// Lets the stores do what they do by themselves. The world calls this each time before they replicate.
+    fn tick(&mut self, _world: &mut World) {}
+
     /// Applies the fence.
     fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Position {
         world.fence_store(at, kind)
@@ -154,7 +167,12 @@ impl Model for OneStep {
             (Goal::Primary(goal), Aspect::Members) => {
                 world.permit(at, Some(goal.members.keys().copied().collect()));
             }
-            (Goal::Primary(goal), _) => world.promote_store(at, goal.epoch, goal.acks.enforced()),
+            (Goal::Primary(goal), _) => {
+                world.promote_store(at, goal.epoch, goal.acks.enforced());
+                if !goal.members.is_empty() {
+                    world.permit(at, Some(goal.members.keys().copied().collect()));
+                }
+            }
             (Goal::Replica { primary, .. }, _) => {
                 let rejoin = world.follow(at, primary);
                 self.rejoins.extend(rejoin.map(|it| (at.node, it)));

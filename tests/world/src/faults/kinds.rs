@@ -339,6 +339,7 @@ pub fn heal(world: &mut World) {
     agents_back(world);
     world.admit_replicas();
     repair_stores(world);
+    world.reset_intents();
     world.wall_ahead = WALL_AHEAD_MAX;
     big::resume(world);
     storage_nodes_back(world);

@@ -7,6 +7,7 @@ use tenure_core::{Moment, NodeId};
 impl World {
     pub(super) fn data(&mut self) {
         for service in 0..self.services.len() {
+            self.with_driver(service, |driver, world| driver.tick(world));
             for node in self.node_ids() {
                 self.replicate_to(node, service);
             }
@@ -24,7 +25,7 @@ impl World {
     }
 
     /// The node that a replica is linked to, if any.
-    pub(super) fn upstream(&self, node: u64, service: usize) -> Option<u64> {
+    pub fn upstream(&self, node: u64, service: usize) -> Option<u64> {
         let NodeId(from) = self.store_of(node, service)?.follows?;
         let up = |node: u64| {
             self.runs(node)

@@ -10,9 +10,9 @@ use std::time::Duration;
 use tenure_core::agent::AgentInput;
 use tenure_core::store::{
     Attempt, Conclusion, FenceKind, Goal, Intents, Maintenance, Next, Observation, Planned, Proof,
-    RequestError, StoreRequest, Upkeep,
+    RequestError, StepKind, StoreRequest, Upkeep,
 };
-use tenure_core::{Lifecycle, Millis, Moment, Note, Position, ServiceName};
+use tenure_core::{Millis, Moment, Note, Position, ServiceName};
 
 /// How often a driver observes its store.
 const LOOK: Millis = Millis(40);
@@ -61,6 +61,9 @@ pub trait AnyDriver {
     fn act_late(&mut self, world: &mut World, at: At);
     fn observe(&mut self, world: &mut World, at: At) -> Observation;
     fn agent_started(&mut self, at: At);
+    fn tick(&mut self, world: &mut World);
+    /// Lets destructive acts be tried again, as the end of a maintenance does.
+    fn reset_intents(&mut self);
     fn boxed_clone(&self) -> Box<dyn AnyDriver>;
 }
 
@@ -127,15 +130,11 @@ impl<M: Model> Driver<M> {
     }
 
     fn follow_lifecycle(&mut self, world: &World, at: At) {
-        let lifecycle = world
-            .node(at.node)
-            .agent
-            .as_ref()
-            .and_then(|it| it.lifecycle());
+        let agent = world.node(at.node).agent.as_ref();
+        let maintenance = agent.map_or(Maintenance::Unknown, |it| it.maintenance());
         let instance = self.instance(at);
-        if lifecycle == Some(Lifecycle::Maintenance) {
-            instance.maintenance = Maintenance::On;
-        } else if std::mem::take(&mut instance.maintenance) == Maintenance::On {
+        let before = std::mem::replace(&mut instance.maintenance, maintenance);
+        if before == Maintenance::On && maintenance == Maintenance::Off {
             instance.intents.reset();
         }
     }
@@ -220,12 +219,13 @@ impl<M: Model> Driver<M> {
                     continue;
                 }
             };
+            let step_time = self.model.time_of(world, at, &planned.step);
             if let Some(progress) = self.take(world, at, planned, facts, attempt) {
                 return progress;
             }
-            running.stepped = world.now.after(M::STEP_TIME);
-            if M::STEP_TIME > Millis(0) {
-                return Progress::Pause(M::STEP_TIME);
+            running.stepped = world.now.after(step_time);
+            if step_time > Millis(0) {
+                return Progress::Pause(step_time);
             }
         }
     }
@@ -247,6 +247,7 @@ impl<M: Model> Driver<M> {
             world.count("step withheld");
             return Some(Progress::Ended(Err(refused(&why.to_string()))));
         }
+        Self::check_journalled(world, at, &planned);
         attempt.taken.push(planned.step.clone());
         match world.fate(at) {
             Fate::Lost => Some(Progress::Unanswered),
@@ -280,6 +281,17 @@ impl<M: Model> Driver<M> {
         self.model.run(world, at, step, facts)
     }
 
+    /// Promise 11. Only a step that calls itself destructive passes through the journal.
+    fn check_journalled(world: &mut World, at: At, planned: &Planned<M::Step>) {
+        if M::destroys(&planned.step) && !matches!(planned.kind, StepKind::Destructive(_)) {
+            let step = &planned.step;
+            world.broken(&format!(
+                "n{} is {step} without a record in its journal",
+                at.node
+            ));
+        }
+    }
+
     fn repair(&mut self, world: &mut World, at: At) {
         let Some(facts) = self.model.read_for_repairs(world, at) else {
             return;
@@ -298,6 +310,7 @@ impl<M: Model> Driver<M> {
             let instance = self.instance(at);
             let admitted = repair.admit(instance.maintenance, &mut instance.intents, world.wall());
             if admitted.is_ok() {
+                Self::check_journalled(world, at, &repair.planned);
                 let took_writes = world.store_at(at).is_open();
                 let _planned_again = self.run(world, at, &repair.planned.step, &facts);
                 if world.store_at(at).is_open() && !took_writes {
@@ -371,6 +384,16 @@ impl<M: Model> AnyDriver for Driver<M> {
         self.model.agent_started(at);
     }
 
+    fn tick(&mut self, world: &mut World) {
+        self.model.tick(world);
+    }
+
+    fn reset_intents(&mut self) {
+        for instance in self.instances.values_mut() {
+            instance.intents.reset();
+        }
+    }
+
     fn boxed_clone(&self) -> Box<dyn AnyDriver> {
         Box::new(self.clone())
     }
@@ -390,6 +413,13 @@ impl World {
         let result = work(&mut *driver, self);
         self.drivers[service] = Some(driver);
         result
+    }
+
+    /// An operator looks at every instance, so that an agent may try a copy again that faults have ended twice.
+    pub fn reset_intents(&mut self) {
+        for driver in self.drivers.iter_mut().flatten() {
+            driver.reset_intents();
+        }
     }
 
     fn fate(&mut self, at: At) -> Fate {
