@@ -29,7 +29,10 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         "stores/redis",
         &["core", "host", "client", "agent", GARBLE, PORTS, WORLD],
     ),
-    ("stores/mysql", &["core", "host", "client", "agent", WORLD]),
+    (
+        "stores/mysql",
+        &["core", "host", "client", "agent", PORTS, WORLD],
+    ),
     (
         "copies",
         &["core", "host", "identity", "proto", "client", "agent"],

@@ -19,8 +19,12 @@ pub const DIRECTORY_KEY: &str = "TENURE_MYSQL";
 #[must_use]
 pub fn mysql_directory() -> Option<PathBuf> {
     let named = std::env::var_os(DIRECTORY_KEY).map(PathBuf::from);
-    let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/stores/mysql-9.6.0");
-    let directory = named.unwrap_or(usual).canonicalize().ok()?;
+    // The crate of the driver includes this file too, and lies deeper in the workspace.
+    let above = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    let usual = above
+        .map(|directory| directory.join("target/stores/mysql-9.6.0"))
+        .find(|directory| directory.is_dir());
+    let directory = named.or(usual)?.canonicalize().ok()?;
     directory.join("bin/mysqld").is_file().then_some(directory)
 }
 

@@ -32,8 +32,8 @@ pub fn agents_account(dialect: Dialect, password: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::config::AGENT;
     use super::*;
-    use crate::mariadb::config::AGENT;
 
     #[test]
     fn the_agent_gets_what_the_page_says_and_no_more() {

@@ -10,7 +10,7 @@
 use tenure_client::store::StoreError;
 
 /// What a replica must receive before it counts as complete. `P` is a position of its store.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Goal<P> {
     Nothing,
     /// The agent has not read the primary's position since the loss.
@@ -19,7 +19,7 @@ enum Goal<P> {
 }
 
 /// The recovery of one instance.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct RestartRecovery<P> {
     /// The run of the latest observation; 0 if there was none.
     reported: u64,

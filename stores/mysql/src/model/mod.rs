@@ -1,0 +1,240 @@
+//! A model of MariaDB and MySQL, against which the real plan runs in the simulation.
+//!
+//! | File | Has |
+//! |---|---|
+//! | `transactions.rs`, `server.rs` | what a server stores |
+//! | `replication.rs` | what the servers do by themselves |
+//! | `read.rs` | the driver's notes, its facts and its reports |
+//! | `steps.rs`, `rejoin.rs` | what each step does, and the checks that it destroys nothing unsaved |
+//! | `simulation.rs`, `conformance.rs` | the tests: random faults, and the comparison with real servers |
+//!
+//! A step does only what its statements do. So if the plan leaves a step out, a check of the world or of the model fails.
+//!
+//! # What the model leaves out
+//!
+//! * Every restart in the world loses the latest writes. So the servers count as not crash-safe, and a restarted primary is
+//!   never the same store.
+//! * Nobody works on a server by hand. There is no adoption, filter, named channel, event, reset, import or failing applier.
+//! * A commit that waits for a replica blocks no other commit and no copy, and no acknowledgement is lost.
+//! * A primary refuses every replica whose log differs from its own. MySQL would let one with errant transactions go on.
+//! * The world restarts a stopped server, and no disk is ever full.
+
+mod conformance;
+mod read;
+mod rejoin;
+mod replication;
+mod server;
+mod simulation;
+mod steps;
+mod transactions;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_core::store::{
+    Aspect, Attempt, FenceKind, Goal, Next, Observation, Repairs, RequestError, StoreRequest,
+    Upkeep,
+};
+use tenure_core::{Endpoint, Millis, Moment, Policy, Position};
+use tenure_world::dice::Dice;
+use tenure_world::model::{At, Model};
+use tenure_world::store::Store;
+use tenure_world::world::World;
+
+use crate::facts::Reading;
+use crate::facts::accounts::replica_user;
+use crate::facts::dialect::Dialect;
+use crate::plan::{self, Step};
+use read::Driver;
+use server::Server;
+use transactions::Transactions;
+
+/// All instances of one service.
+#[derive(Clone)]
+struct Sql {
+    service: usize,
+    transactions: Transactions,
+    /// By node.
+    instances: BTreeMap<u64, Instance>,
+    /// The number in the next `server_uuid`.
+    next_author: u32,
+}
+
+#[derive(Clone)]
+struct Instance {
+    endpoint: Endpoint,
+    /// The account with which it logs in at its primary.
+    account: String,
+    server: Server,
+    driver: Driver,
+    /// For how many replicas the leader believes commits to wait, while the server takes writes.
+    promised_acks: u32,
+    /// The entries of the log that are in the agent's files of saved transactions.
+    saved: BTreeSet<u64>,
+    /// When an operator rebuilds the instance, because the agent cannot save its errant transactions.
+    rebuilt_at: Option<Moment>,
+}
+
+impl Sql {
+    /// `apply_time` gives the [`Server::apply_time`] of each server in turn.
+    fn with(
+        world: &World,
+        service: usize,
+        transactions: Transactions,
+        mut apply_time: impl FnMut() -> Millis,
+    ) -> Self {
+        let mut instances = BTreeMap::new();
+        for node in world.node_ids() {
+            if world.store_of(node, service).is_none() {
+                continue;
+            }
+            let endpoint = Endpoint::new(&format!("n{node}:{}", service + 1)).unwrap();
+            let author = u32::try_from(node).unwrap();
+            let instance = Instance {
+                account: replica_user(&endpoint),
+                endpoint,
+                server: Server::new(transactions.dialect, author, apply_time()),
+                driver: Driver::default(),
+                promised_acks: 0,
+                saved: BTreeSet::new(),
+                rebuilt_at: None,
+            };
+            instances.insert(node, instance);
+        }
+        Self {
+            service,
+            transactions,
+            instances,
+            next_author: 100,
+        }
+    }
+
+    fn dialect(&self) -> Dialect {
+        self.transactions.dialect
+    }
+
+    fn at(&self, node: u64) -> At {
+        At {
+            node,
+            service: self.service,
+        }
+    }
+
+    fn store<'a>(&self, world: &'a World, node: u64) -> &'a Store {
+        world.store_of(node, self.service).unwrap()
+    }
+
+    fn instance(&mut self, node: u64) -> &mut Instance {
+        self.instances.get_mut(&node).unwrap()
+    }
+
+    fn server(&self, node: u64) -> &Server {
+        &self.instances[&node].server
+    }
+
+    fn driver(&mut self, node: u64) -> &mut Driver {
+        &mut self.instance(node).driver
+    }
+}
+
+impl Model for Sql {
+    type Facts = Reading;
+    type Step = Step;
+
+    const STEP_TIME: Millis = Millis(1);
+
+    fn new(world: &World, service: usize) -> Self {
+        let mut dice = Dice::new(world.seed ^ 0x0005_91d1_a1ec);
+        let policy = world.state.services()[&world.services[service]].policy;
+        // MariaDB can wait for only one replica.
+        let needs_mysql = matches!(policy, Policy::Primary(policy) if policy.write_acks > 1);
+        let dialect = if needs_mysql || dice.percent(35) {
+            Dialect::MySql
+        } else {
+            Dialect::MariaDb
+        };
+        let test_write_percent = dice.pick([0, 50, 100]).unwrap();
+        let transactions = Transactions::new(dialect, test_write_percent);
+        Self::with(world, service, transactions, || {
+            Millis(dice.pick([0, 0, 10, 40, 150]).unwrap())
+        })
+    }
+
+    fn read(
+        &mut self,
+        world: &mut World,
+        at: At,
+        goal: &Goal,
+        aspect: Aspect,
+    ) -> Result<Reading, RequestError> {
+        self.catch_up(world);
+        self.read_for(world, at.node, goal, aspect)
+    }
+
+    fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {
+        plan::plan(reading, goal, attempt)
+    }
+
+    fn run(
+        &mut self,
+        world: &mut World,
+        at: At,
+        step: &Step,
+        reading: &Reading,
+    ) -> Result<(), RequestError> {
+        let Reading::Running(facts) = reading else {
+            unreachable!("the world asks only for the steps of a running server");
+        };
+        self.catch_up(world);
+        self.take(world, at.node, step, facts)
+    }
+
+    fn time_of(&self, world: &World, at: At, step: &Step) -> Millis {
+        let Step::AwaitApplied(within, _) = step else {
+            return Self::STEP_TIME;
+        };
+        let needed = self.server(at.node).busy_for(world.now);
+        needed.plus(replication::TICK).min(Millis::from(*within))
+    }
+
+    fn destroys(step: &Step) -> bool {
+        matches!(step, Step::Rewind(..) | Step::Reset | Step::Copy(..))
+    }
+
+    fn tick(&mut self, world: &mut World) {
+        self.catch_up(world);
+        self.let_servers_work(world);
+    }
+
+    fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Position {
+        self.catch_up(world);
+        self.fence_server(world, at.node, kind)
+    }
+
+    fn read_for_repairs(&mut self, world: &mut World, at: At) -> Option<Reading> {
+        self.catch_up(world);
+        self.read_upkeep(world, at.node)
+    }
+
+    fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
+        plan::repairs(reading, upkeep)
+    }
+
+    fn observe(&mut self, world: &mut World, at: At) -> Observation {
+        self.catch_up(world);
+        self.observation(world, at.node)
+    }
+
+    fn fulfilled(&mut self, at: At, request: &StoreRequest, _: Option<&Reading>) {
+        let instance = self.instance(at.node);
+        if let Some(goal) = request.promotion() {
+            instance.promised_acks = goal.acks.enforced();
+        }
+        instance.driver.fulfilled(request);
+    }
+
+    fn agent_started(&mut self, at: At) {
+        if let Some(instance) = self.instances.get_mut(&at.node) {
+            instance.driver.restart();
+        }
+    }
+}

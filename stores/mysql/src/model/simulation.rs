@@ -1,0 +1,48 @@
+//! The real plan under random faults. `cargo xtask simulate --store mysql` runs more seeds.
+
+use tenure_world::faults::{RealPlan, check, further_seeds, seeds};
+use tenure_world::store::Flavor;
+use tenure_world::world::driver_of;
+
+use super::Sql;
+
+const MYSQL: RealPlan = RealPlan {
+    flavor: Flavor::Sql,
+    driver: driver_of::<Sql>,
+    name: "mysql",
+    steps: &[
+        "Attach",
+        "AwaitApplied",
+        "CommitEmpty",
+        "Copy",
+        "CreateAccountAt",
+        "DeleteEpoch",
+        "Depose",
+        "EndConnections",
+        "Fence",
+        "ForgetPrimary",
+        "Open",
+        "Pause",
+        "RestartReceiver",
+        "Resume",
+        "Rewind",
+        "SaveTail",
+        "SetAckCount",
+        "SetPosition",
+        "SetUp",
+        "SetVariable",
+        "StopApplier",
+        "StopReceiver",
+    ],
+};
+
+#[test]
+fn random_faults_break_no_promise_with_the_real_plan() {
+    check(seeds(), Some(MYSQL));
+}
+
+#[test]
+#[ignore = "slow"]
+fn further_seeds_take_every_kind_of_step() {
+    check(further_seeds(), Some(MYSQL));
+}

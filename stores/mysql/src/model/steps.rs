@@ -1,0 +1,357 @@
+//! What each step does to a server and to the driver's notes. This follows `crate::run`.
+
+use tenure_agent::driver::history::RejoinResult;
+use tenure_core::store::{FenceKind, RequestError};
+use tenure_core::{Endpoint, Epoch, Millis, Moment, NodeId, Position};
+use tenure_world::model::refused;
+use tenure_world::store::Process;
+use tenure_world::world::{World, node_of};
+
+use super::Sql;
+use super::server::{Channel, Receiver};
+use crate::facts::dialect::Dialect;
+use crate::facts::row::Row;
+use crate::facts::status::Replica;
+use crate::facts::{Facts, Predecessor, PrimaryRole, Role};
+use crate::plan::Step;
+
+/// How long the agent of a former primary gets for its own fence.
+const OWN_AGENT_WITHIN: Millis = Millis(2_000);
+const DEPOSE_AGAIN_AFTER: Millis = Millis(1_000);
+
+/// A new primary's fence of its predecessor.
+#[derive(Debug, Clone)]
+pub(super) struct Deposing {
+    former: Predecessor,
+    /// When the attempt ends, or when the next one may begin.
+    due: Moment,
+    has_failed: bool,
+}
+
+impl Deposing {
+    /// The predecessor, if another attempt is due.
+    pub(super) fn retry(&self, now: Moment) -> Option<Predecessor> {
+        (self.has_failed && now >= self.due).then(|| self.former.clone())
+    }
+}
+
+impl Sql {
+    #[expect(clippy::too_many_lines, reason = "a table with one row for each step")]
+    pub(super) fn take(
+        &mut self,
+        world: &mut World,
+        node: u64,
+        step: &Step,
+        facts: &Facts,
+    ) -> Result<(), RequestError> {
+        let now = world.now;
+        let at = self.at(node);
+        let server = &mut self.instance(node).server;
+        match step {
+            Step::SetUp(changes) => changes.iter().for_each(|it| server.tables.set_up(it)),
+            Step::SetVariable { .. } => server.variables.has_net_timeout = true,
+            Step::SetAckCount(count) => server.variables.waits_for = *count,
+            Step::EndConnections(nodes) => {
+                let attached = Vec::from_iter(self.attached(world, node));
+                for replica in nodes.iter().filter(|it| attached.contains(it)) {
+                    world.store_at(self.at(*replica)).unlink();
+                }
+            }
+            Step::Fence => drop(self.fence_server(world, node, FenceKind::Full)),
+            Step::Close { gently } => {
+                let store = world.store_at(at);
+                store.fenced = true;
+                if !gently {
+                    store.cut_off();
+                }
+            }
+            Step::Depose(former) => self.begin_deposing(world, node, former.clone()),
+            Step::Assume(role) => self.assume(now, node, *role),
+            Step::Open(role) | Step::WriteEpoch(role) => self.promote(world, node, *role, facts),
+            Step::WaitForReplicas(role) => {
+                server.variables.acknowledges = false;
+                server.variables.waits_for = role.acks.into();
+                world.store_at(at).acks_needed = role.acks as usize;
+                self.assume(now, node, *role);
+            }
+            Step::ForgetPrimary => server.channel = None,
+            Step::Pause(lasting) => world.store_at(at).pause(now, Some(Millis::from(*lasting))),
+            Step::Resume => world.store_at(at).pause(now, None),
+            Step::StopReceiver => self.stop_receiver(world, node),
+            Step::StopApplier => self.stop_replication(world, node),
+            Step::StartApplier(_) => {
+                let replica = facts.own.replica();
+                if replica.is_some_and(|it| it.discards_at_start(facts.own.dialect)) {
+                    self.become_replica(node, facts, true);
+                }
+                self.start_applier(world, node, facts);
+            }
+            Step::RestartReceiver => {
+                self.stop_receiver(world, node);
+                self.start_replication(world, node, facts);
+            }
+            Step::CreateAccountAt(primary) => {
+                let primary = self.log_in(world, node, primary)?;
+                let tables = &mut self.instance(primary).server.tables;
+                tables.create_account(&facts.settings.account, false);
+            }
+            Step::Attach {
+                epoch,
+                primary,
+                compared,
+            } => return self.attach(world, node, facts, *epoch, primary, compared),
+            Step::SaveTail(_, found) => self.save_tail(world, node, facts, found.as_ref()),
+            Step::DeleteEpoch(epoch) => server.tables.delete_epoch(*epoch),
+            Step::CommitEmpty(primary, gtids) => {
+                return self.commit_empty(world, node, primary, gtids);
+            }
+            Step::Rewind(fork, result) => self.rewind(world, node, facts, fork, result),
+            Step::SetPosition(gtids) => self.set_gtids(world, node, facts, &gtids.to_string()),
+            Step::Copy(primary, result) => {
+                return self.begin_copy(world, node, facts, primary, result.clone());
+            }
+            // The world lets time pass during a wait, and its clients hold no locks.
+            Step::AwaitApplied(..) | Step::EndClients => {}
+            Step::Start
+            | Step::KillLingering
+            | Step::RestoreOldData(_)
+            | Step::RaiseConnectionLimit(_)
+            | Step::ConfirmReset
+            | Step::AcceptRestore
+            | Step::EndOldClients
+            | Step::StopAdministrators
+            | Step::LetClientsIn
+            | Step::PauseAndWait(..)
+            | Step::CommitOnceMore(_)
+            | Step::RecreateTables(..)
+            | Step::ListEvents(_)
+            | Step::EnableEvents(_)
+            | Step::DisableEvents(_)
+            | Step::TryDisableEvents(_)
+            | Step::RemoveChannel(_)
+            | Step::Reset => world.broken(&format!("n{node} is {step}, which no fact calls for")),
+        }
+        Ok(())
+    }
+
+    /// The node of another server at which the agent can log in.
+    pub(super) fn log_in(
+        &self,
+        world: &World,
+        node: u64,
+        other: &Endpoint,
+    ) -> Result<u64, RequestError> {
+        let other = node_of(other).0;
+        if !self.can_log_in(world, node, other) {
+            return Err(refused("the primary cannot be reached"));
+        }
+        Ok(other)
+    }
+
+    /// A full fence ends the connections of the replicas. It locks no account, so they connect again.
+    pub(super) fn fence_server(
+        &mut self,
+        world: &mut World,
+        node: u64,
+        kind: FenceKind,
+    ) -> Position {
+        let now = world.now;
+        let restarts = self.server(node).restarts;
+        world.fence_store(self.at(node), kind);
+        world.store_at(self.at(node)).pause(now, None);
+        let driver = self.driver(node);
+        driver.memory.is_managed = true;
+        driver.memory.members = None;
+        driver.memory.deposing = None;
+        if driver.is_unaware_of(restarts) {
+            return Position::Unknown;
+        }
+        driver.memory.is_fence_due = false;
+        let mut facts = self.facts(world, node);
+        self.hide_position(world, node, &mut facts);
+        facts.position()
+    }
+
+    fn assume(&mut self, now: Moment, node: u64, role: PrimaryRole) {
+        let driver = self.driver(node);
+        let memory = &mut driver.memory;
+        if driver
+            .notes
+            .primary_role()
+            .is_none_or(|it| it.epoch != role.epoch)
+        {
+            memory.members = None;
+            memory.earlier.source = None;
+            memory.promoted_at = Some(now);
+        }
+        memory.recovery.end();
+        driver.notes.become_primary(role);
+    }
+
+    /// Stops replication, so that the rest of the relay log is never applied. Then writes the epoch and lets writes in.
+    fn promote(&mut self, world: &mut World, node: u64, role: PrimaryRole, facts: &Facts) {
+        let at = self.at(node);
+        let dialect = self.dialect();
+        let former = facts.own.replica().and_then(Replica::primary);
+        if let Some(endpoint) = former.filter(|_| facts.notes.role == Some(Role::Replica)) {
+            let former = Predecessor {
+                endpoint,
+                replaced_in: role.epoch,
+            };
+            self.begin_deposing(world, node, former);
+        }
+        self.assume(world.now, node, role);
+        if facts.own.read_only {
+            self.stop_replication(world, node);
+            let server = &mut self.instance(node).server;
+            server.discard_relay_log(world.store_at(at));
+            server.variables.acknowledges = false;
+            server.variables.waits_for = role.acks.into();
+        }
+        self.log_skipped_transactions(world, node);
+        let before = self.store(world, node).log.len();
+        let acks = u32::try_from(self.server(node).variables.waits_for).unwrap();
+        world.promote_store(at, role.epoch, acks.min(role.acks));
+        if let Some(&entry) = self.store(world, node).log.get(before) {
+            let done = &facts.own.replication.done;
+            let row = Row::of(&[
+                ("epoch", &role.epoch.to_string()),
+                ("began", &done.count().to_string()),
+                ("gtids", &done.to_string()),
+            ]);
+            let server = self.server(node);
+            let gtid = server.executed.next(dialect, server.author);
+            self.transactions.add_epoch(entry, gtid, row);
+        }
+        self.admit_replicas(world, node);
+    }
+
+    fn begin_deposing(&mut self, world: &World, node: u64, former: Predecessor) {
+        let has_agent = world.node(node_of(&former.endpoint).0).agent.is_some();
+        let wait = if has_agent {
+            OWN_AGENT_WITHIN
+        } else {
+            Millis(0)
+        };
+        self.driver(node).memory.deposing = Some(Deposing {
+            former,
+            due: world.now.after(wait),
+            has_failed: false,
+        });
+    }
+
+    pub(super) fn go_on_deposing(&mut self, world: &mut World, node: u64) {
+        let deposing = &mut self.driver(node).memory.deposing;
+        let Some(mut attempt) = deposing.take_if(|it| !it.has_failed && world.now >= it.due) else {
+            return;
+        };
+        let former = node_of(&attempt.former.endpoint).0;
+        let store = self.store(world, former);
+        if store.process == Process::Gone {
+            return;
+        }
+        if !self.can_log_in(world, node, former) {
+            attempt.has_failed = true;
+            attempt.due = world.now.after(DEPOSE_AGAIN_AFTER);
+            self.driver(node).memory.deposing = Some(attempt);
+            return;
+        }
+        let epoch = self.server(former).tables.lineage.epoch();
+        if store.is_open() && epoch < Some(attempt.former.replaced_in.0) {
+            world.count("fenced by its successor");
+            world.fence_store(self.at(former), FenceKind::Full);
+        }
+    }
+
+    fn stop_receiver(&mut self, world: &mut World, node: u64) {
+        world.detach_store(self.at(node));
+        let channel = self.instance(node).server.channel.as_mut();
+        if let Some(channel) = channel.filter(|it| it.receiver == Receiver::Running) {
+            channel.receiver = Receiver::Stopped;
+        }
+    }
+
+    pub(super) fn stop_replication(&mut self, world: &mut World, node: u64) {
+        self.stop_receiver(world, node);
+        if let Some(channel) = &mut self.instance(node).server.channel {
+            channel.applies = false;
+        }
+    }
+
+    /// MariaDB discards its relay log if both threads were stopped.
+    fn start_applier(&mut self, world: &mut World, node: u64, facts: &Facts) {
+        let channel = self.server(node).channel.as_ref();
+        let is_stopped = channel.is_some_and(|it| !it.applies && it.receiver != Receiver::Running);
+        if is_stopped && self.dialect() == Dialect::MariaDb {
+            self.discard_relay_log(world, node, facts);
+        }
+        if let Some(channel) = &mut self.instance(node).server.channel {
+            channel.applies = true;
+        }
+    }
+
+    fn start_replication(&mut self, world: &mut World, node: u64, facts: &Facts) {
+        self.start_applier(world, node, facts);
+        let at = self.at(node);
+        let server = &mut self.instance(node).server;
+        if let Some(channel) = &mut server.channel {
+            channel.receiver = Receiver::Running;
+            channel.relay_start.get_or_insert(server.executed.clone());
+            world.store_at(at).follow(NodeId(channel.primary));
+        }
+    }
+
+    pub(super) fn become_replica(&mut self, node: u64, facts: &Facts, discards_relay_log: bool) {
+        let driver = self.driver(node);
+        driver.memory.deposing = None;
+        driver.notes.become_replica(&facts.own, discards_relay_log);
+    }
+
+    fn attach(
+        &mut self,
+        world: &mut World,
+        node: u64,
+        facts: &Facts,
+        epoch: Epoch,
+        primary: &Endpoint,
+        compared: &RejoinResult,
+    ) -> Result<(), RequestError> {
+        let applies = facts.own.replica().is_some_and(|it| it.applies);
+        self.become_replica(node, facts, !applies);
+        let driver = self.driver(node);
+        driver
+            .notes
+            .rejoin
+            .note(compared.clone(), facts.was_primary());
+        driver.forget_other_source(epoch, primary);
+        let channel = self.server(node).channel.as_ref();
+        let is_receiving = channel.is_some_and(|it| it.receiver == Receiver::Running);
+        if is_receiving || (applies && self.dialect() == Dialect::MariaDb) {
+            return Err(refused("replication must be stopped first"));
+        }
+        if !applies {
+            self.discard_relay_log(world, node, facts);
+        }
+        self.check_shared(world, node, facts);
+        let now = world.now;
+        world.store_at(self.at(node)).pause(now, None);
+        let server = &mut self.instance(node).server;
+        let relay_start = server.channel.take().and_then(|it| it.relay_start);
+        server.channel = Some(Channel {
+            primary: node_of(primary).0,
+            receiver: Receiver::Stopped,
+            applies,
+            relay_start,
+        });
+        server.variables.waits_for = 0;
+        server.variables.acknowledges = true;
+        server.variables.has_net_timeout = true;
+        self.start_replication(world, node, facts);
+        if let Some(Ok(theirs)) = &facts.primary {
+            let driver = self.driver(node);
+            driver.note_source(&facts.own, primary, &theirs.status);
+            driver.memory.earlier.attached_at = Some(now);
+        }
+        Ok(())
+    }
+}
