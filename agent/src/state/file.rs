@@ -5,8 +5,8 @@
 //! during a write, the other slot still holds a complete record. That older record is then the right one,
 //! because nothing that depends on a record happens before it is written.
 //!
-//! No save waits for a sync: the page cache outlives the process. After a reboot only epochs, membership records and the high-water mark
-//! are still valid. So a new epoch, membership record or era is synced, beside the saves.
+//! No save waits for a sync: the page cache outlives the process. After a reboot only epochs, membership records, the high-water mark
+//! and the length of the longest pledge are still valid. So a new epoch, membership record, era or longer pledge is synced, beside the saves.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt as _;
@@ -129,7 +129,9 @@ impl StateFile {
         let is_new = |(name, it): (&ServiceName, &PersistentService)| {
             self.synced.services.get(name).map(|it| it.epoch) != Some(it.epoch)
         };
+        let pledge_max = |it: &PersistentState| it.rules.map(|rules| rules.pledge_max);
         if kept.services.iter().any(is_new)
+            || pledge_max(kept) > pledge_max(&self.synced)
             || kept.membership_records != self.synced.membership_records
             || kept.high_water_mark.ballot() != self.synced.high_water_mark.ballot()
         {

@@ -95,9 +95,8 @@ impl<S: Store> Store for Bounded<S> {
         };
         let facts = facts?;
         let needs_known_run = match goal {
-            Goal::Primary(_) => aspect == Aspect::Role,
+            Goal::Primary(_) | Goal::Idle => true,
             Goal::Replica { .. } => aspect == Aspect::Position,
-            Goal::Idle => true,
         };
         if needs_known_run && self.glance().await?.run != self.seen.run {
             return Err(StoreError::Refused {

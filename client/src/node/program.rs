@@ -73,6 +73,9 @@ impl Drop for Lease {
                     slot.resign();
                 }
                 slot.lease_state = next;
+                if matches!(&slot.offer, Offer::Primary(it) if it.epoch() == self.epoch()) {
+                    slot.set_offer(Offer::Idle);
+                }
             }
         });
     }
@@ -88,6 +91,9 @@ pub(super) struct RoleSlot {
     pub(super) error: Option<String>,
     /// Whether the program has ended its latest lease on purpose, and without trouble.
     has_resigned: bool,
+    /// How many leases have ended. Each lease is a run of its own, so that the leader gives the next one a new epoch, also
+    /// on this node.
+    leases_ended: u64,
 }
 
 #[derive(Debug, Default)]
@@ -152,6 +158,15 @@ impl RoleSlot {
         })
     }
 
+    fn set_offer(&mut self, next: Offer) {
+        let was_primary = matches!(self.offer, Offer::Primary(_));
+        let is_primary = matches!(next, Offer::Primary(_));
+        self.leases_ended += u64::from(was_primary && !is_primary);
+        self.has_resigned &= !is_primary;
+        self.offer = next;
+        self.is_taken = false;
+    }
+
     pub(super) fn resign(&mut self) {
         self.has_resigned = self.error.is_none() && !std::thread::panicking();
     }
@@ -165,8 +180,6 @@ impl RoleSlot {
 pub(super) struct Program {
     slot: watch::Sender<RoleSlot>,
     changes: watch::Receiver<RoleSlot>,
-    /// Each lease is a run of its own. So the leader gives the next lease a new epoch, also on this node.
-    run: u64,
 }
 
 impl Program {
@@ -174,7 +187,6 @@ impl Program {
         Self {
             changes: slot.subscribe(),
             slot,
-            run: 1,
         }
     }
 
@@ -191,12 +203,7 @@ impl Program {
         }
         self.until_released().await;
         let is_primary = matches!(next, Offer::Primary(_));
-        self.slot.send_modify(|slot| {
-            self.run += u64::from(matches!(slot.offer, Offer::Primary(_)) && !is_primary);
-            slot.offer = next;
-            slot.is_taken = false;
-            slot.has_resigned &= !is_primary;
-        });
+        self.slot.send_modify(|slot| slot.set_offer(next));
         if is_primary {
             drop(timeout(TAKEN_WITHIN, self.changes.wait_for(|it| it.is_taken)).await);
         }
@@ -238,7 +245,7 @@ impl Store for Program {
             (Offer::Idle | Offer::Peer, _) => Mode::Idle,
         };
         let facts = Facts::new(mode)
-            .in_run(self.run)
+            .in_run(slot.leases_ended + 1)
             .resigned(slot.has_resigned);
         Ok(error.into_iter().fold(facts, Facts::failing))
     }

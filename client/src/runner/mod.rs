@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::agent::{Agent, AgentInput, AgentOutput, PersistentState, Start};
-use tenure_core::store::{Maintenance, Observation};
-use tenure_core::{Grant, Heartbeat, Lifecycle, Millis, Moment, ServiceName};
+use tenure_core::store::Observation;
+use tenure_core::{Grant, Heartbeat, Millis, Moment, ServiceName};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -316,11 +316,7 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
     /// Tells each instance its goal, and whether the node is in maintenance.
     fn direct_instances(&self) {
         let machine = &self.shared.lock().machine;
-        let maintenance = if machine.lifecycle() == Some(Lifecycle::Maintenance) {
-            Maintenance::On
-        } else {
-            Maintenance::Off
-        };
+        let maintenance = machine.maintenance();
         for (service, slot) in &self.outputs.targets.slots {
             slot.direct(maintenance, machine.goal_of(service));
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tenure_core::agent::{AgentInput, AgentOutput, PersistentService, PersistentState};
 use tenure_core::store::StoreRequest;
-use tenure_core::{Endpoint, Moment, NodeId, PledgeRequest, ServiceName};
+use tenure_core::{Endpoint, NodeId, PledgeRequest, ServiceName};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -215,18 +215,20 @@ impl<S: StateSaver> Outputs<S> {
     fn update_leases(&mut self) {
         self.leases.retain(|service, lease| {
             let kept = self.kept.services.get(service);
-            let is_same_epoch = kept.is_some_and(|it| it.writes_in == Some(lease.epoch()));
-            let until = kept.map_or(Moment(0), |it| it.leased_until);
-            if !is_same_epoch || until <= clock::now() {
+            let Some(kept) = kept.filter(|it| it.writes_in == Some(lease.epoch())) else {
                 lease.revoke();
                 return false;
+            };
+            if kept.leased_until > clock::now() {
+                lease.renew(kept.leased_until);
+            } else {
+                lease.revoke();
             }
-            lease.renew(until);
+            // Without this, a grant that is already waiting could renew the role while the store's lease stays dead.
             if !lease.is_valid() {
                 self.lapsed.push(service.clone());
-                return false;
             }
-            true
+            lease.is_valid()
         });
     }
 

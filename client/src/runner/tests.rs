@@ -4,8 +4,8 @@ use tenure_core::store::{
     AckSettings, Aspect, Conclusion, PrimaryGoal, RequestError, StoreRequest,
 };
 use tenure_core::{
-    ControlLoss, DesiredRole, Directive, Epoch, HighWaterMark, Incarnation, Member, NodeId,
-    ServerId,
+    ControlLoss, DesiredRole, Directive, Epoch, HighWaterMark, Incarnation, Lifecycle, Member,
+    NodeId, ServerId,
 };
 use tokio::time::timeout;
 

@@ -52,6 +52,8 @@ struct LoopState {
     maintenance: Maintenance,
     /// What the instance should be, for the repairs.
     goal: Option<Goal>,
+    /// The [`Observation::run`] of the latest observation.
+    run: u64,
     intents: Intents,
     log: Option<Box<dyn IntentLog>>,
     /// The sentences on recent steps, each with its end.
@@ -119,6 +121,7 @@ impl Reconciler {
     /// Reads the facts, makes the repairs that they demand, and says what the instance is.
     pub async fn observe(&mut self) -> Observation {
         let mut seen = self.store.observe(&mut self.state).await;
+        self.state.run = seen.run;
         self.state.add_remarks(&mut seen);
         seen
     }
@@ -204,7 +207,7 @@ async fn carry_out<S: Store>(
                 Err(error) => Err(error.after_a_step()),
             }
         }
-        StoreRequest::Fence(kind) => match fence(store, *kind, &access).await {
+        StoreRequest::Fence(kind) => match fence(store, state.run, *kind, &access).await {
             Ok(position) => Ok((Proof::at(position), None)),
             Err(error) => Err(error.after_a_step()),
         },
@@ -240,14 +243,21 @@ async fn reach<S: Store>(
             Next::Reached(proof) => return Ok((proof, facts)),
             Next::NotYet(what) => return Err(StoreError::UnderWay { what }),
             Next::Blocked(why) => return Err(StoreError::Blocked(why)),
+            Next::CloseIntent if attempt.open_intent.is_none() => {
+                let what = "the store's plan closes an act that is not open".to_owned();
+                return Err(StoreError::UnderWay { what });
+            }
             Next::CloseIntent => {
                 state.change_intents(Intents::close);
                 continue;
             }
+            // A store that reads from memory would otherwise keep the thread that renews the leases.
+            Next::Wait(Duration::ZERO) => {
+                tokio::task::yield_now().await;
+                continue;
+            }
             Next::Wait(pause) => {
-                if !pause.is_zero() {
-                    sleep(pause).await;
-                }
+                sleep(pause).await;
                 continue;
             }
         };
@@ -305,6 +315,7 @@ async fn take<S: Store>(
 
 async fn fence<S: Store>(
     store: &mut S,
+    observed_run: u64,
     kind: FenceKind,
     access: &WriteAccess,
 ) -> Result<Position, StoreError> {
@@ -315,7 +326,13 @@ async fn fence<S: Store>(
     let facts = store.read(Purpose::Observation).await?;
     let seen = store.report(facts);
     if seen.presence == Presence::Exited || matches!(seen.role, Observed::Fenced | Observed::Peer) {
-        return Ok(seen.position);
+        // Promise 3: the leader does not know of a restart yet, and would take this position for that of intact data.
+        let is_restarted = seen.run != observed_run;
+        return Ok(if is_restarted {
+            Position::Unknown
+        } else {
+            seen.position
+        });
     }
     let what = match seen.role {
         Observed::Nothing => seen.note.to_string(),

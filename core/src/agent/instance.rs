@@ -81,8 +81,13 @@ impl Instance {
     /// What the latest report proves, without what the running request may be changing.
     pub(super) fn proven(&self) -> Cow<'_, Proven> {
         let mut proven = Cow::Borrowed(&self.report.proven);
-        if let Some(request) = self.running().filter(|it| it.of_primary().is_some()) {
-            proven.to_mut().doubt_during(request);
+        let Some(running) = &self.work.running else {
+            return proven;
+        };
+        for request in running.replaced.iter().chain([&running.request]) {
+            if request.of_primary().is_some() {
+                proven.to_mut().doubt_during(request);
+            }
         }
         proven
     }

@@ -108,7 +108,7 @@ pub enum AgentOutput {
 }
 
 /// The state that survives a restart of the agent. Its moments come from the clock of one boot. So after a reboot
-/// only its epochs, its membership records and its high-water mark are valid.
+/// only its epochs, its membership records, its high-water mark and the length of its longest pledge are valid.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PersistentState {
     /// The state of each service.

@@ -17,7 +17,7 @@ mod standing;
 pub use io::{AgentInput, AgentOutput, PersistentRules, PersistentService, PersistentState, Start};
 pub use standing::WriteRight;
 
-use crate::store::{Goal, Reporter};
+use crate::store::{Goal, Maintenance, Reporter};
 use crate::{
     ControlLoss, Epoch, HighWaterMark, InstanceStatus, Lifecycle, Millis, Moment, PledgeRequest,
     ServiceName, lease,
@@ -77,9 +77,14 @@ impl Agent {
             .retain(|it, _| start.services.contains(it));
         kept.services.retain(|it, _| start.services.contains(it));
         kept.pledgers.retain(|it, _| start.services.contains(it));
+        // Restored servers may not know of the longest pledge that this node gave before the boot.
+        let pledged = start
+            .before_boot
+            .rules
+            .map_or(Millis(0), |it| it.pledge_max);
         let quarantine = match start.kept {
             Some(_) => Moment(0),
-            None => now.after(lease::cautious(start.lease, 100)),
+            None => now.after(lease::cautious(start.lease.max(pledged), 100)),
         };
         let instance = |service: &ServiceName| {
             let before_boot = start.before_boot.services.get(service);
@@ -233,6 +238,16 @@ impl Agent {
     #[must_use]
     pub fn lifecycle(&self) -> Option<Lifecycle> {
         self.rules.lifecycle
+    }
+
+    /// Whether the node is in maintenance, by the latest grant.
+    #[must_use]
+    pub fn maintenance(&self) -> Maintenance {
+        match self.rules.lifecycle {
+            None => Maintenance::Unknown,
+            Some(Lifecycle::Maintenance) => Maintenance::On,
+            Some(_) => Maintenance::Off,
+        }
     }
 
     /// What the instance of a service should be, by the latest grant. None for a peer, and while no leader directs it.

@@ -42,6 +42,10 @@ impl Instance {
             // The leader gave all earlier grants to the old process. They are void for this one.
             self.lease.idle_since = next;
         }
+        // Only a running instance probes, so its last answer would count as evidence for ever.
+        if self.report.seen.presence != Presence::Running {
+            self.answers.sees_primary = None;
+        }
         let is_following = matches!(self.report.seen.role, Observed::Following { .. });
         let has_strayed = self.promoted_in().is_some() && is_following;
         self.seen.strayed_at = has_strayed.then(|| self.seen.strayed_at.unwrap_or(now));

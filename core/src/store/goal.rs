@@ -62,6 +62,9 @@ impl AckSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Aspect {
     /// The role with its epoch, and a primary's [`acks`](PrimaryGoal::acks). A promotion ends a fence and any earlier pause.
+    ///
+    /// It must not let in a replica that was detached before. That replica could acknowledge writes before the members are
+    /// set again, and no failover would look for them there.
     Role,
     /// A primary's [`pause`](PrimaryGoal::pause).
     Pause,

@@ -43,6 +43,9 @@ pub enum Maintenance {
     Off,
     /// The node is in maintenance.
     On,
+    /// No leader has said it since the machine booted. An operator may have rebooted it during a maintenance, so this
+    /// allows no more than [`Self::On`].
+    Unknown,
 }
 
 /// What the journal needs before an admitted step is taken.
@@ -118,7 +121,7 @@ impl<Step: fmt::Display> Planned<Step> {
             StepKind::Fence | StepKind::Role => false,
             StepKind::Routine | StepKind::Destructive(_) => true,
         };
-        if maintenance == Maintenance::On && waits_in_maintenance {
+        if maintenance != Maintenance::Off && waits_in_maintenance {
             let what = self.activity();
             return Err(Withheld::Maintenance { what });
         }
@@ -294,7 +297,7 @@ impl<Step: fmt::Display> Repair<Step> {
         intents: &mut Intents,
         now: Timestamp,
     ) -> Result<Admitted, Withheld> {
-        if maintenance == Maintenance::On && self.planned.kind != StepKind::Fence {
+        if maintenance != Maintenance::Off && self.planned.kind != StepKind::Fence {
             let what = self.planned.activity();
             return Err(Withheld::Maintenance { what });
         }
@@ -313,7 +316,9 @@ pub fn in_one_step(
     if attempt.aspect == Aspect::Position {
         return Next::Reached(proof);
     }
-    if attempt.taken.is_empty() {
+    // The step applies the whole goal, so for any other part it would promote an instance that is no longer primary.
+    let may_step = attempt.aspect == Aspect::Role || role == Observed::Writable;
+    if attempt.taken.is_empty() && may_step {
         return Next::step(StepKind::Role, goal.clone());
     }
     let is_reached = match goal {

@@ -27,6 +27,7 @@ struct World {
     is_stopped: bool,
     ignores_fences: bool,
     is_writable: bool,
+    run: u64,
     /// The steps that were sent, each with the journal that was on disk then.
     ran: Vec<(u32, Intents)>,
     saved: Intents,
@@ -139,6 +140,7 @@ impl Store for Counter {
                 Observed::Fenced
             },
             position: Position::Empty,
+            run: facts.run,
             ..Observation::nothing()
         }
     }
@@ -372,6 +374,18 @@ async fn a_fence_fails_if_the_store_is_still_writable_afterwards() {
     store.world().ignores_fences = false;
     let proof = reconciler.carry_out(fence, None).await;
     assert_eq!(proof, Ok(Proof::at(Position::Empty)));
+}
+
+#[tokio::test]
+async fn the_fence_of_a_store_that_has_restarted_unnoticed_shows_no_position() {
+    let store = Counter::at(0);
+    let mut reconciler = store.reconciler();
+    store.world().run = 1;
+    reconciler.observe().await;
+    store.world().run = 2;
+    let fence = StoreRequest::Fence(FenceKind::Full);
+    let proof = reconciler.carry_out(fence, None).await;
+    assert_eq!(proof, Ok(Proof::at(Position::Unknown)));
 }
 
 #[tokio::test]

@@ -23,6 +23,8 @@ const HARDEN_AFTER: Millis = Millis(1_000);
 pub(in crate::agent) struct Running {
     id: u64,
     pub(in crate::agent) request: StoreRequest,
+    /// The request that this one has interrupted. No report shows yet what that one has put in doubt.
+    pub(super) replaced: Option<StoreRequest>,
     /// The survey that the request answers.
     survey_id: Option<u64>,
 }
@@ -214,9 +216,11 @@ impl Instance {
             StoreRequest::Probe(_) => self.work.probed_at = now,
             StoreRequest::Fence(_) => {}
         }
+        let replaced = self.work.running.take().map(|it| it.request);
         self.work.running = Some(Running {
             id,
             request,
+            replaced,
             survey_id,
         });
     }

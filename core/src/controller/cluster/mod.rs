@@ -147,11 +147,13 @@ impl Cluster {
         let with_primary = services.filter(|name| ctx.state.assignment(name).is_some());
         let instances = with_primary.flat_map(|name| ctx.state.instances(name));
         let nodes: BTreeSet<NodeId> = instances.map(|instance| instance.node).collect();
-        let leases = nodes.into_iter().map(|other| {
-            // A primary that is cut off has not heard that the lease was lowered.
-            let granted = self.members.get(other).map(|known| known.service_lease);
-            ctx.service_lease(other).max(granted.unwrap_or(Millis(0)))
-        });
+        // A member's own figure is the lease that it was granted last, and needs no search of its services.
+        let leases = nodes
+            .into_iter()
+            .map(|other| match self.members.get(other) {
+                Some(known) => known.service_lease,
+                None => ctx.service_lease(other),
+            });
         leases.fold(automation.fast_lease, Ord::max)
     }
 

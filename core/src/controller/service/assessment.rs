@@ -272,7 +272,21 @@ fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus
         reported.is_some_and(|it| it.history().is_some())
             && candidates::others_have_more(view, observed)
     };
-    !status.data_intact && (was_complete(view) || (allows_loss && (has_served(view) || has_less())))
+    let has_lost = || has_served(view) || lacks_chosen_data(view, status) || has_less();
+    !status.data_intact && (was_complete(view) || (allows_loss && has_lost()))
+}
+
+/// Whether the primary may lack the data with which it was chosen. Its receipt bounds the loss by those data, so the
+/// receipt would understate the loss (promise 4).
+fn lacks_chosen_data(view: &View<'_>, status: &InstanceStatus) -> bool {
+    let Some(receipt) = view.ctx.state.receipt(view.name, view.assignment.epoch) else {
+        return false;
+    };
+    let mut considered = receipt.account.considered.iter();
+    let chosen = considered.find(|it| it.node == receipt.to.node);
+    chosen.is_some_and(|it| {
+        it.position.history().is_some() && !status.report.position.covers(&it.position)
+    })
 }
 
 /// Whether a restarted primary must not resume its role in this epoch. To follow it, its replicas would discard the

@@ -80,6 +80,22 @@ fn a_detach_is_not_reported_while_an_open_permit_may_undo_it() {
     assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)], "failed");
 }
 
+/// The reporter knows of the doubt only once the fence has ended.
+#[test]
+fn a_detach_is_not_reported_while_a_fence_has_replaced_an_open_permit() {
+    let mut bench = Bench::new();
+    bench.promoted(1);
+    let answers = bench.beats();
+    let (id, _) = one(&bench.granted(answers, without_n3()));
+    bench.conclude(id, Ok(proof()));
+    let answers = bench.beats();
+    let _lets_n3_in = one(&bench.granted(answers, primary(1)));
+    bench.granted(answers, without_n3());
+    assert!(one(&bench.pass(1_100)).1.is_fence());
+    bench.beats();
+    assert_eq!(bench.status().permits, [NodeId(2), NodeId(3)]);
+}
+
 /// The driver forgets the permitted members when a fence begins.
 #[test]
 fn a_primary_that_keeps_its_role_after_a_failed_fence_is_promoted_again() {

@@ -67,13 +67,24 @@ impl Bench {
 
     /// An agent that has not observed its instance yet.
     pub fn blind(kept: Option<PersistentState>) -> Self {
+        Self::started(kept, PersistentState::default())
+    }
+
+    /// The first agent after a boot, with a running instance.
+    pub fn booted(before_boot: PersistentState) -> Self {
+        let mut bench = Self::started(None, before_boot);
+        bench.see(running(1, Observed::Following { linked: false }));
+        bench
+    }
+
+    fn started(kept: Option<PersistentState>, before_boot: PersistentState) -> Self {
         let start = Start {
             member: member(),
             session: SESSION,
             agent: Some(endpoint("a1")),
             services: vec![service()],
             kept,
-            before_boot: Default::default(),
+            before_boot,
             heartbeat: Millis(100),
             lease: Millis(1_000),
         };

@@ -6,9 +6,13 @@ use super::member::{
 };
 use std::collections::BTreeSet;
 use tenure_core::{
-    DesiredRole, Directive, Epoch, Lifecycle, Millis, NodeId, Note, PrimaryState,
+    DesiredRole, Directive, Epoch, Lifecycle, Millis, NodeId, Note, Position, PrimaryState,
+    Timestamp,
     agent::AgentInput,
-    store::{Aspect, Observed, Proof, RequestError, StoreRequest},
+    store::{
+        Aspect, Attempt, Intents, Next, Observation, Observed, Planned, Proof, Repair,
+        RequestError, StepKind, StoreRequest, in_one_step,
+    },
 };
 
 const DOWN: Observed = Observed::Following { linked: false };
@@ -189,5 +193,59 @@ fn a_pause_puts_the_other_parts_in_doubt_if_they_differ() {
             out = bench.conclude(id, Ok(proof()));
         }
         assert_eq!(asked, expected);
+    }
+}
+
+#[test]
+fn after_a_boot_no_routine_repair_runs_before_the_first_grant() {
+    let mut bench = Bench::with(None);
+    let start = Repair::new("stopped", Planned::new(StepKind::Routine, "starting"));
+    let is_admitted = |bench: &Bench| {
+        let maintenance = bench.agent.maintenance();
+        start
+            .admit(maintenance, &mut Intents::default(), Timestamp(0))
+            .is_ok()
+    };
+    assert!(!is_admitted(&bench));
+    let answers = bench.beats();
+    bench.granted(answers, standby(1));
+    assert!(is_admitted(&bench));
+}
+
+#[test]
+fn a_replica_that_cannot_probe_any_more_withdraws_its_last_answer() {
+    let mut bench = Bench::new();
+    bench.ends(replica(1), Ok(proof()));
+    bench.see(running(1, Observed::Following { linked: true }));
+    let probing = Directive {
+        probe: true,
+        ..replica(1)
+    };
+    let silent = Proof {
+        sees_primary: Some(false),
+        ..proof()
+    };
+    bench.ends(probing, Ok(silent));
+    assert_eq!(bench.status().sees_primary, Some(false));
+    bench.see(Observation::unseen(
+        1,
+        DOWN,
+        Position::Unknown,
+        Note::default(),
+    ));
+    assert_eq!(bench.status().sees_primary, None);
+}
+
+/// The step applies the whole goal, so it would promote a store that has restarted empty.
+#[test]
+fn a_store_of_one_step_gets_no_members_and_no_pause_unless_it_is_primary() {
+    let mut bench = Bench::new();
+    let StoreRequest::Reach { goal, .. } = bench.ends(primary(1), Ok(proof())) else {
+        panic!("the agent did not promote");
+    };
+    for aspect in [Aspect::Members, Aspect::Pause] {
+        let next = |role| in_one_step(&goal, &Attempt::new(aspect), role, proof());
+        assert!(matches!(next(Observed::Writable), Next::Take(_)));
+        assert!(matches!(next(Observed::Fenced), Next::NotYet(_)));
     }
 }

@@ -365,6 +365,23 @@ fn after_a_boot_the_agent_refuses_promotion_while_a_pledge_may_last() {
     assert!(one(&out).1.promotion().is_some());
 }
 
+/// Servers that were restored from an older backup tell the booted node a shorter lease.
+#[test]
+fn after_a_boot_the_agent_waits_for_the_longest_pledge_that_it_may_have_given() {
+    let mut before = Bench::new();
+    let answers = before.beats();
+    let mut grant = before.grant(answers, standby(1));
+    grant.pledge_max = Millis(3_000);
+    before.tell(tenure_core::agent::AgentInput::Granted(grant));
+    let mut bench = Bench::booted(before.kept());
+    for (span, promotions) in [(2_900, 0), (600, 1)] {
+        bench.pass(span);
+        let answers = bench.beats();
+        let out = bench.granted(answers, primary(2));
+        assert_eq!(requests(&out).len(), promotions);
+    }
+}
+
 #[test]
 fn an_agent_refuses_a_pledge_that_its_directive_does_not_allow() {
     let mut bench = Bench::new();

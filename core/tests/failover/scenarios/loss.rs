@@ -331,3 +331,18 @@ fn the_position_of_a_frozen_primary_bounds_no_loss_for_a_new_leader() {
         |it: &Evidence| matches!(it, Evidence::Covered { within, .. } if *within < Millis(7_000));
     assert!(!evidence.iter().any(is_too_short), "{evidence:?}");
 }
+
+/// The first receipt bounds the loss by the data that the instance had when it was chosen.
+#[test]
+fn a_successor_that_loses_its_data_before_it_serves_gets_another_receipt() {
+    let mut world = begun(&Setup::new(66, LossPolicy::Available));
+    world.kill_agent(2);
+    world.kill_store(1);
+    world.run_until(Millis(3_000), |world| world.epoch() == 2);
+    assert_eq!(world.primary(), 3);
+    assert!(world.believes(3, 0).is_none());
+    world.restart_store(3);
+    world.store_mut(3).wipe();
+    world.run_until(Millis(10_000), |world| world.store(3).is_open());
+    assert_eq!(world.store(3).epoch.0, 3);
+}
