@@ -2,7 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::{Millis, Rejoin};
+use tenure_agent::driver::process::StartFacts;
+use tenure_client::store::StoreError;
+use tenure_core::store::{
+    AckSettings, Intents, Maintenance, Precondition, PrimaryGoal, Repair, Upkeep,
+};
+use tenure_core::{Millis, Rejoin, Timestamp};
 
 use super::*;
 use crate::facts::dialect::Dialect;
@@ -12,7 +17,8 @@ use crate::facts::row::Row;
 use crate::facts::semisync::{Naming, Plugins, SemiSync};
 use crate::facts::status::{Replica, Replication, Status};
 use crate::facts::{
-    Deadlock, NonMember, Notes, PlanSettings, Primary, Role, Source, Suspicion, Tail, TailKey,
+    CopyMethod, CopyNote, Deadlock, NonMember, Notes, PlanSettings, Primary, Role, Source, Stopped,
+    Suspicion, Tail, TailKey,
 };
 
 /// The primary writes as `A`, and the instance of the table as `B`.
@@ -64,7 +70,7 @@ fn status(id: &str, author: &str, read_only: bool) -> Status {
             },
         },
         lineage: lineage(&["1"]),
-        values: Row::of(&[("server_id", id), ("author", author)]),
+        values: Row::of(&[("server_id", id), ("author", author), ("version", "8.4.2")]),
     }
 }
 
@@ -99,7 +105,7 @@ fn replica() -> Facts {
             account: "own".to_owned(),
             needs_tls: false,
             may_resync: true,
-            keeps_old_data: false,
+            copy_method: CopyMethod::ClonePlugin,
             link_within: Duration::from_secs(1),
             apply_within: Duration::from_secs(1),
             is_managed: true,
@@ -124,7 +130,8 @@ fn replica() -> Facts {
         non_members: Vec::new(),
         schemas: None,
         events: Default::default(),
-        lost_position: None,
+        copy: Default::default(),
+        room: Default::default(),
         tail: None,
         upkeep: Default::default(),
     }
@@ -172,11 +179,43 @@ fn errant(facts: &mut Facts, changes: u64, is_complete: bool) {
 /// What it shows, the change to the facts, and words of the step that must follow.
 type Case = (&'static str, fn(&mut Facts), &'static str);
 
-fn check(base: fn() -> Facts, goal: &StoreGoal, cases: &[Case]) {
+/// A goal, and the part of it that is to be proven.
+struct Wanted {
+    goal: Goal,
+    aspect: Aspect,
+}
+
+fn running(facts: &Facts) -> Reading {
+    Reading::Running(Box::new(facts.clone()))
+}
+
+fn first_step(facts: &Facts, wanted: &Wanted) -> Next<Step> {
+    plan(&running(facts), &wanted.goal, &Attempt::new(wanted.aspect))
+}
+
+fn repairs_of(reading: &Reading) -> Vec<Repair<Step>> {
+    repairs(reading, Upkeep::default()).steps
+}
+
+/// What a row can name: `Step(STEP) as KIND`, `Destroy(INTENT, STEP)`, or `Unmet` for a step that would not be tried.
+fn in_words(next: &Next<Step>) -> String {
+    let Next::Take(planned) = next else {
+        return format!("{next:?}");
+    };
+    match planned.admit(Maintenance::Off, &mut Intents::default(), Timestamp(0)) {
+        Err(withheld) => format!("Unmet: {withheld}"),
+        Ok(_) if matches!(planned.kind, StepKind::Destructive(_)) => {
+            format!("Destroy({:?}, {:?})", planned.kind, planned.step)
+        }
+        Ok(_) => format!("Step({:?}) as {:?}", planned.step, planned.kind),
+    }
+}
+
+fn check(base: fn() -> Facts, goal: &Wanted, cases: &[Case]) {
     for (name, change, wanted) in cases {
         let mut facts = base();
         change(&mut facts);
-        let next = format!("{:?}", next_step(&facts, goal, &Attempt::default()));
+        let next = in_words(&first_step(&facts, goal));
         assert!(
             wanted.split(" … ").all(|it| next.contains(it)),
             "{name}: {next}"
@@ -184,18 +223,38 @@ fn check(base: fn() -> Facts, goal: &StoreGoal, cases: &[Case]) {
     }
 }
 
-fn follow() -> StoreGoal {
-    StoreGoal::Replica {
-        epoch: Epoch(1),
-        primary: endpoint("primary"),
+fn follow() -> Wanted {
+    Wanted {
+        goal: Goal::Replica {
+            epoch: Epoch(1),
+            primary: endpoint("primary"),
+        },
+        aspect: Aspect::Role,
     }
 }
 
-fn promote(write_acks: u32) -> StoreGoal {
-    StoreGoal::Primary {
+fn primary_goal(aspect: Aspect, write_acks: u32, pause: Option<Millis>) -> Wanted {
+    let goal = Goal::Primary(PrimaryGoal {
         epoch: PRIMARY_ROLE.epoch,
-        write_acks,
-        strict: true,
+        acks: AckSettings {
+            write_acks,
+            strict: true,
+        },
+        members: BTreeMap::new(),
+        pause,
+    });
+    Wanted { goal, aspect }
+}
+
+fn promote(write_acks: u32) -> Wanted {
+    primary_goal(Aspect::Role, write_acks, None)
+}
+
+fn intent(what: &str, detail: impl ToString) -> Intent {
+    Intent {
+        what: what.to_owned(),
+        why: String::new(),
+        detail: detail.to_string(),
     }
 }
 
@@ -203,7 +262,7 @@ fn promote(write_acks: u32) -> StoreGoal {
 fn towards_a_replica() {
     #[rustfmt::skip]
     let cases: &[Case] = &[
-        ("it is one", |_| (), "Reached(Follows"),
+        ("it is one", |_| (), "Reached("),
         ("it takes writes", |it| it.own.read_only = false, "Step(Fence"),
         ("a plug-in is missing", |it| it.own.semi.plugins.replica = None, "InstallSemiSyncPlugin"),
         ("a filter", |it| link(it).filter = Some("x".to_owned()), "Blocked … filter"),
@@ -227,9 +286,9 @@ fn towards_a_replica() {
             link(it).received = gtids("A:1-11");
         }, "Step(AwaitApplied"),
         ("data without a log", |it| it.own.replication.done = gtids(""), "Blocked … position is not known"),
-        ("an interrupted rewind", |it| {
+        ("a copy without GTIDs", |it| {
             it.own.replication.done = gtids("");
-            it.lost_position = Some(gtids("A:1-5"));
+            it.copy.copied_up_to = Some(gtids("A:1-5"));
         }, "Step(SetPosition"),
     ];
     check(replica, &follow(), cases);
@@ -242,7 +301,7 @@ fn data_are_destroyed_only_with_proof() {
         ("it has a commit that waits at the primary", |it| {
             it.own.replication.done = gtids("A:1-11");
             theirs(it).status.waiting = gtids("A:11");
-        }, "Reached(Follows"),
+        }, "Reached("),
         ("the primary has lost its own", |it| it.own.replication.done = gtids("A:1-11"), "NotYet … keeps its data"),
         ("an errant transaction", |it| it.own.replication.done = gtids("A:1-10,B:1"), "Step(SaveTail"),
         ("a tail of other transactions", |it| { errant(it, 0, true); it.tail.as_mut().unwrap().0.own = gtids("B:2"); }, "Step(SaveTail"),
@@ -263,7 +322,7 @@ fn data_are_destroyed_only_with_proof() {
         ("it changed data", |it| errant(it, 1, true), "Destroy … Copy("),
         ("the operator wants to see it", |it| { errant(it, 1, true); it.settings.may_resync = false; }, "Blocked … on_diverged"),
         ("no log has it", |it| errant(it, 0, false), "Blocked … no longer have them"),
-        ("the old data are kept", |it| { errant(it, 0, false); it.settings.keeps_old_data = true; }, "Destroy … Copy("),
+        ("the old data are kept", |it| { errant(it, 0, false); it.settings.copy_method = CopyMethod::MariadbBackup; }, "Destroy … Copy("),
         ("the primary waits for it", |it| {
             errant(it, 0, true);
             stop_receiver(it);
@@ -286,8 +345,13 @@ fn a_former_primary_with_extra_writes_says_how_it_returned() {
     facts.own.replication.replica = None;
     facts.notes.role = Some(Role::Primary(PRIMARY_ROLE));
     errant(&mut facts, 1, true);
-    let next = next_step(&facts, &follow(), &Attempt::default());
-    let Next::Destroy(_, Step::Copy(_, Some((rejoin, _)))) = next else {
+    let next = first_step(&facts, &follow());
+    let Next::Take(Planned {
+        step: Step::Copy(_, Some((rejoin, _))),
+        kind: StepKind::Destructive(_),
+        ..
+    }) = next
+    else {
         panic!("{next:?}");
     };
     assert_eq!(rejoin, Rejoin::Ahead);
@@ -315,7 +379,7 @@ fn towards_a_primary() {
     check(replica, &promote(1), of_replica);
     #[rustfmt::skip]
     let of_primary: &[Case] = &[
-        ("it is one", |_| (), "Reached(Done"),
+        ("it is one", |_| (), "Reached("),
         ("its epoch is missing", |it| it.own.lineage = lineage(&["1"]), "Step(WriteEpoch"),
         ("its commit would wait", |it| (it.own.lineage, it.own.semi.clients) = (lineage(&["1"]), 0), "Step(Close"),
         ("commits do not wait", |it| it.own.semi.enabled = false, "Step(WaitForReplicas"),
@@ -345,19 +409,19 @@ fn towards_the_other_goals() {
             name: "x".to_owned(),
         });
     }
-    let members = StoreGoal::Members(BTreeMap::new());
+    let members = primary_goal(Aspect::Members, 1, None);
     check(
         primary,
         &members,
         &[
-            ("alone", |_| (), "Reached(Permits"),
+            ("alone", |_| (), "Reached( … offset: 10"),
             ("a non-member", non_member, "EndConnections([7])"),
         ],
     );
     check(replica, &members, &[("a replica", |_| (), "Blocked")]);
     check(
         primary,
-        &StoreGoal::Paused(Millis(1)),
+        &primary_goal(Aspect::Pause, 1, Some(Millis(1))),
         &[("none yet", |_| (), "Step(Pause")],
     );
     #[rustfmt::skip]
@@ -369,40 +433,224 @@ fn towards_the_other_goals() {
             stop_receiver(it);
             link(it).received = gtids("");
             it.own.replication.done = gtids("A:1-4:6-10");
-        }, "Reached(At(Unknown"),
-        ("a set that has shrunk", |it| { stop_receiver(it); it.notes.suspicion = Some(Suspicion::Shrunk); }, "Reached(At(Unknown"),
+        }, "Reached(Proof { position: Unknown"),
+        ("a set that has shrunk", |it| { stop_receiver(it); it.notes.suspicion = Some(Suspicion::Shrunk); }, "Reached(Proof { position: Unknown"),
     ];
-    check(replica, &StoreGoal::Detached, detached);
+    let idle = Wanted {
+        goal: Goal::Idle,
+        aspect: Aspect::Role,
+    };
+    check(replica, &idle, detached);
+}
+
+/// The kind decides what waits during maintenance.
+#[test]
+fn only_the_restart_of_stopped_replication_is_routine() {
+    #[rustfmt::skip]
+    let cases: &[Case] = &[
+        ("an operator has stopped it", |it| link(it).applies = false, "as Routine"),
+        ("it has no primary", |it| it.own.replication.replica = None, "as Routine"),
+        ("it takes writes too", |it| { link(it).applies = false; it.own.read_only = false; }, "Step(Fence) as Fence"),
+        ("the primary has changed", |it| link(it).host = "old".to_owned(), "as Role"),
+        ("a former primary", |it| {
+            it.own.replication.replica = None;
+            it.notes.role = Some(Role::Primary(PRIMARY_ROLE));
+        }, "Step(Attach … as Role"),
+    ];
+    check(replica, &follow(), cases);
 }
 
 #[test]
-fn in_maintenance_only_the_fence_is_kept() {
-    let attempt = Attempt {
-        in_maintenance: true,
-        ..Attempt::default()
-    };
-    let mut facts = replica();
-    link(&mut facts).applies = false;
-    assert!(matches!(
-        next_step(&facts, &follow(), &attempt),
-        Next::NotYet(_)
-    ));
-    facts.own.read_only = false;
-    assert_eq!(
-        next_step(&facts, &follow(), &attempt),
-        Next::Step(Step::Fence)
+fn mariadb_takes_no_writes_while_it_should_wait_for_two_replicas() {
+    let on_mariadb = |it: &mut Facts| it.own.dialect = Dialect::MariaDb;
+    let why = "Blocked … write_acks is 2, but MariaDB's semi-synchronous replication can wait for only one replica";
+    check(
+        replica,
+        &promote(2),
+        &[("it is not promoted", on_mariadb, why)],
     );
+    let closed = |it: &mut Facts| {
+        it.own.dialect = Dialect::MariaDb;
+        it.own.read_only = true;
+    };
+    check(primary, &promote(2), &[("it stays closed", closed, why)]);
+    check(
+        primary,
+        &promote(1),
+        &[("the policy is corrected", closed, "Step(Open")],
+    );
+}
+
+fn full_disk() -> Option<Precondition> {
+    Some(Precondition::FreeSpace {
+        directory: "/full".to_owned(),
+        needed: 2,
+        free: Some(1),
+    })
+}
+
+fn set_version(status: &mut Status, version: &str) {
+    status.values = status
+        .values
+        .with(&[Row::of(&[("name", "version"), ("value", version)])]);
+}
+
+#[test]
+fn a_step_without_room_or_with_another_version_is_not_tried() {
+    #[rustfmt::skip]
+    let cases: &[Case] = &[
+        ("a tail", |it| { errant(it, 1, true); it.tail = None; it.room.for_tail = full_disk(); }, "Unmet … /full"),
+        ("a tail that is only counted", |it| {
+            errant(it, 1, true);
+            it.tail = None;
+            it.room.for_tail = full_disk();
+            it.settings.may_resync = false;
+        }, "Step(SaveTail"),
+        ("the logs of a rewind", |it| {
+            errant(it, 0, true);
+            stop_receiver(it);
+            link(it).applies = false;
+            theirs(it).status.semi.clients = 0;
+            it.room.for_logs = full_disk();
+        }, "Unmet … /full"),
+        ("logs that are the only record", |it| {
+            it.notes.suspicion = Some(Suspicion::Shrunk);
+            it.notes.role = Some(Role::Primary(PRIMARY_ROLE));
+            it.room.for_logs = full_disk();
+        }, "Unmet … /full"),
+        ("logs whose tail is saved", |it| { errant(it, 1, true); it.room.for_logs = full_disk(); }, "Destroy … Copy("),
+        ("a copy", |it| { errant(it, 1, true); it.room.for_copy = full_disk(); }, "Unmet … /full"),
+        ("a clone from a later series", |it| { errant(it, 1, true); set_version(&mut it.own, "8.0.36"); }, "Unmet … 8.4 or later at own"),
+        ("a clone from an earlier series", |it| { errant(it, 1, true); set_version(&mut it.own, "9.6.0"); }, "Unmet … 9.6 or later at primary"),
+        ("a clone within a series", |it| { errant(it, 1, true); set_version(&mut it.own, "8.4.7"); }, "Destroy … Copy("),
+        ("a program copies across series", |it| {
+            errant(it, 1, true);
+            set_version(&mut it.own, "8.0.36");
+            it.settings.copy_method = CopyMethod::Program;
+        }, "Destroy … Copy("),
+    ];
+    check(replica, &follow(), cases);
+}
+
+/// A server whose clone has failed after it had dropped all data.
+fn emptied() -> Facts {
+    let mut facts = replica();
+    facts.notes.unverified_copy = Some(CopyNote {
+        began_at: gtids("A:1-10").to_string(),
+        datadir: "/data".into(),
+    });
+    facts.own.replication.replica = None;
+    facts.own.replication.done = gtids("");
+    facts.own.lineage = lineage(&[]);
+    facts.schemas = Some(Vec::new());
+    facts
+}
+
+#[test]
+fn an_interrupted_clone_is_made_again() {
+    let again = "Destroy … an earlier copy of all data was interrupted … Copy(";
+    #[rustfmt::skip]
+    let cases: &[Case] = &[
+        ("it looks like a new server", |_| (), again),
+        ("it has kept its GTIDs", |it| it.own.replication.done = gtids("A:1-10"), again),
+        ("it has kept its epochs", |it| { it.own.lineage = lineage(&["1"]); it.own.replication.done = gtids("A:1-5"); }, again),
+        ("the pause is not over", |it| it.copy.failure = Some(StoreError::Blocked("why".to_owned())), "NotYet … try again (why)"),
+        ("the primary is away", |it| { it.own.replication = replica().own.replication; it.primary = None; }, "NotYet"),
+    ];
+    check(emptied, &follow(), cases);
+    assert_eq!(emptied().position(), Position::Unknown);
+}
+
+#[test]
+fn the_open_act_is_finished_and_then_closed() {
+    let next = |facts: &Facts, open: Intent| {
+        let attempt = Attempt {
+            open_intent: Some(open),
+            ..Attempt::new(Aspect::Role)
+        };
+        plan(&running(facts), &follow().goal, &attempt)
+    };
+    let mut halfway = replica();
+    halfway.own.replication.done = gtids("");
+    let rewinding = next(&halfway, intent(REWIND, gtids("A:1-5")));
+    assert_eq!(rewinding, take(Step::SetPosition(gtids("A:1-5"))));
+    assert_eq!(next(&replica(), intent(REWIND, "")), Next::CloseIntent);
+
+    let mut failed = emptied();
+    assert!(in_words(&next(&failed, intent(COPY, ""))).starts_with("Destroy"));
+    failed.copy.has_ended = true;
+    assert_eq!(next(&failed, intent(COPY, "")), Next::CloseIntent);
+}
+
+fn repairs_in_words(reading: &Reading) -> String {
+    let in_words =
+        |repair: &Repair<Step>| format!("{}: {:?}", repair.planned.step, repair.planned.kind);
+    Vec::from_iter(repairs_of(reading).iter().map(in_words)).join("; ")
+}
+
+#[test]
+fn a_stopped_instance_is_started_unless_its_data_are_being_replaced() {
+    type StoppedCase = (fn(&mut Stopped), &'static str);
+    #[rustfmt::skip]
+    let cases: &[StoppedCase] = &[
+        (|_| (), "starting the instance: Routine"),
+        (|it| it.start.is_due = false, ""),
+        (|it| it.half_swapped = Some("/data".into()), "putting the old data directory back: Routine; starting the instance: Routine"),
+        (|it| { it.half_swapped = Some("/data".into()); it.is_copying = true; }, ""),
+        (|it| { it.is_lingering = true; it.start.is_due = false; }, "killing the server, whose shutdown hangs: Fence"),
+    ];
+    for (change, wanted) in cases {
+        let mut stopped = Stopped {
+            start: StartFacts { is_due: true },
+            ..Stopped::default()
+        };
+        change(&mut stopped);
+        assert_eq!(repairs_in_words(&Reading::Stopped(stopped)), *wanted);
+    }
+}
+
+#[test]
+fn each_repair_says_whether_it_belongs_to_the_fence() {
+    fn raise(facts: &mut Facts, taken: u64) {
+        facts.upkeep.limit_raise = Some(LimitRaise {
+            taken,
+            from: 100,
+            to: 132,
+        });
+    }
+    #[rustfmt::skip]
+    let cases: &[Case] = &[
+        ("nothing is wrong", |_| (), ""),
+        ("few connections are left", |it| raise(it, 90), "raising max_connections: Routine"),
+        ("none is left for the fence", |it| { raise(it, 101); it.settings.is_fence_due = true; }, "raising max_connections: Fence; fencing the instance: Fence"),
+        ("it was the primary", |it| it.upkeep.has_old_clients = true, "disconnecting the former primary's clients: Fence"),
+        ("its predecessor was out of reach", |it| {
+            it.upkeep.unfenced = Some(Predecessor { endpoint: endpoint("old"), replaced_in: Epoch(2) });
+        }, "fencing the former primary old:1: Fence"),
+        ("its applier is stuck", |it| it.upkeep.retry = Some(crate::facts::Retry { account: None }), "starting the replication SQL thread: Routine"),
+        ("its GTIDs have shrunk", |it| it.upkeep.may_be_restored = true,
+            "recording that the GTID set was reset: Routine; accepting the GTID set of a restored backup: Fence"),
+    ];
+    for (name, change, wanted) in cases {
+        let mut facts = replica();
+        let right = [
+            ("gtid_mode", "ON"),
+            ("sync_binlog", "1"),
+            ("replica_net_timeout", "5"),
+        ];
+        facts.own.values = Row::of(&right);
+        change(&mut facts);
+        assert_eq!(repairs_in_words(&running(&facts)), *wanted, "{name}");
+    }
 }
 
 #[test]
 fn a_primary_whose_commits_stop_waiting_is_closed() {
     let mut facts = primary();
     facts.own.semi.enabled = false;
-    let first = repairs(&facts).remove(0);
-    assert_eq!(
-        (first.step, first.is_fence),
-        (Step::Close { gently: true }, true)
-    );
+    let first = repairs_of(&running(&facts)).remove(0).planned;
+    assert_eq!(first.step, Step::Close { gently: true });
+    assert_eq!(first.kind, StepKind::Fence);
 }
 
 #[test]
@@ -416,14 +664,14 @@ fn an_adoption_holds_writes_back_until_a_member_acknowledges() {
         id: 7,
         name: "x".to_owned(),
     });
-    let next = next_step(
-        &facts,
-        &StoreGoal::Members(BTreeMap::new()),
-        &Attempt::default(),
-    );
-    assert!(matches!(next, Next::Step(Step::Pause(_))), "{next:?}");
+    let next = in_words(&first_step(&facts, &primary_goal(Aspect::Members, 1, None)));
+    assert!(next.starts_with("Step(Pause("), "{next}");
     facts.own.values = Row::of(&[("pause", "8")]);
-    let resumes = |facts: &Facts| repairs(facts).iter().any(|it| it.step == Step::Resume);
+    let resumes = |facts: &Facts| {
+        repairs_of(&running(facts))
+            .iter()
+            .any(|it| it.planned.step == Step::Resume)
+    };
     assert!(!resumes(&facts));
     facts.non_members.clear();
     assert!(resumes(&facts));
@@ -434,9 +682,12 @@ fn lost_acknowledgements_cost_mysql_no_client() {
     let mut facts = primary();
     facts.upkeep.deadlock = Some(Deadlock::LostAcks);
     assert_eq!(
-        repairs(&facts)[0].step,
+        repairs_of(&running(&facts))[0].planned.step,
         Step::CommitOnceMore(PRIMARY_ROLE.epoch)
     );
     facts.own.dialect = Dialect::MariaDb;
-    assert_eq!(repairs(&facts)[0].step, Step::Close { gently: false });
+    assert_eq!(
+        repairs_of(&running(&facts))[0].planned.step,
+        Step::Close { gently: false }
+    );
 }
