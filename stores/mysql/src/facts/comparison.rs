@@ -30,6 +30,7 @@ pub(crate) fn compare(dialect: Dialect, own: &DataSet, theirs: &DataSet) -> Opti
             let fork = match by_epochs(own, theirs) {
                 Some(fork) if is_clean => fork,
                 by_epochs => {
+                    let by_epochs = by_epochs.or_else(|| before_unshared_epochs(own, theirs));
                     let own = BinlogState::read(&own.written)?;
                     let theirs = BinlogState::read(&theirs.written)?;
                     let by_logs = own.shared_with(&theirs);
@@ -57,14 +58,59 @@ pub(crate) fn compare(dialect: Dialect, own: &DataSet, theirs: &DataSet) -> Opti
     }
 }
 
-/// Compares two MySQL instances by their GTID sets alone. These sets name every transaction.
+/// Compares two MySQL instances by their GTID sets. These sets name every transaction, unless a GTID was used twice.
 fn by_sets(own: &DataSet, theirs: &DataSet) -> Comparison {
-    let alone = own.gtids.without(&theirs.gtids);
+    let reliable = before_reuse(own, theirs);
+    let alone = own
+        .gtids
+        .without(reliable.as_ref().unwrap_or(&theirs.gtids));
     let fork = own.gtids.without(&alone);
     Comparison {
         own: alone,
         ..compare_sets(own, theirs, fork)
     }
+}
+
+/// The primary's transactions before the first epoch whose GTIDs stand for other transactions at the instance. None if
+/// there is no such epoch.
+///
+/// A server that has lost its latest transactions, by a rewind, a copy or a restore, uses their GTIDs again when it
+/// becomes primary. An instance that still has the lost ones would skip the new ones without any error. The first of those
+/// is the row of the epoch. So such an instance has the GTID of a row that it lacks.
+fn before_reuse(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
+    // Before an adoption, clients write between the agent's reading and its row.
+    own.lineage.epoch()?;
+    let changes = theirs.lineage.changes().iter();
+    let mut reused = None;
+    let mut end = theirs.gtids.clone();
+    for change in changes.take_while(|change| !own.lineage.has(change.epoch)) {
+        let beginning = Gtids::read(Dialect::MySql, &change.gtids)?;
+        let mut added = end.without(&beginning);
+        // An epoch may also have empty transactions with the GTIDs of others. Only the latest one has a known author.
+        if Some(change.epoch) == theirs.lineage.epoch() {
+            added = added.written_by(&theirs.author);
+        }
+        if !added.is_empty() && own.gtids.has_all_of(&added.first_of_each_source()) {
+            reused = Some(beginning.clone());
+        }
+        end = beginning;
+    }
+    reused
+}
+
+/// The latest point at which two histories of MariaDB can have forked, if each has epochs and they share none.
+///
+/// A server with a new data directory counts from 1 again, under its old `server_id`. So by the logs alone, an instance
+/// with its earlier transactions would only seem to be behind.
+fn before_unshared_epochs(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
+    own.lineage.epoch()?;
+    let oldest = theirs.lineage.changes().last()?;
+    // The primary may have deleted the rows of older epochs, so those prove nothing.
+    let unshared = own.lineage.end_of(oldest.epoch);
+    let first = unshared
+        .filter(|it| it.began < oldest.began)
+        .unwrap_or(oldest);
+    Gtids::read(Dialect::MariaDb, &first.gtids)
 }
 
 /// The point up to which two histories are the same, by the latest epoch that both record. In each history
@@ -221,6 +267,84 @@ mod tests {
         assert_eq!(compared(&own, &other), None);
         let empty = holding(Dialect::MariaDb, &[], "", "");
         assert_eq!(compared(&empty, &other), Some((Behind, String::new())));
+    }
+
+    /// Server 1 has got a new data directory, and was promoted with it.
+    #[test]
+    fn histories_without_a_shared_epoch_fork_before_their_epochs() {
+        let data = |epochs, gtids| holding(Dialect::MariaDb, epochs, gtids, gtids);
+        let first = data(&[(1, "0-1-3")], "0-1-20");
+        let anew = data(&[(4, "0-1-3")], "0-1-90");
+        assert_eq!(
+            compared(&first, &anew),
+            Some((Diverged, "0-1-3".to_owned()))
+        );
+        // The primary has only deleted its oldest rows.
+        let pruned = data(&[(3, "0-1-70")], "0-1-90");
+        assert_eq!(
+            compared(&first, &pruned),
+            Some((Behind, "0-1-20".to_owned()))
+        );
+        assert_eq!(
+            compared(&anew, &pruned),
+            Some((Diverged, "0-1-3".to_owned()))
+        );
+    }
+
+    /// The primary `A` has lost its transactions after 50, and has begun epoch 2 with the GTID 51.
+    #[test]
+    fn gtids_that_were_used_twice_are_errant() {
+        let a = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
+        let b = "4e11fa47-71ca-11e1-9e33-c80aa9429562";
+        let named = |text: &str| text.replace('A', a).replace('B', b);
+        let data = |epochs: &[(u64, &str)], gtids: &str, author: &str| DataSet {
+            author: named(author),
+            ..holding(Dialect::MySql, epochs, &named(gtids), "")
+        };
+        let fifty = named("A:1-50");
+        let ninety = named("A:1-90");
+        let one = [(1, "")];
+        let two = [(1, ""), (2, fifty.as_str())];
+        let three = [(1, ""), (2, fifty.as_str()), (3, ninety.as_str())];
+        let table = [
+            (
+                data(&one, "A:1-60", ""),
+                data(&two, "A:1-90", "A"),
+                "A:51-60",
+            ),
+            (
+                data(&one, "A:1-60", ""),
+                data(&two, "A:1-55", "A"),
+                "A:51-60",
+            ),
+            (
+                data(&one, "A:1-60", ""),
+                data(&two, "A:1-90,B:1", "A"),
+                "A:51-60",
+            ),
+            (
+                data(&one, "A:1-60", ""),
+                data(&three, "A:1-90,B:1-9", "B"),
+                "A:51-60",
+            ),
+            // It lacks the GTID of the row, or it has the row.
+            (data(&one, "A:1-50", ""), data(&two, "A:1-90", "A"), ""),
+            (data(&two, "A:1-60", ""), data(&two, "A:1-90", "A"), ""),
+            // The successor `B` has committed the last ten as empty transactions.
+            (
+                data(&one, "A:1-60", ""),
+                data(&two, "A:1-60,B:1-9", "B"),
+                "",
+            ),
+        ];
+        for (own, theirs, errant) in table {
+            let found = compare(Dialect::MySql, &own, &theirs).unwrap();
+            assert_eq!(
+                found.own.to_string(),
+                named(errant),
+                "{own:?} and {theirs:?}"
+            );
+        }
     }
 
     #[test]

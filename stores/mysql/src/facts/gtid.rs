@@ -122,6 +122,17 @@ impl Gtids {
         own
     }
 
+    /// The first GTID of each source of MySQL.
+    pub(crate) fn first_of_each_source(&self) -> Self {
+        let mut first = self.clone();
+        if let Self::All(all) = &mut first {
+            for intervals in all.values_mut() {
+                *intervals = Vec::from_iter(intervals.first().map(|(from, _)| (*from, *from)));
+            }
+        }
+        first
+    }
+
     /// Each GTID of MySQL by itself. None if one has a tag, or if there are more than `most`.
     pub(crate) fn each(&self, most: u64) -> Option<Vec<String>> {
         let Self::All(all) = self else {

@@ -68,6 +68,12 @@ impl Lineage {
         later.min_by_key(|change| change.epoch)
     }
 
+    /// The lineage of an instance that has only the first `count` transactions of this history.
+    pub(crate) fn within(&self, count: u64) -> Self {
+        let changes = self.0.iter().filter(|change| change.began < count);
+        Self(changes.cloned().collect())
+    }
+
     pub(crate) fn has(&self, epoch: u64) -> bool {
         self.0.iter().any(|change| change.epoch == epoch)
     }
@@ -78,6 +84,8 @@ impl Lineage {
 pub(crate) struct DataSet {
     /// The instance's `server_id`.
     pub(crate) server: u32,
+    /// How GTIDs name the instance: its `server_uuid` in MySQL, and else its `server_id`.
+    pub(crate) author: String,
     pub(crate) lineage: Lineage,
     pub(crate) gtids: Gtids,
     /// Every GTID that the instance's binary log has ever contained, in the dialect's format.
@@ -104,6 +112,7 @@ pub(crate) mod tests {
         };
         DataSet {
             server: 2,
+            author: "2".to_owned(),
             lineage: Lineage(epochs.iter().rev().map(change).collect()),
             gtids: read(gtids),
             written: written.to_owned(),

@@ -31,7 +31,7 @@ use dialect::Dialect;
 use errant::ErrantTransactions;
 use events::Events;
 use gtid::Gtids;
-use lineage::Lineage;
+use lineage::{DataSet, Lineage};
 use semisync::Former;
 use status::{Replica, Status};
 
@@ -534,6 +534,19 @@ impl Facts {
     pub(crate) fn needs_purged_logs_of(&self, primary: &Endpoint) -> bool {
         let replica = self.own.replica();
         replica.is_some_and(|replica| replica.is_at(primary) && replica.failed_with("purged"))
+    }
+
+    /// What the instance will have once it has applied its relay log. It may lack the rows of epochs that are in there.
+    pub(crate) fn received_data(&self) -> DataSet {
+        let mut data = self.own.data();
+        data.gtids = self.own.replication.all();
+        if let Some(source) = &self.source {
+            let lineage = source.lineage.within(data.gtids.count());
+            if lineage.epoch() > data.lineage.epoch() {
+                data.lineage = lineage;
+            }
+        }
+        data
     }
 
     /// Whether the instance lacks a transaction of its primary, although it has a later one.

@@ -271,6 +271,7 @@ impl Status {
     pub(crate) fn data(&self) -> DataSet {
         DataSet {
             server: self.server_id(),
+            author: self.values.text("author").to_owned(),
             lineage: self.lineage.clone(),
             gtids: self.replication.done.with(&self.waiting),
             written: self.values.text("written").to_owned(),

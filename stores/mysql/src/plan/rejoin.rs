@@ -61,7 +61,10 @@ impl Choice<'_> {
             None => format!("up to {alone}, nothing in common with the primary"),
         };
         let rejoin = found.as_ref().map_or(Rejoin::Diverged, |it| it.rejoin);
-        if let Some(found) = found.filter(|_| tail.is_harmless()) {
+        // Data of another history have no position in this one, whatever their transactions have changed.
+        let is_related =
+            |found: &Comparison| !found.fork.is_empty() || own.lineage.epoch().is_none();
+        if let Some(found) = found.filter(|found| tail.is_harmless() && is_related(found)) {
             return self.without_a_copy(&found);
         }
         let here = &facts.settings.endpoint;
@@ -114,7 +117,13 @@ impl Choice<'_> {
         }
         // This keeps the binary logs. It is impossible while commits wait for this very replica.
         let can_commit = !theirs.semi.enabled || theirs.semi.clients >= theirs.semi.count;
-        if let Some(each) = found.own.each(EMPTY_COMMITS_MAX).filter(|_| can_commit) {
+        // The primary may have used one of these GTIDs again, for a transaction that the replica would then skip.
+        let are_unused = found.own.without(&theirs.data().gtids) == found.own;
+        if let Some(each) = found
+            .own
+            .each(EMPTY_COMMITS_MAX)
+            .filter(|_| can_commit && are_unused)
+        {
             return take(Step::CommitEmpty(self.primary.clone(), each));
         }
         if let Some(replica) = own.replica().filter(|it| it.applies || it.has_receiver()) {
@@ -256,6 +265,9 @@ fn saved(tail: &Tail, errant: &str) -> String {
             wording::size(tail.bytes),
             path.display()
         ),
+        None if tail.is_harmless() => {
+            format!("nothing was saved, because its errant transactions ({errant}) changed no data")
+        }
         None if tail.has_gap => format!(
             "this instance lacked transactions of the primary, because it had logged errant transactions ({errant}), \
              which changed no data"

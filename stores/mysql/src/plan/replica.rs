@@ -224,12 +224,13 @@ impl Choice<'_> {
         if replica.has_receiver() {
             return Some(take(Step::StopReceiver));
         }
-        let has_primary_all = self
-            .theirs
-            .status
-            .data()
-            .gtids
-            .has_all_of(&replica.received);
+        // GTIDs alone do not show this. MariaDB's new primary gives its own transactions the numbers of those that it lacks.
+        let found = compare(
+            own.dialect,
+            &facts.received_data(),
+            &self.theirs.status.data(),
+        );
+        let has_primary_all = found.is_some_and(|found| found.fork.has_all_of(&replica.received));
         // MySQL keeps its relay log while the applier runs. So no long statement and no backup delays the link.
         if own.dialect == Dialect::MySql && has_primary_all && replica.by_gtid {
             return None;

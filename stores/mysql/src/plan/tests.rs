@@ -176,6 +176,44 @@ fn errant(facts: &mut Facts, changes: u64, is_complete: bool) {
     facts.tail = Some((key, tail));
 }
 
+/// Lets the primary begin epoch 2 after these transactions.
+fn begin_second_epoch(facts: &mut Facts, after: &Gtids) {
+    let began = after.count().to_string();
+    let second = Row::of(&[
+        ("epoch", "2"),
+        ("began", &began),
+        ("gtids", &after.to_string()),
+    ]);
+    let first = Row::of(&[("epoch", "1"), ("began", "0"), ("gtids", "")]);
+    theirs(facts).status.lineage = Lineage::read(&[second, first]);
+}
+
+/// Notes that the instance's errant transactions changed no data.
+fn harmless(facts: &mut Facts, own: &str) {
+    let done = facts.own.replication.done.clone();
+    errant(facts, 0, true);
+    facts.own.replication.done = done;
+    facts.tail.as_mut().unwrap().0.own = gtids(own);
+    stop_receiver(facts);
+    link(facts).applies = false;
+}
+
+/// A MariaDB that has applied `0-3-5` of a former primary, and received `0-3-8`. The present primary began after `fork`.
+fn with_mariadb_relay_log(facts: &mut Facts, fork: &str) {
+    let read = |text| Gtids::read(Dialect::MariaDb, text).unwrap();
+    begin_second_epoch(facts, &read(fork));
+    stop_receiver(facts);
+    link(facts).host = "old".to_owned();
+    link(facts).received = read("0-3-8");
+    facts.source = None;
+    let theirs = &mut facts.primary.as_mut().unwrap().as_mut().unwrap().status;
+    for (status, done) in [(&mut facts.own, "0-3-5"), (theirs, "0-1-20")] {
+        status.dialect = Dialect::MariaDb;
+        status.replication.done = read(done);
+        status.waiting = read("");
+    }
+}
+
 /// What it shows, the change to the facts, and words of the step that must follow.
 type Case = (&'static str, fn(&mut Facts), &'static str);
 
@@ -294,6 +332,23 @@ fn towards_a_replica() {
     check(replica, &follow(), cases);
 }
 
+/// The applier has had its time, so the plan must decide whether the relay log may go.
+#[test]
+fn mariadb_discards_only_a_relay_log_that_the_primary_has() {
+    let goal = follow().goal;
+    let mut attempt = Attempt::new(Aspect::Role);
+    attempt.waited = Duration::from_secs(1);
+    for (fork, wanted) in [
+        ("0-3-8", "Step(StopApplier"),
+        ("0-3-6", "applying its relay log"),
+    ] {
+        let mut facts = replica();
+        with_mariadb_relay_log(&mut facts, fork);
+        let next = in_words(&plan(&running(&facts), &goal, &attempt));
+        assert!(next.contains(wanted), "after {fork}: {next}");
+    }
+}
+
 #[test]
 fn data_are_destroyed_only_with_proof() {
     #[rustfmt::skip]
@@ -319,6 +374,16 @@ fn data_are_destroyed_only_with_proof() {
             it.notes.role = Some(Role::Primary(PrimaryRole { acks: 0, ..PRIMARY_ROLE }));
         }, "Blocked … Save what you need"),
         ("it changed nothing", |it| errant(it, 0, true), "Step(CommitEmpty"),
+        ("the primary has used its GTIDs again", |it| begin_second_epoch(it, &gtids("A:1-7")), "Step(SaveTail"),
+        ("no empty transaction can stand for those", |it| {
+            begin_second_epoch(it, &gtids("A:1-7"));
+            harmless(it, "A:8-10");
+        }, "Destroy … Rewind("),
+        ("it has nothing in common, and changed nothing", |it| {
+            it.own.replication.done = gtids("B:1-3");
+            link(it).received = gtids("");
+            harmless(it, "B:1-3");
+        }, "Destroy … Copy( … changed no data"),
         ("it changed data", |it| errant(it, 1, true), "Destroy … Copy("),
         ("the operator wants to see it", |it| { errant(it, 1, true); it.settings.may_resync = false; }, "Blocked … on_diverged"),
         ("no log has it", |it| errant(it, 0, false), "Blocked … no longer have them"),
