@@ -138,7 +138,9 @@ fn comes_to_rest(world: &mut World) {
             !any,
             "not recovered within {within}, although any loss is allowed"
         );
-        let says = world.comes(Millis(5_000), |world| world.gap().is_some());
+        let lacks_proof =
+            |world: &World| world.gap().is_some() || world.has_only_unfinished_copies();
+        let says = world.comes(Millis(5_000), lacks_proof);
         assert!(says, "not recovered within {within}: {:?}", world.blocked());
         world.count("blocked at the end");
         world.set_loss(LossPolicy::Available);

@@ -6,7 +6,7 @@ use tenure_core::{
     Assignment, Cause, Command, Epoch, LossPolicy, Millis, NodeId, NodeRef, Note, Outcome, Policy,
     PrimaryPolicy, Receipt, Revision, Service, ServiceName,
     controller::{Blocker, Explanation, Forecast, Moved, OperatorRequest},
-    decision::ProofGap,
+    decision::{PassedOver, ProofGap},
 };
 
 impl World {
@@ -126,6 +126,19 @@ impl World {
             return None;
         };
         (!storm).then_some(gap)
+    }
+
+    /// Whether the first service's primary has restarted, while no other instance has finished its copy of all data. No
+    /// instance can prove anything then, but the leader only says that it has no candidate.
+    pub fn has_only_unfinished_copies(&self) -> bool {
+        let Some(Blocker::NoCandidate { excluded }) = self.blocked() else {
+            return false;
+        };
+        // No instance of the world has the preference 0. Only a driver gives this reason, for a copy that it has not verified.
+        let are_unfinished = excluded
+            .iter()
+            .all(|it| it.why == PassedOver::PreferenceZero);
+        are_unfinished && !excluded.is_empty() && !self.store(self.primary()).writable
     }
 
     pub fn what_if_lost(&self, node: u64) -> Vec<Forecast> {
