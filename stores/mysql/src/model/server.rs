@@ -174,7 +174,9 @@ impl Server {
 
     /// Applies the log until it has this length. A primary gives its new writes their GTIDs here.
     pub(super) fn apply(&mut self, all: &mut Transactions, log: &[u64], until: usize) {
-        for (index, &entry) in log.iter().enumerate().take(until).skip(self.applied) {
+        while self.applied < until.min(log.len()) {
+            let index = self.applied;
+            let entry = log[index];
             let gtid = all.known_gtid(entry).unwrap_or_else(|| {
                 let gtid = self.executed.next(all.dialect, self.author);
                 all.name_write(entry, gtid);
@@ -191,7 +193,7 @@ impl Server {
                     }
                 });
             }
-            self.applied = index + 1;
+            self.applied += 1;
         }
     }
 
