@@ -93,6 +93,27 @@ fn before_attach(
     theirs: &Primary,
     attempt: &Attempt<Step>,
 ) -> Next<Step> {
+    let target = Target {
+        epoch,
+        primary,
+        theirs,
+    };
+    // Until Redis has loaded its first key it looks empty. It would be noted as a replica of this primary, and its data
+    // would then be replaced without a save.
+    if facts.own.persistence.loading {
+        return Next::NotYet(format!(
+            "waiting to replicate from {primary} until Redis has loaded its data"
+        ));
+    }
+    // The leader leaves out an instance that does not link, and its account goes. The report must still name the cause.
+    if let LongStepState::Done {
+        key,
+        output: SaveOutcome::NoRoom { .. },
+    } = &facts.saving
+        && noted_fork(facts, epoch) == Some(key)
+    {
+        return before_save(facts, &target, key.clone());
+    }
     if theirs.user.is_none() {
         if attempt.waited < facts.settings.link_within {
             return Next::Wait((attempt.waited / 4).max(READ_EVERY));
@@ -111,11 +132,7 @@ fn before_attach(
         ));
     }
     let own = &facts.own.replication.track;
-    let target = Target {
-        epoch,
-        primary,
-        theirs,
-    };
+
     let attach =
         |rejoin, said: &str| target.attach(facts, harmless_kind(facts), (rejoin, said.to_owned()));
     let fork = match (noted_fork(facts, epoch), facts.compared_with(theirs)) {

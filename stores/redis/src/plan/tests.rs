@@ -251,6 +251,7 @@ fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
         ("Blocked", |it| { saved(it, 1); it.settings.on_diverged = OnDiverged::Block; }),
         ("offset: None", |it| it.own.replication = at("x", 9, None)),
         ("it has no data", |it| { without_history(it); it.own.keys = 1; }),
+        ("has loaded its data", |it| { without_history(it); it.own.keys = 0; it.own.persistence.loading = true; }),
         ("SaveTail", |it| { without_history(it); it.notes.role = Some(Role::Replica); }),
         ("a replica before", |it| {
             it.own.replication = at("x", 9, None);
@@ -315,6 +316,7 @@ fn a_save_is_not_tried_without_room_or_a_working_disk() {
         ("SaveTail", |it| { it.own.replication.track.offset = 1_101; it.settings.on_diverged = OnDiverged::Block; }),
         // Redis is not asked for all its data again before they fit.
         (NO_ROOM, |it| has_offered(it, 1_001)),
+        (NO_ROOM, |it| { has_offered(it, 1_001); it.notes.fork = Some(without_history(it)); theirs(it).user = None; }),
         ("SaveTail", |it| has_offered(it, 1_000)),
         (NO_ROOM, |it| { without_history(it); it.free_space = Some(0); }),
         ("SaveTail", |it| { it.saving = LongStepState::Running { key: without_history(it), bytes: 9 }; it.free_space = Some(0); }),
