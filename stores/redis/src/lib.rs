@@ -36,10 +36,14 @@ mod connection;
 mod facts;
 #[cfg(test)]
 mod garbage;
+#[cfg(test)]
+mod model;
 mod plan;
 mod read;
 mod run;
 mod settings;
+#[cfg(test)]
+mod test_server;
 mod tools;
 
 use std::sync::{Arc, atomic::AtomicU32};
@@ -58,7 +62,7 @@ use tokio::time::Instant;
 use connection::Connector;
 use connection::connections::Connections;
 use facts::members::Members;
-use facts::notes::{Fork, Notes, Role};
+use facts::notes::{Fork, Notes};
 use facts::received::Received;
 use facts::tail::{DataMatch, DataPair, SaveOutcome};
 use facts::{Facts, FormerPrimary, Found, Pause};
@@ -189,18 +193,8 @@ impl Redis {
 
     fn note_following(&mut self, epoch: Epoch, primary: &Endpoint, facts: &Facts) {
         self.supervisor.fence_due = false;
-        // Without the primary's run id the agent could not notice later that the primary was restarted.
-        let followed = facts.primary.as_ref().map(|it| it.followed(epoch, primary));
-        self.journal.note(|notes| {
-            notes.rejoin = Default::default();
-            if !notes.follows(epoch, primary) {
-                notes.followed = followed;
-            }
-            if facts.own.is_linked() {
-                notes.role = Some(Role::Replica);
-                notes.fork = None;
-            }
-        });
+        self.journal
+            .note(|notes| facts.note_following(notes, epoch, primary));
     }
 }
 

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tenure_free_ports::free_port;
 
-use super::client::Client;
+use super::client::{Client, Reply};
 
 const UP_WITHIN: Duration = Duration::from_secs(20);
 /// The state of a socket that listens, in `/proc/net/tcp`.
@@ -172,6 +172,14 @@ impl Server {
             assert!(client.ask(&["AUTH", password]).is("OK"));
         }
         client
+    }
+
+    /// The value of a parameter.
+    pub fn setting(&self, name: &str) -> String {
+        let Reply::Many(pair) = self.client().ask(&["CONFIG", "GET", name]) else {
+            panic!("a parameter");
+        };
+        pair[1].text().to_owned()
     }
 
     pub fn endpoint(&self) -> String {

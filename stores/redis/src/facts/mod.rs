@@ -269,6 +269,33 @@ impl Facts {
         }
     }
 
+    /// The primary that a promotion of this instance replaces, if the instance has followed one.
+    pub(crate) fn former_primary(&self) -> Option<FormerPrimary> {
+        self.own.replication.upstream.as_ref()?;
+        Some(FormerPrimary {
+            endpoint: self.notes.followed.as_ref()?.primary.clone(),
+            history: self.own.replication.track.history.clone(),
+        })
+    }
+
+    /// Notes that these facts have proven the instance to follow this primary.
+    pub(crate) fn note_following(&self, notes: &mut Notes, epoch: Epoch, primary: &Endpoint) {
+        notes.rejoin = Default::default();
+        if !notes.follows(epoch, primary) {
+            // Without the primary's run id the agent could not notice later that the primary was restarted.
+            notes.followed = self.primary.as_ref().map(|it| it.followed(epoch, primary));
+        }
+        if self.own.is_linked() {
+            notes.note_link();
+        }
+    }
+
+    /// How many replicas a write needs once this pause has ended. None if the instance must refuse every write then.
+    pub(crate) fn replicas_after(&self, pause: Pause) -> Option<u32> {
+        let (_, acks) = self.notes.as_primary()?;
+        (pause == Pause::WaitingForReplicas).then_some(acks)
+    }
+
     pub(crate) fn is_waiting_for_replicas(&self) -> bool {
         self.paused
             .is_some_and(|it| it.pause == Pause::WaitingForReplicas)

@@ -79,6 +79,33 @@ impl Notes {
         }
     }
 
+    /// Notes that Redis has another process than the one that was observed last.
+    pub(crate) fn note_new_run(&mut self, run: &str) {
+        self.run = Some(run.to_owned());
+        self.fork = None;
+        // The new process numbers its connections from the start.
+        self.adopted_up_to = self.adopted_up_to.map(|_| 0);
+    }
+
+    /// Notes a promotion. All that is known of the instance as a replica ends with it, except its losses.
+    pub(crate) fn note_promotion(&mut self, epoch: Epoch, acks: u32) {
+        self.received.forget();
+        *self = Self {
+            run: self.run.take(),
+            role: Some(Role::Primary { epoch, acks }),
+            received: self.received.clone(),
+            former: self.former.clone(),
+            adopted_up_to: self.adopted_up_to,
+            ..Self::default()
+        };
+    }
+
+    /// Notes that the link is up, so that the instance has nothing of its own any more.
+    pub(crate) fn note_link(&mut self) {
+        self.role = Some(Role::Replica);
+        self.fork = None;
+    }
+
     pub(crate) fn follows(&self, epoch: Epoch, primary: &Endpoint) -> bool {
         self.followed
             .as_ref()

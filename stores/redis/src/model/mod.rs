@@ -213,6 +213,10 @@ impl Instance {
                     "a replica lacks the fence"
                 );
             }
+            (Goal::Idle, Aspect::Role) => {
+                let follows = matches!(server.following, Following::Node(_));
+                assert!(!follows, "an idle instance follows a primary");
+            }
             (Goal::Primary(_) | Goal::Replica { .. } | Goal::Idle, _) => {}
         }
     }
@@ -237,6 +241,7 @@ impl Model for RedisModel {
         goal: &Goal,
         aspect: Aspect,
     ) -> Result<ModelFacts, RequestError> {
+        self.current(world, at).server.maybe_drift(world, at);
         let facts = self.read_for(world, at, goal, aspect)?;
         Ok(ModelFacts::new(facts, world.store_at(at)))
     }
@@ -262,7 +267,10 @@ impl Model for RedisModel {
         step: &Step,
         facts: &ModelFacts,
     ) -> Result<(), RequestError> {
-        self.current(world, at).agent.latest = None;
+        let instance = self.current(world, at);
+        if !is_periodic(step) {
+            instance.agent.latest = None;
+        }
         self.take(world, at, step, facts.running())
     }
 
@@ -291,6 +299,7 @@ impl Model for RedisModel {
         {
             return None;
         }
+        instance.server.maybe_drift(world, at);
         let facts = instance.read_for_observation(world, at);
         instance.agent.latest = Some(Reading {
             at: now,
@@ -372,6 +381,12 @@ impl Model for RedisModel {
             ..AgentMemory::default()
         };
     }
+}
+
+/// Whether the plan repeats this step although it changes nothing at the instance.
+fn is_periodic(step: &Step) -> bool {
+    matches!(step, Step::Relink(_) | Step::Depose(_))
+        || matches!(step, Step::Admit(admission) if admission.is_done())
 }
 
 impl AgentMemory {

@@ -124,6 +124,13 @@ impl Server {
         }
     }
 
+    /// Now and then, while clients write, an operator takes the fence off a replica.
+    pub(super) fn maybe_drift(&mut self, world: &mut World, at: At) {
+        if world.writing && self.following != Following::Nobody && world.dice.percent(1) {
+            self.require_replicas(world, at, 0, self.max_lag);
+        }
+    }
+
     /// A new process is a primary under a new replication id. Only an RDB file names the previous id.
     fn start(&mut self, world: &mut World, at: At) {
         let history = world.new_history();

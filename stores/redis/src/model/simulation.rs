@@ -18,7 +18,6 @@ const REDIS: RealPlan = RealPlan {
         "Detach",
         "Fence",
         "RefuseWrites",
-        "CompareData",
         "SaveTail",
         "Attach",
         "CloseLogin",

@@ -10,6 +10,8 @@ pub(crate) mod report;
 pub(crate) mod restart;
 pub(crate) mod resync;
 pub(crate) mod status;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +31,7 @@ use crate::connection::answer::{AnswerError, another_run};
 use crate::facts::account::{PREFIX, account_of};
 use crate::facts::info::{Attached, Persistence, Process, keys};
 use crate::facts::members::{Attachments, Members, clients};
-use crate::facts::notes::{CHANGED, Former, Role};
+use crate::facts::notes::{CHANGED, Former, Notes};
 use crate::facts::status::Status;
 use crate::facts::{CLOSED, Chores, FENCED, Facts, Found, Pause, Paused, PlanSettings, Primary};
 use checks::Checks;
@@ -300,12 +302,8 @@ impl Redis {
             self.deposing.forget();
             self.received.forget();
             self.forget_tail();
-            self.journal.note(|notes| {
-                notes.run = Some(own.process.run.clone());
-                notes.fork = None;
-                // The new process numbers its connections from the start.
-                notes.adopted_up_to = notes.adopted_up_to.map(|_| 0);
-            });
+            self.journal
+                .note(|notes| notes.note_new_run(&own.process.run));
         }
         if is_another || self.checks.process.is_none() {
             // An earlier agent may have ended during a promotion. The new history of a primary is no loss.
@@ -329,10 +327,7 @@ impl Redis {
             }
         });
         if own.is_linked() && self.supervisor.managed {
-            self.journal.note(|notes| {
-                notes.role = Some(Role::Replica);
-                notes.fork = None;
-            });
+            self.journal.note(Notes::note_link);
         }
         if !self.supervisor.managed {
             self.note_former().await;
@@ -393,13 +388,14 @@ impl Redis {
 
     /// An earlier agent may have ended during an endless pause. The settings show which one.
     fn take_pause_over(&mut self, own: &Status) {
-        let acks = self.journal.notes().as_primary().map(|(_, acks)| acks);
-        if self.paused.is_some() || own.replication.upstream.is_some() || acks.is_none() {
+        if self.paused.is_some() {
             return;
         }
-        self.supervisor.fence_due |= own.is_fenced() && own.get("min-replicas-max-lag") == "0";
-        let is_waiting = acks > Some(0) && own.get("min-replicas-to-write") == "0";
-        self.paused = is_waiting.then(|| (Pause::WaitingForReplicas, Instant::now()));
+        match own.inherited_pause(self.journal.notes()) {
+            Some(Pause::SwitchoverFence) => self.supervisor.fence_due = true,
+            Some(pause @ Pause::WaitingForReplicas) => self.paused = Some((pause, Instant::now())),
+            None => {}
+        }
     }
 
     fn are_attachments_due(&mut self, facts: &Facts) -> bool {

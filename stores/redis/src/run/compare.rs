@@ -11,8 +11,9 @@ use redis::Value;
 use tokio::time::timeout;
 
 use crate::commands::{self, Query};
+use crate::connection::Connector;
 use crate::connection::answer::{Answers, text};
-use crate::connection::{Connection, Connector};
+use crate::connection::connections::Connections;
 use crate::facts::KEY_PREFIX;
 use crate::facts::info::{Process, databases};
 use crate::facts::tail::DataMatch;
@@ -23,58 +24,60 @@ const COMPARED_WITHIN: Duration = Duration::from_secs(30);
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The instance must refuse writes meanwhile. `primary_run` is the run id of the primary's process.
-pub(super) async fn compare(own: &Connector, primary: &Connector, primary_run: &str) -> DataMatch {
-    let comparing = async {
-        let mut sides = Sides {
-            own: own.open().await.ok()?,
-            primary: primary.open().await.ok()?,
-        };
-        sides.all_match(primary_run).await
+pub(super) async fn compare(own: Connector, primary: Connector, primary_run: &str) -> DataMatch {
+    let mut sides = Sides {
+        own: Connections::new(own, COMPARED_WITHIN),
+        primary: Connections::new(primary, COMPARED_WITHIN),
     };
-    match timeout(COMPARED_WITHIN, comparing).await {
+    match timeout(COMPARED_WITHIN, sides.all_match(primary_run)).await {
         Ok(Some(())) => DataMatch::Same,
         Ok(None) | Err(_) => DataMatch::NotProven,
     }
 }
 
 /// The methods return None at the first difference or error.
+///
+/// The agent closes all connections of a former primary's clients, and so this one too. Each request therefore selects its
+/// database again, so that it can be repeated on a new connection.
 struct Sides {
-    own: Connection,
-    primary: Connection,
+    own: Connections,
+    primary: Connections,
 }
 
-async fn ask(connection: &mut Connection, query: &Query) -> Option<Answers> {
-    let answers = connection.query(query, COMPARED_WITHIN).await.ok()?;
+async fn ask(connections: &mut Connections, query: &Query) -> Option<Answers> {
+    let answers = connections.query(query).await.ok()?;
     answers.all_done().is_ok().then_some(answers)
 }
 
 impl Sides {
     async fn all_match(&mut self, primary_run: &str) -> Option<()> {
-        let query = commands::info("keyspace").and(commands::info("server"));
-        let own = databases(&ask(&mut self.own, &query).await?.text(0).ok()?);
-        let theirs = ask(&mut self.primary, &query).await?;
+        let keyspace = commands::info("keyspace");
+        let own = databases(&ask(&mut self.own, &keyspace).await?.text(0).ok()?);
         // A key that only the primary has may be one that the instance has deleted.
-        if own != databases(&theirs.text(0).ok()?)
-            || Process::read(&theirs.text(1).ok()?).run != primary_run
-        {
+        if own != databases(&ask(&mut self.primary, &keyspace).await?.text(0).ok()?) {
             return None;
         }
         self.same_answers(&commands::dump_functions()).await?;
         for database in own.into_keys() {
-            self.same_answers(&commands::select(database)).await?;
-            self.keys_match().await?;
+            self.keys_match(database).await?;
         }
-        Some(())
+        // The run id was read before the comparison too, so all answers are from this one process.
+        let server = ask(&mut self.primary, &commands::info("server")).await?;
+        (Process::read(&server.text(0).ok()?).run == primary_run).then_some(())
     }
 
-    async fn keys_match(&mut self) -> Option<()> {
+    async fn keys_match(&mut self, database: u32) -> Option<()> {
         let mut cursor = "0".to_owned();
         loop {
-            let page = ask(&mut self.own, &commands::scan(&cursor)).await?;
-            let [next, keys] = page.get(0).ok()?.as_sequence()? else {
+            let page = ask(
+                &mut self.own,
+                &commands::select(database).and(commands::scan(&cursor)),
+            )
+            .await?;
+            let [next, keys] = page.get(1).ok()?.as_sequence()? else {
                 return None;
             };
-            let mut query = Query::default();
+            let mut query = commands::select(database);
             for key in keys.as_sequence()? {
                 let Value::BulkString(key) = key else {
                     return None;
@@ -87,9 +90,7 @@ impl Sides {
                     query.push(commands::dump_key(key));
                 }
             }
-            if !query.commands().is_empty() {
-                self.same_answers(&query).await?;
-            }
+            self.same_answers(&query).await?;
             cursor = text(next)?;
             if cursor == "0" {
                 return Some(());

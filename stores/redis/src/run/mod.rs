@@ -29,7 +29,7 @@ use crate::commands::{self, Change, ENDLESS};
 use crate::connection::answer::AnswerError;
 use crate::connection::connections::Connections;
 use crate::facts::members::Admission;
-use crate::facts::notes::{Fork, Notes, Role};
+use crate::facts::notes::Fork;
 use crate::facts::tail::{DataPair, SaveOutcome, Tail};
 use crate::facts::{CLOSED, Facts, FormerPrimary, Found, MoreClients, Pause};
 use crate::plan::Step;
@@ -165,12 +165,10 @@ impl Redis {
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
         let max_lag = self.settings.min_replicas_max_lag;
-        let counting = match (self.paused, facts.notes.as_primary()) {
-            (Some((Pause::WaitingForReplicas, _)), Some((_, acks))) => {
-                commands::require_replicas(&acks.to_string(), max_lag)
-            }
-            (Some(_), _) => commands::refuse_writes(max_lag),
-            (None, _) => Change::default(),
+        let counting = match self.paused.map(|(pause, _)| facts.replicas_after(pause)) {
+            Some(Some(acks)) => commands::require_replicas(&acks.to_string(), max_lag),
+            Some(None) => commands::refuse_writes(max_lag),
+            None => Change::default(),
         };
         self.apply(&counting.and(change), facts, access).await?;
         self.paused = None;
@@ -189,28 +187,14 @@ impl Redis {
         self.old_clients = None;
         self.supervisor.quiesced_until = None;
         let is_replica = facts.own.replication.upstream.is_some();
-        if let Some(followed) = facts.notes.followed.as_ref().filter(|_| is_replica) {
-            let former = FormerPrimary {
-                endpoint: followed.primary.clone(),
-                history: facts.own.replication.track.history.clone(),
-            };
+        if let Some(former) = facts.former_primary() {
             self.depose(former, access);
         }
         self.forget_tail();
         self.received.forget();
         self.recovery.end();
         self.probe_acks.store(acks, Ordering::Relaxed);
-        let received = self.received.without_offset();
-        self.journal.note(|notes| {
-            *notes = Notes {
-                run: facts.notes.run.clone(),
-                role: Some(Role::Primary { epoch, acks }),
-                received,
-                former: notes.former.clone(),
-                adopted_up_to: notes.adopted_up_to,
-                ..Notes::default()
-            }
-        });
+        self.journal.note(|notes| notes.note_promotion(epoch, acks));
         self.paused = None;
         let mut change =
             commands::require_replicas(&acks.to_string(), self.settings.min_replicas_max_lag)
@@ -340,7 +324,7 @@ impl Redis {
         let own = self.connections.connector.clone();
         let primary = own.to(primary);
         let run = pair.primary_run.clone();
-        let work = |_, _| async move { Ok(compare::compare(&own, &primary, &run).await) };
+        let work = |_, _| async move { Ok(compare::compare(own, primary, &run).await) };
         self.comparing.begin(pair.clone(), access, work);
         if matches!(
             self.comparing.wait(SAVE_TIMEOUT).await,

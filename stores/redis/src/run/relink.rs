@@ -100,7 +100,7 @@ fn failed(error: ConnectionError, connections: &Connections) -> StoreError {
 }
 
 /// Whether the replica has lost its link to this epoch, and has nothing that the primary lacks.
-fn may_reconnect(replica: &Replication, primary: &Replication) -> bool {
+pub(crate) fn may_reconnect(replica: &Replication, primary: &Replication) -> bool {
     replica.upstream.as_ref().is_some_and(|it| it.is_down())
         && primary.upstream.is_none()
         && replica.track.history == primary.track.history

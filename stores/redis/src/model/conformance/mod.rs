@@ -135,13 +135,9 @@ impl Record {
 fn kind_of(step: &Step) -> Option<String> {
     let is_left_out = matches!(
         step,
-        Step::Relink(_)
-            | Step::Depose(_)
-            | Step::EditFile
-            | Step::RewriteFile
-            | Step::DisconnectClients
+        Step::EditFile | Step::RewriteFile | Step::DisconnectClients
     );
-    if is_left_out || matches!(step, Step::Admit(admission) if admission.is_done()) {
+    if is_left_out || super::is_periodic(step) {
         return None;
     }
     Some(

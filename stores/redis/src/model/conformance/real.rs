@@ -1,21 +1,6 @@
 //! Performs the script with real servers, each behind the real driver and the real reconciler.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
-#[allow(
-    dead_code,
-    unreachable_pub,
-    reason = "the crate's other tests use the rest"
-)]
-#[path = "../../../tests/client.rs"]
-mod client;
-#[allow(
-    dead_code,
-    unreachable_pub,
-    reason = "the crate's other tests use the rest"
-)]
-#[path = "../../../tests/server.rs"]
-mod server;
-
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -32,7 +17,7 @@ use crate::Redis;
 use crate::facts::{FENCED, Facts, Found};
 use crate::plan::Step;
 use crate::settings::Settings;
-use server::Server;
+use crate::test_server::server::Server;
 
 /// How long the real servers may take to get where the model is.
 const BOUND: Duration = Duration::from_secs(20);
