@@ -536,6 +536,16 @@ impl Facts {
         replica.is_some_and(|replica| replica.is_at(primary) && replica.failed_with("purged"))
     }
 
+    /// The primary of a linked replica whose position is unknown only because the agent has not read that primary. A
+    /// restarted agent cannot read a primary that is fenced, and no request follows once the link is up.
+    pub(crate) fn unread_source(&self) -> Option<Endpoint> {
+        if self.source.is_some() || self.own.replication.unapplied().is_none() {
+            return None;
+        }
+        let replica = self.replica().filter(|replica| replica.is_linked())?;
+        replica.primary().filter(|_| !self.is_misattached(replica))
+    }
+
     /// What the instance will have once it has applied its relay log. It may lack the rows of epochs that are in there.
     pub(crate) fn received_data(&self) -> DataSet {
         let mut data = self.own.data();

@@ -469,6 +469,14 @@ impl Sql {
         }
         if is_due && !facts.settings.is_fence_due && !facts.is_busy() {
             self.driver(node).memory.next_upkeep = now.after(UPKEEP_EVERY);
+            if let Some(primary) = facts.unread_source()
+                && let Ok(theirs) = self.read_primary(world, node, &primary)
+                && !theirs.status.read_only
+                && is_shared(&facts.own, &theirs.status)
+            {
+                self.driver(node)
+                    .note_source(&facts.own, &primary, &theirs.status);
+            }
             facts.setup = self.read_setup(node);
         }
         Some(Reading::Running(Box::new(facts)))

@@ -332,6 +332,19 @@ fn towards_a_replica() {
     check(replica, &follow(), cases);
 }
 
+#[test]
+fn a_lagging_replica_without_a_source_names_the_primary_to_read() {
+    let mut facts = replica();
+    link(&mut facts).received = gtids("A:1-11");
+    assert_eq!(facts.unread_source(), None);
+    facts.source = None;
+    assert_eq!(facts.position(), Position::Unknown);
+    assert_eq!(facts.unread_source(), Some(endpoint("primary")));
+    // A survey must not wait for a primary that is gone.
+    stop_receiver(&mut facts);
+    assert_eq!(facts.unread_source(), None);
+}
+
 /// The applier has had its time, so the plan must decide whether the relay log may go.
 #[test]
 fn mariadb_discards_only_a_relay_log_that_the_primary_has() {

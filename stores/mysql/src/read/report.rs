@@ -253,6 +253,13 @@ impl Mysql {
             )
             .await;
         facts.setup = self.read_setup(dialect, has_old_password).await?;
+        if let Some(primary) = facts.unread_source()
+            && let Some(theirs) = self.connections.glance(&primary, dialect).await
+            && !theirs.read_only
+            && super::is_shared(&facts.own, &theirs)
+        {
+            self.note_source(&facts.own, &primary, &theirs);
+        }
         if facts.own.read_only {
             self.checks.has_wrong_heartbeat = facts.replica().is_some()
                 && !checks::hears_each_second(&mut self.connections, dialect).await?;
