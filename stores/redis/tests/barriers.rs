@@ -1,11 +1,12 @@
 //! A barrier is confirmed only by replicas, at a primary that serves, and in one epoch.
 
 use tenure_agent::driver::Unconfirmed;
-use tenure_core::Millis;
-use tenure_core::agent::Action;
 
 use super::server::Server;
-use super::setup::{FENCE, Group, ORDERLY, PLAIN, endpoint, following, lead, position, see_linked};
+use super::setup::{
+    FENCE, Group, ORDERLY, PLAIN, endpoint, following, lead, pausing, position, resuming,
+    see_linked,
+};
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
@@ -39,17 +40,20 @@ async fn only_the_epoch_of_the_first_barrier_confirms_more() {
     servers[1].thaw();
 
     // The replica stays attached, as one without an agent would.
-    position(drivers[0].act(ORDERLY).await);
+    position(drivers[0].carry_out(ORDERLY, None).await);
     assert!(servers[0].client().ask(&["CLIENT", "UNPAUSE"]).is("OK"));
     assert_eq!(
         first.confirm(1, all).await,
         not_yet("the instance is fenced")
     );
 
-    position(drivers[0].act(FENCE).await);
-    lead(&mut *drivers[0], 2, &servers).await;
-    drivers[1].act(following(2, &servers[0])).await.unwrap();
-    see_linked(&mut *drivers[1]).await;
+    position(drivers[0].carry_out(FENCE, None).await);
+    lead(&mut drivers[0], 2, &servers).await;
+    drivers[1]
+        .carry_out(following(2, &servers[0]), None)
+        .await
+        .unwrap();
+    see_linked(&mut drivers[1]).await;
     assert_eq!(first.confirm(1, all).await, Err(Unconfirmed::Ended));
 }
 
@@ -75,8 +79,8 @@ async fn the_rights_in_the_documentation_are_enough_for_a_proxy() {
     // The proxy hears only the announcements after its subscription.
     let pauses = async {
         for _ in 0..10_000 {
-            position(drivers[0].act(Action::Quiesce { lasting: Millis(1) }).await);
-            drivers[0].act(Action::Resume).await.unwrap();
+            position(drivers[0].carry_out(pausing(1), None).await);
+            drivers[0].carry_out(resuming(), None).await.unwrap();
         }
     };
     tokio::select! {
@@ -107,7 +111,7 @@ async fn an_outsider_that_shows_the_address_of_a_member_confirms_nothing() {
     let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
     let mut barrier = barriers(&all[0]);
     let mut observer = super::setup::driver(&outsider, PLAIN);
-    see_linked(&mut *observer).await;
+    see_linked(&mut observer).await;
     // Without its member, nothing confirms, whether the barrier knows of the outsider already or not.
     servers[1].freeze();
     for _ in 0..2 {

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_agent::driver::{Driver, PresenceWatch};
+use tenure_client::store::{Observation, Observed, PresenceWatch, Proof, Reconciler};
 use tenure_core::Presence;
-use tenure_core::agent::{Observation, Observed};
 
 use super::server::Server;
 use super::setup::{BOUND, FENCE, Group, PLAIN, driver, promote, see};
@@ -21,12 +20,12 @@ async fn tells(watch: &mut PresenceWatch, expected: Presence) -> Duration {
 }
 
 /// A promoted instance whose process is known, and its watch.
-async fn running() -> (Server, Box<dyn Driver>, PresenceWatch) {
+async fn running() -> (Server, Reconciler, PresenceWatch) {
     let Group {
         mut servers,
         mut drivers,
     } = Group::start(1, PLAIN).await;
-    let mut watch = drivers[0].presence();
+    let mut watch = drivers[0].presence().unwrap();
     tells(&mut watch, Presence::Running).await;
     drivers[0].observe().await;
     (servers.remove(0), drivers.remove(0), watch)
@@ -67,7 +66,7 @@ async fn a_kill_and_the_restart_are_reported_at_once() {
                 .error()
                 .starts_with("READONLY")
         );
-        promote(&mut *driver, 1).await;
+        promote(&mut driver, 1).await;
         driver.observe().await;
     }
     println!("SIGKILL until reported: {took:?}");
@@ -219,10 +218,7 @@ async fn an_instance_with_a_start_command_is_started_and_fenced() {
     let mut driver = driver(&server, &format!("start = {program}"));
     let seen = driver.observe().await;
     assert_eq!(seen.presence, Presence::Exited);
-    let seen = see(&mut *driver, "up", |seen| {
-        seen.presence == Presence::Running
-    })
-    .await;
+    let seen = see(&mut driver, "up", |seen| seen.presence == Presence::Running).await;
     assert_eq!(
         seen.role,
         Observed::Following { linked: false },
@@ -248,7 +244,7 @@ async fn a_failed_start_is_reported() {
     let start = "start = ['sh', '-c', 'echo it is broken >&2; exit 3']";
     let mut driver = driver(&server, start);
     let said = |seen: &Observation| seen.note.as_str().contains("it is broken");
-    let seen = see(&mut *driver, "the failure", said).await;
+    let seen = see(&mut driver, "the failure", said).await;
     assert_eq!(seen.presence, Presence::Exited);
     assert!(seen.note.as_str().contains("exit status: 3"), "{seen:?}");
 }
@@ -258,13 +254,8 @@ async fn a_failed_start_is_reported() {
 async fn fencing_an_exited_process_succeeds() {
     let (mut server, mut driver, _) = running().await;
     server.kill();
-    let action_result = driver.act(FENCE).await;
-    assert_eq!(
-        action_result,
-        Ok(tenure_core::agent::ActionResult::At(
-            tenure_core::Position::Unknown
-        ))
-    );
+    let outcome = driver.carry_out(FENCE, None).await;
+    assert_eq!(outcome, Ok(Proof::at(tenure_core::Position::Unknown)));
 }
 
 #[tokio::test]
@@ -276,9 +267,9 @@ async fn an_instance_with_a_configuration_file_always_starts_fenced() {
     server.configured_by(&file);
     server.launch();
     let mut driver = driver(&server, PLAIN);
-    promote(&mut *driver, 1).await;
+    promote(&mut driver, 1).await;
     let fenced = |seen: &Observation| seen.attributes.get("restart") == Some("fenced");
-    see(&mut *driver, "the file to be written", fenced).await;
+    see(&mut driver, "the file to be written", fenced).await;
     assert!(server.client().ask(&["SET", "a", "1"]).is("OK"));
     drop(driver);
     server.kill();
@@ -300,7 +291,7 @@ async fn an_instance_with_a_configuration_file_always_starts_fenced() {
     );
     let mut anew = super::setup::driver(&server, PLAIN);
     anew.observe().await;
-    promote(&mut *anew, 2).await;
+    promote(&mut anew, 2).await;
     assert!(client.ask(&["SET", "a", "1"]).is("OK"));
 }
 
@@ -313,8 +304,8 @@ async fn the_configuration_file_stays_unchanged_if_so_configured() {
     server.configured_by(&file);
     server.launch();
     let mut driver = driver(&server, &format!("{PLAIN}\non_restart = 'leave'"));
-    promote(&mut *driver, 1).await;
+    promote(&mut driver, 1).await;
     let unfenced = |seen: &Observation| seen.attributes.get("restart") == Some("unfenced");
-    see(&mut *driver, "the file to be read", unfenced).await;
+    see(&mut driver, "the file to be read", unfenced).await;
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "save \"\"\n");
 }

@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_core::agent::{Action, ActionResult, Observed};
-use tenure_core::{Epoch, Millis};
+use tenure_client::store::{Observed, Proof};
+use tenure_core::Millis;
 
 use super::client::{Client, Reply};
 use super::server::Server;
 use super::setup::{
-    BOUND, FENCE, Group, ORDERLY, PLAIN, following, lead, position, promotion, see,
+    BOUND, FENCE, Group, IDLE, ORDERLY, PLAIN, POSITION, following, lead, position, promotion, see,
+    strict_promotion,
 };
 
 /// Whether the answer says that something was written.
@@ -26,12 +27,8 @@ async fn writes_acknowledged_after_waking(early: bool) -> (usize, usize) {
         servers,
         mut drivers,
     } = Group::start(3, PLAIN).await;
-    let strict = Action::Promote {
-        epoch: Epoch(1),
-        write_acks: 1,
-        strict: true,
-    };
-    assert_eq!(drivers[0].act(strict).await, Ok(ActionResult::Done));
+    let strict = strict_promotion(1, 1);
+    drivers[0].carry_out(strict, None).await.unwrap();
     let mut clients: Vec<Client> = (0..50).map(|_| servers[0].client()).collect();
     servers[0].freeze();
     let send = |clients: &mut Vec<Client>| {
@@ -43,10 +40,15 @@ async fn writes_acknowledged_after_waking(early: bool) -> (usize, usize) {
         send(&mut clients);
     }
     for driver in &mut drivers[1..] {
-        position(driver.act(Action::Detach).await);
+        position(driver.carry_out(IDLE, None).await);
     }
-    lead(&mut *drivers[1], 2, &servers).await;
-    assert!(drivers[2].act(following(2, &servers[1])).await.is_ok());
+    lead(&mut drivers[1], 2, &servers).await;
+    assert!(
+        drivers[2]
+            .carry_out(following(2, &servers[1]), None)
+            .await
+            .is_ok()
+    );
     if !early {
         send(&mut clients);
     }
@@ -92,7 +94,7 @@ async fn a_fence_works_on_a_replica_and_may_be_repeated() {
     );
     assert!(client.ask(&["SET", "a", "1"]).is("OK"));
     for _ in 0..2 {
-        position(drivers[1].act(FENCE).await);
+        position(drivers[1].carry_out(FENCE, None).await);
     }
     assert!(
         client
@@ -128,7 +130,7 @@ async fn a_fenced_primary_accepts_no_new_replica_and_reports_none() {
     let mut waiting = servers[0].client();
     waiting.send_all(&[&["SET", "w", "1"], &["WAIT", "2", "0"]]);
     assert!(waiting.answer().is("OK"));
-    position(drivers[0].act(FENCE).await);
+    position(drivers[0].carry_out(FENCE, None).await);
     assert!(waiting.answer().error().starts_with("UNBLOCKED"));
     let port = servers[0].port.to_string();
     assert!(
@@ -151,10 +153,10 @@ async fn a_fenced_primary_accepts_no_new_replica_and_reports_none() {
     assert_eq!(servers[0].client().info("connected_slaves"), "0");
     assert_eq!(drivers[0].observe().await.role, Observed::Fenced);
     // The primary and its replica resume where they stopped.
-    lead(&mut *drivers[0], 2, &servers).await;
+    lead(&mut drivers[0], 2, &servers).await;
     assert!(servers[0].client().ask(&["SET", "a", "1"]).is("OK"));
-    let action_result = drivers[1].act(following(2, &servers[0])).await;
-    assert_eq!(action_result, Ok(ActionResult::Follows(None)));
+    let outcome = drivers[1].carry_out(following(2, &servers[0]), None).await;
+    assert_eq!(outcome, Ok(Proof::following(None)));
     assert!(
         servers[1]
             .log()
@@ -174,14 +176,14 @@ async fn in_a_handover_a_replica_still_gets_the_last_bytes() {
     servers[1].freeze();
     let mut client = servers[0].client();
     assert!(client.ask(&["SET", "last", &"x".repeat(100_000)]).is("OK"));
-    let at = position(drivers[0].act(ORDERLY).await);
+    let at = position(drivers[0].carry_out(ORDERLY, None).await);
     servers[1].thaw();
     let until = Instant::now() + BOUND;
-    while position(drivers[1].act(Action::Measure).await) != at {
+    while position(drivers[1].carry_out(POSITION, None).await) != at {
         assert!(Instant::now() < until, "{at:?}");
     }
     assert_eq!(servers[0].client().info("connected_slaves"), "1");
-    assert_eq!(position(drivers[0].act(FENCE).await), at);
+    assert_eq!(position(drivers[0].carry_out(FENCE, None).await), at);
     assert_eq!(servers[0].client().info("connected_slaves"), "0");
 }
 
@@ -195,7 +197,7 @@ async fn an_unresponsive_instance_is_killed_only_if_allowed() {
     } = Group::start(1, hasty).await;
     drivers[0].observe().await;
     servers[0].freeze();
-    let failed = drivers[0].act(FENCE).await.unwrap_err();
+    let failed = drivers[0].carry_out(FENCE, None).await.unwrap_err();
     assert!(failed.retry_helps());
     assert!(failed.to_string().contains("timed out after"), "{failed}");
     servers[0].thaw();
@@ -208,8 +210,8 @@ async fn an_unresponsive_instance_is_killed_only_if_allowed() {
     drivers[0].observe().await;
     servers[0].freeze();
     assert_eq!(
-        drivers[0].act(FENCE).await,
-        Ok(ActionResult::At(tenure_core::Position::Unknown))
+        drivers[0].carry_out(FENCE, None).await,
+        Ok(Proof::at(tenure_core::Position::Unknown))
     );
     assert!(servers[0].ends_within(BOUND));
 }
@@ -231,8 +233,8 @@ async fn the_stop_command_is_tried_before_a_kill() {
     servers[0].freeze();
     // The process is the test's child: its port is closed as soon as it is killed.
     assert_eq!(
-        driver.act(FENCE).await,
-        Ok(ActionResult::At(tenure_core::Position::Unknown))
+        driver.carry_out(FENCE, None).await,
+        Ok(Proof::at(tenure_core::Position::Unknown))
     );
     assert!(servers[0].path().join("stopped").exists());
 }
@@ -246,17 +248,20 @@ async fn an_abandoned_promotion_does_not_run_after_a_fence() {
         mut drivers,
     } = Group::start(1, hasty).await;
     for _ in 0..10 {
-        position(drivers[0].act(FENCE).await);
+        position(drivers[0].carry_out(FENCE, None).await);
         servers[0].freeze();
         for epoch in 2..4 {
-            let failed = drivers[0].act(promotion(epoch)).await.unwrap_err();
+            let failed = drivers[0]
+                .carry_out(promotion(epoch), None)
+                .await
+                .unwrap_err();
             assert!(
                 failed.to_string().contains("may still have taken effect"),
                 "{failed}"
             );
         }
         let before = servers[0].unread();
-        let (fenced, ()) = tokio::join!(drivers[0].act(FENCE), async {
+        let (fenced, ()) = tokio::join!(drivers[0].carry_out(FENCE, None), async {
             let until = Instant::now() + BOUND;
             while servers[0].unread() <= before {
                 assert!(Instant::now() < until, "no fence was sent");
@@ -272,7 +277,7 @@ async fn an_abandoned_promotion_does_not_run_after_a_fence() {
                 .error()
                 .starts_with("READONLY")
         );
-        let seen = see(&mut *drivers[0], "answers", |it| {
+        let seen = see(&mut drivers[0], "answers", |it| {
             it.role != Observed::Nothing
         })
         .await;

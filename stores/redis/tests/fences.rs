@@ -1,12 +1,10 @@
 //! What clients of a primary can still do after each kind of fence.
 
-use tenure_agent::driver::Driver;
-use tenure_core::Millis;
-use tenure_core::agent::Action;
+use tenure_client::store::Reconciler;
 
 use super::client::{Client, Reply};
 use super::server::Server;
-use super::setup::{FENCE, Group, PLAIN, position};
+use super::setup::{FENCE, Group, PLAIN, pausing, position};
 
 /// How a primary is kept from taking writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,15 +19,13 @@ enum Kind {
 /// One client's action, and the answer that it got.
 type Row = (&'static str, String);
 
-async fn fence(driver: &mut dyn Driver, kind: Kind) {
-    let action = match kind {
+async fn fence(driver: &mut Reconciler, kind: Kind) {
+    let request = match kind {
         Kind::Nothing => return,
         Kind::Fence => FENCE,
-        Kind::Pause => Action::Quiesce {
-            lasting: Millis(300),
-        },
+        Kind::Pause => pausing(300),
     };
-    position(driver.act(action).await);
+    position(driver.carry_out(request, None).await);
 }
 
 /// Clients that had a command or transaction in progress at the fence.
@@ -105,7 +101,7 @@ async fn survey(kind: Kind) -> Vec<Row> {
         mut drivers,
     } = group;
     let before = Before::begin(&servers[0]);
-    fence(&mut *drivers[0], kind).await;
+    fence(&mut drivers[0], kind).await;
     let rows = commands.into_iter();
     let rows = rows.map(|(what, commands)| (what, answer_to(&servers[0], commands)));
     let mut rows: Vec<Row> = rows.collect();

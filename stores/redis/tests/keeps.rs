@@ -2,20 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_agent::driver::Driver;
-use tenure_core::agent::{Action, ActionResult, Observation, Observed};
-use tenure_core::{Epoch, Health};
+use tenure_client::store::{Observation, Observed, Proof, Reconciler};
+use tenure_core::Health;
 
 use super::client::Reply;
 use super::server::Server;
-use super::setup::{BOUND, Group, PLAIN, driver, following, lead, position, see, see_linked};
-
-fn setting(server: &Server, name: &str) -> String {
-    let Reply::Many(pair) = server.client().ask(&["CONFIG", "GET", name]) else {
-        panic!("a parameter");
-    };
-    pair[1].text().to_owned()
-}
+use super::setup::{
+    BOUND, FENCE, Group, PLAIN, driver, following, lead, permission, position, see, see_linked,
+};
 
 fn accounts(server: &Server) -> Vec<String> {
     let Reply::Many(users) = server.client().ask(&["ACL", "USERS"]) else {
@@ -23,45 +17,6 @@ fn accounts(server: &Server) -> Vec<String> {
     };
     let users = users.iter().map(|user| user.text().to_owned());
     users.filter(|user| user != "default").collect()
-}
-
-#[tokio::test]
-#[ignore = "needs redis-server"]
-async fn settings_that_an_operator_changed_are_restored_and_named() {
-    let Group {
-        servers,
-        mut drivers,
-    } = Group::start(2, PLAIN).await;
-    let strict = Action::Promote {
-        epoch: Epoch(1),
-        write_acks: 1,
-        strict: true,
-    };
-    assert_eq!(drivers[0].act(strict).await, Ok(ActionResult::Done));
-    let port = servers[1].port.to_string();
-    let changes = [
-        (0, "min-replicas-to-write", "0", "1"),
-        (0, "min-replicas-max-lag", "0", "3"),
-        (1, "min-replicas-to-write", "0", "2147483647"),
-        (1, "replica-read-only", "no", "yes"),
-        (1, "replica-announce-port", "1", &port),
-        (1, "masteruser", "default", "tenure-closed"),
-    ];
-    for (of, name, value, right) in changes {
-        let server = &servers[of];
-        assert!(
-            server
-                .client()
-                .ask(&["CONFIG", "SET", name, value])
-                .is("OK")
-        );
-        let seen = see(&mut *drivers[of], name, |_| setting(server, name) == right).await;
-        assert_eq!(seen.health, Health::Healthy, "{seen:?}");
-        if name != "masteruser" {
-            let said = format!("{name} was {value}, so the agent set it back to {right}");
-            assert!(seen.note.as_str().contains(&said), "{seen:?}");
-        }
-    }
 }
 
 /// `ACL LOAD` and `ACL DELUSER` take the replicas' accounts away, and end their connections.
@@ -73,7 +28,7 @@ async fn deleted_accounts_are_recreated() {
         mut drivers,
     } = Group::start(2, PLAIN).await;
     drivers[0]
-        .act(super::setup::permission(&servers[1..]))
+        .carry_out(permission(&servers[1..]), None)
         .await
         .unwrap();
     let before = accounts(&servers[0]);
@@ -86,17 +41,13 @@ async fn deleted_accounts_are_recreated() {
                 .as_str()
                 .contains("was missing, so the agent recreated it")
         };
-        see(&mut *drivers[0], "the account", said).await;
+        see(&mut drivers[0], "the account", said).await;
         assert_eq!(accounts(&servers[0]), before);
         let down = |seen: &Observation| seen.role == Observed::Following { linked: false };
-        see(&mut *drivers[1], "the broken link", down).await;
-        let action_result = drivers[1].act(following(1, &servers[0])).await;
-        assert_eq!(
-            action_result,
-            Ok(ActionResult::Follows(None)),
-            "round {round}"
-        );
-        see_linked(&mut *drivers[1]).await;
+        see(&mut drivers[1], "the broken link", down).await;
+        let outcome = drivers[1].carry_out(following(1, &servers[0]), None).await;
+        assert_eq!(outcome, Ok(Proof::following(None)), "round {round}");
+        see_linked(&mut drivers[1]).await;
     }
 }
 
@@ -111,7 +62,7 @@ async fn nobody_can_log_in_as_a_replica() {
     drivers[0].observe().await;
     let accounts = accounts(&servers[0]);
     assert!(accounts.len() >= 2, "{accounts:?}");
-    let left = setting(&servers[1], "masterauth");
+    let left = servers[1].setting("masterauth");
     for account in &accounts {
         for word in ["tenure", "", left.as_str(), account] {
             let reply = servers[0].client().ask(&["AUTH", account, word]);
@@ -142,8 +93,8 @@ async fn a_non_member_under_the_address_of_a_member_is_detached() {
         assert!(client.ask(words).is("OK"));
     }
     let said = |seen: &Observation| seen.note.as_str().contains("it is not a member");
-    see(&mut *drivers[0], "the non-member", said).await;
-    see_linked(&mut *drivers[1]).await;
+    see(&mut drivers[0], "the non-member", said).await;
+    see_linked(&mut drivers[1]).await;
 }
 
 /// An operator set up these replicas. Each moves to its own account and keeps its data.
@@ -171,18 +122,15 @@ async fn replicas_that_were_attached_by_hand_stay_attached() {
         assert!(Instant::now() < until);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let mut drivers: Vec<Box<dyn Driver>> = servers.iter().map(|it| driver(it, PLAIN)).collect();
+    let mut drivers: Vec<Reconciler> = servers.iter().map(|it| driver(it, PLAIN)).collect();
     for driver in &mut drivers {
         driver.observe().await;
     }
-    lead(&mut *drivers[0], 1, &servers).await;
+    lead(&mut drivers[0], 1, &servers).await;
     for driver in &mut drivers[1..] {
-        let action_result = driver.act(following(1, &servers[0])).await;
-        assert!(
-            matches!(action_result, Ok(ActionResult::Follows(_))),
-            "{action_result:?}"
-        );
-        see_linked(&mut **driver).await;
+        let outcome = driver.carry_out(following(1, &servers[0]), None).await;
+        assert!(outcome.is_ok(), "{outcome:?}");
+        see_linked(driver).await;
     }
     let lost = || servers[0].log().matches("Connection with replica").count();
     // Run long enough for the driver to check the accounts of all connections.
@@ -204,7 +152,7 @@ async fn replicas_that_were_attached_by_hand_stay_attached() {
 async fn a_second_agent_leaves_a_managed_instance_alone() {
     let (server, other) = (Server::start(), Server::start());
     let mut owner = driver(&server, PLAIN);
-    lead(owner.as_mut(), 1, &[]).await;
+    lead(&mut owner, 1, &[]).await;
     owner.observe().await;
     let mut non_member = driver(
         &other,
@@ -212,7 +160,12 @@ async fn a_second_agent_leaves_a_managed_instance_alone() {
     );
     let seen = non_member.observe().await;
     assert!(seen.note.as_str().contains("another agent"), "{seen:?}");
-    assert!(non_member.act(following(1, &other)).await.is_err());
+    assert!(
+        non_member
+            .carry_out(following(1, &other), None)
+            .await
+            .is_err()
+    );
     assert_eq!(owner.observe().await.role, Observed::Writable);
 }
 
@@ -222,7 +175,7 @@ async fn a_second_agent_leaves_a_managed_instance_alone() {
 async fn a_password_that_the_agent_lacks_is_named() {
     let server = Server::start();
     let mut agent = driver(&server, PLAIN);
-    lead(agent.as_mut(), 1, &[]).await;
+    lead(&mut agent, 1, &[]).await;
     agent.observe().await;
     assert!(
         server
@@ -230,7 +183,7 @@ async fn a_password_that_the_agent_lacks_is_named() {
             .ask(&["ACL", "SETUSER", "default", "resetpass", ">new"])
             .is("OK")
     );
-    see(agent.as_mut(), "the password", |seen| {
+    see(&mut agent, "the password", |seen| {
         seen.facts.unfit == Some(tenure_core::Unfit::Rights)
     })
     .await;
@@ -264,7 +217,7 @@ async fn a_replica_priority_of_zero_reaches_the_leader() {
             .is("OK")
     );
     let is_barred = |seen: &Observation| seen.facts.never_primary;
-    see(agent.as_mut(), "the priority", is_barred).await;
+    see(&mut agent, "the priority", is_barred).await;
 }
 
 #[tokio::test]
@@ -287,8 +240,8 @@ async fn a_replica_that_rejects_a_write_is_never_promoted() {
     let mut client = servers[0].client();
     assert!(client.ask(&["SELECT", "8"]).is("OK") && client.ask(&["SET", "k", "1"]).is("OK"));
     let is_barred = |seen: &Observation| seen.facts.never_primary;
-    see(drivers[1].as_mut(), "the rejection", is_barred).await;
-    assert_eq!(setting(&servers[1], "replica-ignore-maxmemory"), "yes");
+    see(&mut drivers[1], "the rejection", is_barred).await;
+    assert_eq!(servers[1].setting("replica-ignore-maxmemory"), "yes");
     assert!(servers[1].client().ask(&["CONFIG", "RESETSTAT"]).is("OK"));
     assert!(is_barred(&drivers[1].observe().await));
 }
@@ -301,7 +254,7 @@ async fn a_failover_command_that_waits_is_aborted() {
     let mut client = group.servers[0].client();
     assert!(client.ask(&["SET", "k", "1"]).is("OK") && client.ask(&["FAILOVER"]).is("OK"));
     let is_reported = |seen: &Observation| seen.note.as_str().contains("aborted a FAILOVER");
-    see(group.drivers[0].as_mut(), "the abort", is_reported).await;
+    see(&mut group.drivers[0], "the abort", is_reported).await;
     assert!(client.ask(&["SET", "k", "2"]).is("OK"));
 }
 
@@ -321,9 +274,9 @@ async fn a_replica_without_its_agent_reconnects_and_forgets_the_login_again() {
     assert!(client.ask(&["SET", "later", "1"]).is("OK"));
     let is_back = |_: &_| {
         servers[1].client().ask(&["GET", "later"]).is("1")
-            && setting(&servers[1], "masteruser") == "tenure-closed"
+            && servers[1].setting("masteruser") == "tenure-closed"
     };
-    see(&mut *drivers[0], "the replica's return", is_back).await;
+    see(&mut drivers[0], "the replica's return", is_back).await;
 }
 
 #[tokio::test]
@@ -340,9 +293,21 @@ async fn commands_work_under_the_names_that_the_settings_give() {
     let servers = vec![Server::with(&names), Server::with(&names)];
     let settings = format!("{PLAIN}\nrenamed = {{ CONFIG = 'c0nf', replicaof = 'f0llow' }}");
     let mut group = Group::of(servers, &settings).await;
-    position(group.drivers[0].act(super::setup::FENCE).await);
+    position(group.drivers[0].carry_out(FENCE, None).await);
     let seen = group.drivers[1].observe().await;
     assert!(!seen.note.as_str().contains("agent needs"), "{seen:?}");
     let refused = group.servers[0].client().ask(&["SET", "a", "1"]);
     assert!(refused.error().starts_with("READONLY"), "{refused:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_restored_setting_is_named_and_no_reason_for_a_warning() {
+    let mut group = Group::start(1, PLAIN).await;
+    let lift = ["CONFIG", "SET", "min-replicas-max-lag", "0"];
+    assert!(group.servers[0].client().ask(&lift).is("OK"));
+    let seen = group.drivers[0].observe().await;
+    assert_eq!(seen.health, Health::Healthy, "{seen:?}");
+    let said = "min-replicas-max-lag was 0, so the agent set it back to 3";
+    assert!(seen.note.as_str().contains(said), "{seen:?}");
 }

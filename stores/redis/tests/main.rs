@@ -11,6 +11,7 @@ mod exits;
 mod fenced;
 mod fences;
 mod keeps;
+mod maintenance;
 mod measured;
 mod old_clients;
 mod permits;

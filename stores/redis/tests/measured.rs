@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_core::Millis;
-use tenure_core::agent::{Action, ActionResult};
-
-use super::setup::{FENCE, Group, PLAIN, following, lead, position, promote, see_linked};
+use super::setup::{
+    FENCE, Group, IDLE, PLAIN, following, lead, pausing, permission, position, promote, see_linked,
+};
 
 const ROUNDS: usize = 30;
 
@@ -56,29 +55,31 @@ async fn times() {
         for driver in &mut drivers {
             look.take(driver.observe()).await;
         }
-        let lasting = Millis(10_000);
+
         let held = quiesce
-            .take(drivers[old].act(Action::Quiesce { lasting }))
+            .take(drivers[old].carry_out(pausing(10_000), None))
             .await;
         position(held);
-        position(fence.take(drivers[old].act(FENCE)).await);
+        position(fence.take(drivers[old].carry_out(FENCE, None)).await);
         for index in (0..3).filter(|index| *index != old) {
-            position(detach.take(drivers[index].act(Action::Detach)).await);
+            position(detach.take(drivers[index].carry_out(IDLE, None)).await);
         }
-        raise.take(promote(&mut *drivers[new], epoch)).await;
-        let all = super::setup::permission(&servers);
-        position(permit.take(drivers[new].act(all)).await);
+        raise.take(promote(&mut drivers[new], epoch)).await;
+        let all = permission(&servers);
+        position(permit.take(drivers[new].carry_out(all, None)).await);
         for index in (0..3).filter(|index| *index != new) {
-            let action_result = follow.take(async {
-                let action_result = drivers[index].act(following(epoch, &servers[new])).await;
-                see_linked(&mut *drivers[index]).await;
-                action_result
+            let outcome = follow.take(async {
+                let outcome = drivers[index]
+                    .carry_out(following(epoch, &servers[new]), None)
+                    .await;
+                see_linked(&mut drivers[index]).await;
+                outcome
             });
-            assert!(matches!(action_result.await, Ok(ActionResult::Follows(_))));
+            assert!(outcome.await.is_ok());
         }
         old = new;
     }
-    lead(&mut *drivers[old], 99, &servers).await;
+    lead(&mut drivers[old], 99, &servers).await;
     for times in [look, quiesce, fence, detach, raise, permit, follow] {
         println!("{times}");
     }

@@ -2,14 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_agent::driver::Driver;
+use tenure_client::store::{Observation, Proof, Reconciler};
 use tenure_core::Health;
-use tenure_core::agent::{Action, ActionResult, Observation};
 
 use super::server::Server;
-use super::setup::{
-    BOUND, Group, PLAIN, driver, following, lead, permission, position, see, see_linked,
-};
+use super::setup::{BOUND, Group, PLAIN, driver, following, permission, position, see, see_linked};
 
 /// How many connections of replicas a server has lost.
 fn lost(server: &Server, replica: &Server) -> usize {
@@ -25,7 +22,7 @@ async fn permitting_members_keeps_them_attached_and_returns_the_position() {
         mut drivers,
     } = Group::start(3, PLAIN).await;
     for _ in 0..2 {
-        let at = position(drivers[0].act(permission(&servers)).await);
+        let at = position(drivers[0].carry_out(permission(&servers), None).await);
         assert!(at.offset().unwrap() <= servers[0].client().offset());
     }
     let lost = |index: usize| lost(&servers[0], &servers[index]);
@@ -46,11 +43,8 @@ async fn a_former_member_is_kept_out_and_acknowledges_nothing() {
         servers,
         mut drivers,
     } = Group::start(3, PLAIN).await;
-    let action_result = drivers[0].act(permission([&servers[2]])).await;
-    assert!(
-        matches!(action_result, Ok(ActionResult::Permits(_))),
-        "{action_result:?}"
-    );
+    let outcome = drivers[0].carry_out(permission([&servers[2]]), None).await;
+    assert!(outcome.is_ok(), "{outcome:?}");
     // The replica retries. So does its agent, which has no new directive.
     let refused = |server: &Server| server.log().matches("Unable to AUTH to MASTER").count();
     let until = Instant::now() + BOUND;
@@ -65,10 +59,10 @@ async fn a_former_member_is_kept_out_and_acknowledges_nothing() {
     assert_eq!(client.ask(&["WAIT", "1", "100"]).number(), 0);
     servers[2].thaw();
     // Once permitted again, the replica resumes where it stopped.
-    position(drivers[0].act(permission(&servers)).await);
-    let action_result = drivers[1].act(following(1, &servers[0])).await;
-    assert_eq!(action_result, Ok(ActionResult::Follows(None)));
-    see_linked(&mut *drivers[1]).await;
+    position(drivers[0].carry_out(permission(&servers), None).await);
+    let outcome = drivers[1].carry_out(following(1, &servers[0]), None).await;
+    assert_eq!(outcome, Ok(Proof::following(None)));
+    see_linked(&mut drivers[1]).await;
     assert!(
         servers[1]
             .log()
@@ -78,15 +72,12 @@ async fn a_former_member_is_kept_out_and_acknowledges_nothing() {
 
 /// Attaches an unknown replica by hand, and returns the observation that reports it.
 async fn a_non_member_comes(
-    drivers: &mut [Box<dyn Driver>],
+    drivers: &mut [Reconciler],
     servers: &[Server],
     non_member: &Server,
 ) -> Observation {
-    let permitted = drivers[0].act(permission(servers)).await;
-    assert!(
-        matches!(permitted, Ok(ActionResult::Permits(_))),
-        "{permitted:?}"
-    );
+    let permitted = drivers[0].carry_out(permission(servers), None).await;
+    assert!(permitted.is_ok(), "{permitted:?}");
     let port = servers[0].port.to_string();
     assert!(
         non_member
@@ -95,7 +86,7 @@ async fn a_non_member_comes(
             .is("OK")
     );
     let said = |seen: &Observation| seen.note.as_str().contains("it is not a member");
-    let seen = see(&mut *drivers[0], "the non-member", said).await;
+    let seen = see(&mut drivers[0], "the non-member", said).await;
     let until = Instant::now() + BOUND;
     while lost(&servers[0], non_member) == 0 {
         assert!(Instant::now() < until, "{}", servers[0].log());
@@ -156,7 +147,7 @@ async fn a_replica_that_follows_before_it_is_let_in_is_linked_soon_after() {
     let early = Server::start();
     let mut own = driver(&early, PLAIN);
     let mut first = drivers.remove(0);
-    let (followed, ()) = tokio::join!(own.act(following(1, &servers[0])), async {
+    let (followed, ()) = tokio::join!(own.carry_out(following(1, &servers[0]), None), async {
         let until = Instant::now() + BOUND;
         // The replica's driver asks the primary whether its account exists.
         let mut client = servers[0].client();
@@ -168,27 +159,8 @@ async fn a_replica_that_follows_before_it_is_let_in_is_linked_soon_after() {
             );
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        position(first.act(permission([&early])).await);
+        position(first.carry_out(permission([&early]), None).await);
     });
-    assert!(
-        matches!(followed, Ok(ActionResult::Follows(_))),
-        "{followed:?}"
-    );
-    see_linked(&mut *own).await;
-}
-
-#[tokio::test]
-#[ignore = "needs redis-server"]
-async fn a_replica_refuses_the_permit_action() {
-    let Group {
-        servers,
-        mut drivers,
-    } = Group::start(2, PLAIN).await;
-    let refused = drivers[1].act(permission(&servers)).await.unwrap_err();
-    assert!(
-        refused.to_string().contains("this instance is a replica"),
-        "{refused}"
-    );
-    lead(&mut *drivers[1], 2, &servers).await;
-    assert_eq!(drivers[0].act(Action::Resume).await, Ok(ActionResult::Done));
+    assert!(followed.is_ok(), "{followed:?}");
+    see_linked(&mut own).await;
 }

@@ -1,10 +1,10 @@
 //! How the driver reports instances that run but take no writes.
 
-use tenure_core::agent::{Action, Observed};
+use tenure_client::store::Observed;
 use tenure_core::{Health, Millis, Presence};
 
 use super::server::Server;
-use super::setup::{FENCE, Group, PLAIN, driver, position, promote, see};
+use super::setup::{FENCE, Group, PLAIN, POSITION, driver, position, promote, see};
 
 const STALL: Millis = Millis(100);
 
@@ -18,13 +18,13 @@ async fn a_frozen_process_counts_as_running_and_stalled_until_it_thaws() {
         servers,
         mut drivers,
     } = Group::start(1, HASTY).await;
-    see(&mut *drivers[0], "writable", |seen| {
+    see(&mut drivers[0], "writable", |seen| {
         seen.role == Observed::Writable
     })
     .await;
-    let before = position(drivers[0].act(Action::Measure).await);
+    let before = position(drivers[0].carry_out(POSITION, None).await);
     servers[0].freeze();
-    let seen = see(&mut *drivers[0], "a stall", |seen| seen.stalled >= STALL).await;
+    let seen = see(&mut drivers[0], "a stall", |seen| seen.stalled >= STALL).await;
     assert_eq!(
         seen.presence,
         Presence::Running,
@@ -40,7 +40,7 @@ async fn a_frozen_process_counts_as_running_and_stalled_until_it_thaws() {
     );
     assert!(seen.position.covers(&before), "its last position");
     servers[0].thaw();
-    let seen = see(&mut *drivers[0], "progress", |seen| {
+    let seen = see(&mut drivers[0], "progress", |seen| {
         seen.role == Observed::Writable && seen.stalled == Millis(0)
     });
     assert_eq!(seen.await.health, Health::Healthy);
@@ -52,7 +52,7 @@ async fn a_disk_that_fails_stops_writes_and_is_seen() {
     let protected = ["--enable-protected-configs", "yes"];
     let server = Server::with(&[&["--save", "3600 1000000"][..], &protected].concat());
     let mut driver = driver(&server, PLAIN);
-    promote(&mut *driver, 1).await;
+    promote(&mut driver, 1).await;
     driver.observe().await;
     let mut client = server.client();
     assert!(client.ask(&["SET", "a", "1"]).is("OK"));
@@ -66,7 +66,7 @@ async fn a_disk_that_fails_stops_writes_and_is_seen() {
     );
     std::fs::remove_dir(&gone).unwrap();
     client.ask(&["BGSAVE"]);
-    let seen = see(&mut *driver, "a stall", |seen| seen.stalled >= STALL).await;
+    let seen = see(&mut driver, "a stall", |seen| seen.stalled >= STALL).await;
     assert!(
         client
             .ask(&["SET", "a", "2"])
@@ -85,7 +85,7 @@ async fn a_disk_that_fails_stops_writes_and_is_seen() {
     let home = server.path().display().to_string();
     assert!(client.ask(&["CONFIG", "SET", "dir", &home]).is("OK"));
     client.ask(&["BGSAVE"]);
-    let seen = see(&mut *driver, "progress", |seen| {
+    let seen = see(&mut driver, "progress", |seen| {
         seen.health == Health::Healthy
     })
     .await;
@@ -107,7 +107,7 @@ async fn a_long_script_is_named_and_no_stall_and_a_fence_ends_it() {
     );
     drivers[0].observe().await;
     client.send(&["EVAL", "while true do end", "0"]);
-    let busy = see(&mut *drivers[0], "a long script", |seen| {
+    let busy = see(&mut drivers[0], "a long script", |seen| {
         seen.note.as_str().contains("BUSY")
             && seen.note.as_str().contains("has not responded for 1 s")
     });
@@ -116,7 +116,7 @@ async fn a_long_script_is_named_and_no_stall_and_a_fence_ends_it() {
         (busy.presence, busy.role, busy.stalled),
         (Presence::Unknown, Observed::Writable, Millis(0))
     );
-    position(drivers[0].act(FENCE).await);
+    position(drivers[0].carry_out(FENCE, None).await);
     let ended = client.answer();
     assert!(ended.error().contains("Script killed"), "{ended:?}");
     assert!(
@@ -136,7 +136,7 @@ async fn a_memory_limit_is_no_reason_for_a_failover() {
     } = Group::start(1, PLAIN).await;
     let mut client = servers[0].client();
     assert!(client.ask(&["CONFIG", "SET", "maxmemory", "1"]).is("OK"));
-    let seen = see(&mut *drivers[0], "error", |seen| {
+    let seen = see(&mut drivers[0], "error", |seen| {
         seen.health == Health::Degraded
     })
     .await;
@@ -196,12 +196,12 @@ async fn an_instance_that_loads_its_data_is_starting() {
     server.add(&slow);
     server.spawn();
     let mut driver = driver(&server, PLAIN);
-    let seen = see(&mut *driver, "loading", |seen| {
+    let seen = see(&mut driver, "loading", |seen| {
         seen.presence == Presence::Running
     })
     .await;
     assert_eq!(seen.health, Health::Starting, "{seen:?}");
-    let seen = see(&mut *driver, "loaded", |seen| {
+    let seen = see(&mut driver, "loaded", |seen| {
         seen.health != Health::Starting
     })
     .await;

@@ -5,13 +5,16 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::task::Poll;
+use std::time::Instant;
 
-use tenure_agent::driver::{Driver, DriverError};
+use tenure_client::store::{Observed, Proof, Reconciler, StoreError};
 use tenure_core::Rejoin;
-use tenure_core::agent::{Action, ActionResult, Observed};
 
 use super::server::Server;
-use super::setup::{FENCE, Group, PLAIN, endpoint, following, permission, position, see_linked};
+use super::setup::{
+    BOUND, FENCE, Group, IDLE, PLAIN, endpoint, following, permission, position, see, see_linked,
+    sees,
+};
 
 /// Makes probes rare, because a probe would count as a write of the successor.
 pub fn quiet(more: &str) -> String {
@@ -25,9 +28,9 @@ pub fn quiet(more: &str) -> String {
 pub struct Pair {
     pub old: Server,
     pub new: Server,
-    pub driver: Box<dyn Driver>,
+    pub driver: Reconciler,
     /// The driver of `new`.
-    other: Box<dyn Driver>,
+    other: Reconciler,
 }
 
 impl Pair {
@@ -47,7 +50,7 @@ impl Pair {
 
     /// Detaches the replica, so that it receives no further writes.
     pub async fn part(&mut self) {
-        position(self.other.act(Action::Detach).await);
+        position(self.other.carry_out(IDLE, None).await);
     }
 
     pub async fn promote_by_hand(&mut self) {
@@ -55,16 +58,25 @@ impl Pair {
         assert!(client.ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
         let set = ["CONFIG", "SET", "min-replicas-to-write", "0"];
         assert!(client.ask(&set).is("OK"));
-        position(self.other.act(permission([&self.old])).await);
+        position(self.other.carry_out(permission([&self.old]), None).await);
     }
 
-    pub async fn follow(&mut self) -> Result<ActionResult, DriverError> {
-        self.driver.act(following(2, &self.new)).await
+    pub async fn follow(&mut self) -> Result<Proof, StoreError> {
+        self.driver.carry_out(following(2, &self.new), None).await
     }
 
+    /// Repeats the request while a save or a comparison is under way, as the agent does.
     async fn follows(&mut self) -> (Rejoin, String) {
-        match self.follow().await {
-            Ok(ActionResult::Follows(Some((rejoin, note)))) => (rejoin, note.to_string()),
+        let until = Instant::now() + BOUND;
+        let mut outcome = self.follow().await;
+        while matches!(outcome, Err(StoreError::UnderWay { .. })) && Instant::now() < until {
+            outcome = self.follow().await;
+        }
+        match outcome {
+            Ok(Proof {
+                rejoin: Some((rejoin, note)),
+                ..
+            }) => (rejoin, note.to_string()),
             other => panic!("expected a health report, found {other:?}"),
         }
     }
@@ -109,7 +121,7 @@ pub fn replayed(path: &Path, database: &str, keys: &[&str]) -> Vec<String> {
 async fn identical_and_behind_resume_where_they_were() {
     for (more, expected) in [(false, Rejoin::Identical), (true, Rejoin::Behind)] {
         let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
-        position(pair.driver.act(FENCE).await);
+        position(pair.driver.carry_out(FENCE, None).await);
         pair.part().await;
         pair.promote_by_hand().await;
         if more {
@@ -120,7 +132,7 @@ async fn identical_and_behind_resume_where_they_were() {
             (rejoin, note.as_str()),
             (expected, "it has no extra writes")
         );
-        see_linked(&mut *pair.driver).await;
+        see_linked(&mut pair.driver).await;
         assert!(
             pair.old
                 .log()
@@ -153,7 +165,7 @@ async fn ahead_and_diverged_are_saved_and_can_be_replayed() {
         let history = client.info("master_replid");
         let (rejoin, note) = pair.follows().await;
         assert_eq!(rejoin, expected, "{note}");
-        see_linked(&mut *pair.driver).await;
+        see_linked(&mut pair.driver).await;
         assert!(
             pair.old.client().ask(&["GET", "a"]).short() == "nil",
             "discarded"
@@ -192,7 +204,7 @@ async fn pings_and_probes_are_not_saved() {
         "it has no writes that the primary lacks, except heartbeats"
     );
     assert!(saved(&pair.old).is_empty());
-    see_linked(&mut *pair.driver).await;
+    see_linked(&mut pair.driver).await;
 }
 
 #[tokio::test]
@@ -237,8 +249,59 @@ async fn a_restarted_primary_with_an_unknown_history_is_saved_whole() {
     std::fs::copy(path, copy.path().join("dump.rdb")).unwrap();
     copy.launch();
     assert!(copy.client().ask(&["GET", "only"]).is("here"));
-    see_linked(&mut *pair.driver).await;
+    see_linked(&mut pair.driver).await;
     assert!(pair.old.client().ask(&["GET", "only"]).short() == "nil");
+}
+
+/// An append-only file has no replication id, so only the keys can show that nothing would be lost.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_primary_that_restarts_with_the_keys_of_its_successor_is_not_saved() {
+    let differences: [&[&str]; 4] = [
+        &["PING"],
+        &["SET", "k7", "another value"],
+        &["EXPIRE", "k7", "3600"],
+        &["RENAME", "k7", "another key"],
+    ];
+    for (index, difference) in differences.into_iter().enumerate() {
+        let durable = [
+            "--appendonly",
+            "yes",
+            "--appendfsync",
+            "always",
+            "--save",
+            "",
+        ];
+        let mut pair = Pair::start(&quiet(""), &durable).await;
+        let probe = ["EXISTS", "tenure:probe:redis-server"];
+        see(&mut pair.driver, "the only write of the probe", |_| {
+            pair.old.client().ask(&probe).number() == 1
+        })
+        .await;
+        let mut client = pair.old.client();
+        let fill = "for i = 1, 500 do redis.call('SET', 'k' .. i, i) end";
+        assert!(client.ask(&["SELECT", "3"]).is("OK"));
+        assert_eq!(client.ask(&["EVAL", fill, "0"]).error(), "");
+        assert_eq!(client.ask(&["WAIT", "1", "20000"]).number(), 1);
+        pair.part().await;
+        assert_eq!(client.ask(difference).error(), "");
+        pair.promote_by_hand().await;
+        pair.old.kill();
+        pair.old.launch();
+        pair.driver.observe().await;
+        let (rejoin, note) = pair.follows().await;
+        if index == 0 {
+            assert_eq!(rejoin, Rejoin::Identical, "{note}");
+            assert!(saved(&pair.old).is_empty());
+        } else {
+            assert!(
+                note.contains("could not be compared"),
+                "{difference:?}: {note}"
+            );
+            assert_eq!(saved(&pair.old).len(), 1, "{difference:?}");
+        }
+        see_linked(&mut pair.driver).await;
+    }
 }
 
 #[tokio::test]
@@ -253,7 +316,7 @@ async fn a_primary_that_restarts_empty_has_nothing_to_save() {
     assert_eq!(pair.driver.observe().await.role, Observed::Fenced);
     let (rejoin, note) = pair.follows().await;
     assert_eq!((rejoin, note.as_str()), (Rejoin::Behind, "it has no data"));
-    see_linked(&mut *pair.driver).await;
+    see_linked(&mut pair.driver).await;
 }
 
 #[tokio::test]
@@ -273,7 +336,7 @@ async fn a_restarted_primary_is_compared_by_its_saved_position() {
         (rejoin, note.as_str()),
         (Rejoin::Behind, "it has no extra writes")
     );
-    see_linked(&mut *pair.driver).await;
+    see_linked(&mut pair.driver).await;
 }
 
 /// Runs a future one step at a time, and drops it as soon as it has taken effect. None if it was dropped.
@@ -308,9 +371,11 @@ async fn an_interrupted_follow_forgets_neither_the_saved_writes_nor_its_primary(
     assert!(pair.new.client().ask(&delay).is("OK"));
     let is_attached = async || pair.old.client().info("role") == "slave";
     let follow = following(2, &pair.new);
-    while let Some(ended) = interrupted(pair.driver.act(follow.clone()), is_attached).await {
+    while let Some(ended) =
+        interrupted(pair.driver.carry_out(follow.clone(), None), is_attached).await
+    {
         assert!(
-            matches!(ended, Err(DriverError::UnderWay { .. })),
+            matches!(ended, Err(StoreError::UnderWay { .. })),
             "{ended:?}"
         );
     }
@@ -321,6 +386,5 @@ async fn an_interrupted_follow_forgets_neither_the_saved_writes_nor_its_primary(
     pair.new.kill();
     pair.new.launch();
     let primary = endpoint(&pair.new);
-    let sees = pair.driver.act(Action::Probe { primary }).await;
-    assert_eq!(sees, Ok(ActionResult::Sees(false)), "it was restarted");
+    assert!(!sees(&mut pair.driver, primary).await, "it was restarted");
 }

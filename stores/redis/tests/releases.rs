@@ -2,7 +2,7 @@
 
 use super::client::Reply;
 use super::server::Server;
-use super::setup::{FENCE, Group, PLAIN, driver, permission, position, see};
+use super::setup::{FENCE, Group, PLAIN, driver, permission, position, release, see};
 
 const OWN: &str = "# f\u{fc}r\nsave \"\"\nmin-replicas-max-lag 7\nmasterauth \"a b\"\n";
 
@@ -46,20 +46,24 @@ async fn a_release_leaves_plain_replication_the_former_settings_and_clean_files(
         driver.observe().await;
     }
     let mut group = Group::by(servers, drivers).await;
-    position(group.drivers[0].act(permission(&group.servers[1..])).await);
+    position(
+        group.drivers[0]
+            .carry_out(permission(&group.servers[1..]), None)
+            .await,
+    );
     for driver in &mut group.drivers {
-        see(&mut **driver, "a fenced file", |it| {
+        see(driver, "a fenced file", |it| {
             it.attributes.get("restart") == Some("fenced")
         })
         .await;
     }
     assert_ne!(file(&group.servers[1]), text);
-    for driver in &mut group.drivers {
+    for server in &group.servers {
         // This ends the mark of the primary's agent, as its exit would.
         group.servers[0]
             .client()
             .ask(&["CLIENT", "KILL", "TYPE", "normal"]);
-        driver.release().await.unwrap();
+        release(server).await.unwrap();
     }
     group.drivers.clear();
     let follows = format!("{text}replicaof 127.0.0.1 {}\n", group.servers[0].port);
@@ -84,14 +88,14 @@ async fn neither_a_fenced_instance_nor_the_replica_of_a_managed_primary_is_relea
             .text()
             .contains("tenure-agent")
     };
-    see(&mut *group.drivers[0], "the agent's mark", is_marked).await;
-    let refused = group.drivers[1].release().await.unwrap_err();
+    see(&mut group.drivers[0], "the agent's mark", is_marked).await;
+    let refused = release(&group.servers[1]).await.unwrap_err();
     assert!(
         refused.to_string().contains("release the primary first"),
         "{refused}"
     );
-    position(group.drivers[0].act(FENCE).await);
-    let refused = group.drivers[0].release().await.unwrap_err();
+    position(group.drivers[0].carry_out(FENCE, None).await);
+    let refused = release(&group.servers[0]).await.unwrap_err();
     assert!(
         refused.to_string().contains("this instance is fenced"),
         "{refused}"

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_agent::driver::Driver;
+use tenure_client::store::{Observation, Proof, Reconciler};
 use tenure_core::Health;
-use tenure_core::agent::{Action, ActionResult, Observation};
 
 use super::server::Server;
 use super::setup::{
-    BOUND, Group, PLAIN, driver, endpoint, following, permission, promote, see, see_linked,
+    BOUND, Group, IDLE, PLAIN, driver, endpoint, following, permission, promote, see, see_linked,
+    sees,
 };
 
 /// A short timeout for links, because the links in these tests never come up.
@@ -39,7 +39,7 @@ async fn refused(replica: &Server) {
 }
 
 /// A new driver of a replica. Waits until the earlier driver has saved whom it follows.
-async fn restarted(replica: &Server, settings: &str) -> Box<dyn Driver> {
+async fn restarted(replica: &Server, settings: &str) -> Reconciler {
     let read = |name| std::fs::read_to_string(replica.path().join("agent").join(name));
     let until = Instant::now() + BOUND;
     while !read("redis-server.journal").is_ok_and(|text| text.contains("\"at\":[")) {
@@ -49,8 +49,8 @@ async fn restarted(replica: &Server, settings: &str) -> Box<dyn Driver> {
     driver(replica, settings)
 }
 
-async fn follows_no_more(driver: &mut dyn Driver, primary: &Server) -> String {
-    let refused = driver.act(following(1, primary)).await;
+async fn follows_no_more(driver: &mut Reconciler, primary: &Server) -> String {
+    let refused = driver.carry_out(following(1, primary), None).await;
     refused
         .expect_err("no agent has checked the restarted primary")
         .to_string()
@@ -76,12 +76,9 @@ async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_wa
     servers[0].launch();
     // One replica has no agent either. The other replica's agent still has the directive to follow.
     drop(drivers.remove(1));
-    let probe = Action::Probe {
-        primary: endpoint(&servers[0]),
-    };
-    assert_eq!(drivers[0].act(probe).await, Ok(ActionResult::Sees(false)));
+    assert!(!sees(&mut drivers[0], endpoint(&servers[0])).await);
     for _ in 0..3 {
-        let why = follows_no_more(&mut *drivers[0], &servers[0]).await;
+        let why = follows_no_more(&mut drivers[0], &servers[0]).await;
         assert!(why.contains("no agent has admitted this replica"), "{why}");
         drivers[0].observe().await;
     }
@@ -92,14 +89,11 @@ async fn an_empty_primary_without_its_agent_empties_no_replica_after_its_file_wa
     // The primary's agent observes it, and promotes it with the data that it has.
     let mut primary = driver(&servers[0], PLAIN);
     primary.observe().await;
-    promote(&mut *primary, 1).await;
-    assert!(primary.act(permission(&servers)).await.is_ok());
-    let action_result = drivers[0].act(following(1, &servers[0])).await;
-    assert!(
-        matches!(action_result, Ok(ActionResult::Follows(_))),
-        "{action_result:?}"
-    );
-    see_linked(&mut *drivers[0]).await;
+    promote(&mut primary, 1).await;
+    assert!(primary.carry_out(permission(&servers), None).await.is_ok());
+    let outcome = drivers[0].carry_out(following(1, &servers[0]), None).await;
+    assert!(outcome.is_ok(), "{outcome:?}");
+    see_linked(&mut drivers[0]).await;
 }
 
 /// With a shared login, no account shows whether the primary's agent has seen the restart.
@@ -131,18 +125,15 @@ async fn with_a_shared_login_a_restarted_primary_with_less_data_is_not_followed(
     servers[0].launch();
     assert!(servers[0].client().ask(&user).is("OK"));
     refused(&servers[1]).await;
-    let why = follows_no_more(&mut *drivers[1], &servers[0]).await;
+    let why = follows_no_more(&mut drivers[1], &servers[0]).await;
     assert!(why.contains("was restarted and has less"), "{why}");
     drivers[1] = restarted(&servers[1], &hasty(settings)).await;
-    let why = follows_no_more(&mut *drivers[1], &servers[0]).await;
+    let why = follows_no_more(&mut drivers[1], &servers[0]).await;
     assert!(why.contains("was restarted and has less"), "{why}");
     assert!(servers[1].client().ask(&["GET", "a"]).is("1"));
     // A new epoch is a new decision of the leader, so the replica follows.
-    let action_result = drivers[1].act(following(2, &servers[0])).await;
-    assert!(
-        matches!(action_result, Ok(ActionResult::Follows(_))),
-        "{action_result:?}"
-    );
+    let outcome = drivers[1].carry_out(following(2, &servers[0]), None).await;
+    assert!(outcome.is_ok(), "{outcome:?}");
 }
 
 #[tokio::test]
@@ -157,10 +148,10 @@ async fn a_replica_that_left_its_history_answers_no_survey_before_it_counts_as_r
             agent = restarted(replica, PLAIN).await;
         }
         assert!(replica.client().ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
-        let why = agent.act(Action::Detach).await.unwrap_err().to_string();
+        let why = agent.carry_out(IDLE, None).await.unwrap_err().to_string();
         assert!(why.contains("has lost writes"), "{why}");
         assert_ne!(agent.observe().await.run, before);
-        assert!(agent.act(Action::Detach).await.is_ok());
+        assert!(agent.carry_out(IDLE, None).await.is_ok());
     }
 }
 
@@ -191,10 +182,10 @@ async fn the_agent_of_a_replica_repairs_a_link_without_the_agent_of_the_primary(
         let killed = client.ask(&["CLIENT", "KILL", "TYPE", "replica"]);
         assert_eq!(killed.number(), 1);
         let down = |seen: &Observation| seen.note.as_str().contains("is down");
-        see(&mut *drivers[0], "the broken link", down).await;
-        let action_result = drivers[0].act(following(1, &servers[0])).await;
-        assert_eq!(action_result, Ok(ActionResult::Follows(None)));
-        see_linked(&mut *drivers[0]).await;
+        see(&mut drivers[0], "the broken link", down).await;
+        let outcome = drivers[0].carry_out(following(1, &servers[0]), None).await;
+        assert_eq!(outcome, Ok(Proof::following(None)));
+        see_linked(&mut drivers[0]).await;
         let log = servers[1].log();
         let resumed = log.matches("Successful partial resynchronization").count();
         assert_eq!(resumed, round, "{log}");
@@ -210,9 +201,9 @@ async fn redis_writes_the_fence_where_the_agent_cannot() {
     let file = server.path().join("redis.conf");
     std::fs::remove_file(&file).unwrap();
     let mut own = driver(&server, PLAIN);
-    promote(&mut *own, 1).await;
+    promote(&mut own, 1).await;
     let fenced = |seen: &Observation| seen.attributes.get("restart") == Some("fenced");
-    see(&mut *own, "the fence", fenced).await;
+    see(&mut own, "the fence", fenced).await;
     let mut client = server.client();
     assert!(client.ask(&["SET", "a", "1"]).is("OK"));
     let text = std::fs::read_to_string(&file).unwrap();
@@ -241,9 +232,9 @@ async fn an_unwritable_configuration_file_is_reported() {
     server.launch();
     std::fs::remove_dir_all(&directory).unwrap();
     let mut own = driver(&server, PLAIN);
-    promote(&mut *own, 1).await;
+    promote(&mut own, 1).await;
     let warned = |seen: &Observation| seen.facts.warning.is_some();
-    let seen = see(&mut *own, "the warning", warned).await;
+    let seen = see(&mut own, "the warning", warned).await;
     let said = seen.note.as_str();
     assert!(
         said.contains("if Redis is restarted without its agent, it takes writes at once"),
@@ -261,7 +252,7 @@ async fn the_fence_is_back_in_the_file_right_after_a_rewrite() {
     let server = with_file();
     let file = server.path().join("redis.conf");
     let mut own = driver(&server, PLAIN);
-    promote(&mut *own, 1).await;
+    promote(&mut own, 1).await;
     let fenced = || {
         let text = std::fs::read_to_string(&file).unwrap();
         let mut lines = text.lines().rev();

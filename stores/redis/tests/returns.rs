@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use tenure_agent::driver::DriverError;
-use tenure_core::agent::{Action, ActionResult, Observed};
+use tenure_client::store::{Observed, Proof, StoreError};
 use tenure_core::{Health, Rejoin};
 
 use super::rejoins::{Pair, fed, quiet, replayed, saved, set};
 use super::server::Server;
 use super::setup::{
-    BOUND, FENCE, Group, PLAIN, driver, following, lead, permission, position, see, see_linked,
+    BOUND, FENCE, Group, IDLE, PLAIN, driver, following, lead, permission, position, see,
+    see_linked,
 };
 
 #[tokio::test]
@@ -32,9 +32,9 @@ async fn a_replica_that_was_restarted_is_not_saved() {
         drivers[1].observe().await.role,
         Observed::Following { linked: false }
     );
-    let action_result = drivers[1].act(following(1, &servers[0])).await;
-    assert_eq!(action_result, Ok(ActionResult::Follows(None)));
-    see_linked(&mut *drivers[1]).await;
+    let outcome = drivers[1].carry_out(following(1, &servers[0]), None).await;
+    assert_eq!(outcome, Ok(Proof::following(None)));
+    see_linked(&mut drivers[1]).await;
     assert!(saved(&servers[1]).is_empty());
 }
 
@@ -45,18 +45,22 @@ async fn a_replica_that_has_more_than_the_one_promoted_is_saved_too() {
         servers,
         mut drivers,
     } = Group::start(3, &quiet("")).await;
-    position(drivers[1].act(Action::Detach).await);
+    position(drivers[1].carry_out(IDLE, None).await);
     set(&servers[0], "only", "two have it");
     let mut client = servers[0].client();
     assert!(client.ask(&["SET", "also", "x"]).is("OK"));
     assert_eq!(client.ask(&["WAIT", "1", "20000"]).number(), 1);
-    position(drivers[2].act(Action::Detach).await);
+    position(drivers[2].carry_out(IDLE, None).await);
     let mut client = servers[1].client();
     assert!(client.ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
-    position(drivers[1].act(permission(&servers)).await);
-    let action_result = drivers[2].act(following(2, &servers[1])).await;
-    let Ok(ActionResult::Follows(Some((Rejoin::Ahead, note)))) = action_result else {
-        panic!("{action_result:?}");
+    position(drivers[1].carry_out(permission(&servers), None).await);
+    let outcome = drivers[2].carry_out(following(2, &servers[1]), None).await;
+    let Ok(Proof {
+        rejoin: Some((Rejoin::Ahead, note)),
+        ..
+    }) = outcome
+    else {
+        panic!("{outcome:?}");
     };
     assert!(note.as_str().contains("2 changes"), "{note}");
     let files = saved(&servers[2]);
@@ -83,15 +87,12 @@ async fn a_replica_that_waits_for_a_full_resync_is_starting() {
     configure("repl-diskless-sync", "yes");
     configure("repl-diskless-sync-delay", "3600");
     let late = Server::start();
-    position(drivers[0].act(permission([&late])).await);
+    position(drivers[0].carry_out(permission([&late]), None).await);
     let mut own = driver(&late, &settings);
     let until = Instant::now() + BOUND;
     loop {
-        let action_result = own.act(following(1, &servers[0])).await;
-        assert!(
-            matches!(action_result, Ok(ActionResult::Follows(_))),
-            "{action_result:?}"
-        );
+        let outcome = own.carry_out(following(1, &servers[0]), None).await;
+        assert!(outcome.is_ok(), "{outcome:?}");
         let seen = own.observe().await;
         assert_eq!(seen.role, Observed::Following { linked: false });
         if seen.health == Health::Starting {
@@ -100,7 +101,7 @@ async fn a_replica_that_waits_for_a_full_resync_is_starting() {
         assert!(Instant::now() < until, "{seen:?}");
     }
     configure("repl-diskless-sync-delay", "0");
-    assert_ne!(see_linked(&mut *own).await.health, Health::Starting);
+    assert_ne!(see_linked(&mut own).await.health, Health::Starting);
 }
 
 /// The last `SELECT` is too far back in the stream, and the agent has written nothing since.
@@ -110,7 +111,7 @@ async fn a_tail_for_an_unknown_database_is_not_replayed_into_another() {
     let large = ["--save", "", "--repl-backlog-size", "32mb"];
     let mut pair = Pair::start(&quiet(""), &large).await;
     let probe = ["EXISTS", "tenure:probe:redis-server"];
-    see(&mut *pair.driver, "the only write of the probe", |_| {
+    see(&mut pair.driver, "the only write of the probe", |_| {
         pair.old.client().ask(&probe).number() == 1
     })
     .await;
@@ -123,12 +124,16 @@ async fn a_tail_for_an_unknown_database_is_not_replayed_into_another() {
     assert!(client.ask(&["SET", "only", "here"]).is("OK"));
     pair.promote_by_hand().await;
     // The save reads 9 MB, and may outlast one action. The agent then repeats the action, and so does this test.
-    let (began, mut action_result) = (Instant::now(), pair.follow().await);
-    while matches!(action_result, Err(DriverError::UnderWay { .. })) && began.elapsed() < BOUND {
-        action_result = pair.follow().await;
+    let (began, mut outcome) = (Instant::now(), pair.follow().await);
+    while matches!(outcome, Err(StoreError::UnderWay { .. })) && began.elapsed() < BOUND {
+        outcome = pair.follow().await;
     }
-    let Ok(ActionResult::Follows(Some((Rejoin::Ahead, note)))) = action_result else {
-        panic!("{action_result:?}");
+    let Ok(Proof {
+        rejoin: Some((Rejoin::Ahead, note)),
+        ..
+    }) = outcome
+    else {
+        panic!("{outcome:?}");
     };
     assert!(note.as_str().ends_with(".unknown-database.resp"), "{note}");
     let files = saved(&pair.old);
@@ -171,8 +176,8 @@ async fn under_the_hold_setting_a_diverged_instance_stays_fenced_and_says_what_t
             .ask(&["REPLICAOF", "127.0.0.1", &port])
             .is("OK")
     );
-    see_linked(&mut *pair.driver).await;
-    assert!(matches!(pair.follow().await, Ok(ActionResult::Follows(_))));
+    see_linked(&mut pair.driver).await;
+    assert!(pair.follow().await.is_ok());
 }
 
 #[tokio::test]
@@ -194,25 +199,28 @@ async fn a_fence_can_interrupt_the_wait_for_a_long_save() {
     pair.promote_by_hand().await;
     let waits = pair.follow().await.unwrap_err();
     assert!(
-        waits.retry_helps() && matches!(waits, DriverError::UnderWay { .. }),
+        waits.retry_helps() && matches!(waits, StoreError::UnderWay { .. }),
         "{waits}"
     );
-    position(pair.driver.act(FENCE).await);
+    position(pair.driver.carry_out(FENCE, None).await);
     let until = Instant::now() + BOUND;
-    let action_result = loop {
+    let outcome = loop {
         match pair.follow().await {
-            Ok(action_result) => break action_result,
-            Err(error) => assert!(matches!(error, DriverError::UnderWay { .. }), "{error}"),
+            Ok(outcome) => break outcome,
+            Err(error) => assert!(matches!(error, StoreError::UnderWay { .. }), "{error}"),
         }
         assert!(Instant::now() < until);
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
     assert!(
         matches!(
-            action_result,
-            ActionResult::Follows(Some((Rejoin::Ahead, _)))
+            outcome,
+            Proof {
+                rejoin: Some((Rejoin::Ahead, _)),
+                ..
+            }
         ),
-        "{action_result:?}"
+        "{outcome:?}"
     );
     assert_eq!(saved(&pair.old).len(), 1);
     // The fence drops all replica connections, including the one for the save. So the save
@@ -242,20 +250,18 @@ async fn the_tail_is_not_discarded_if_saving_it_fails() {
 async fn an_unmanaged_instance_is_saved_before_it_is_overwritten() {
     let (old, new) = (Server::start(), Server::start());
     set(&old, "precious", "1");
-    lead(
-        &mut *driver(&new, &quiet("")),
-        1,
-        std::slice::from_ref(&old),
-    )
-    .await;
+    lead(&mut driver(&new, &quiet("")), 1, std::slice::from_ref(&old)).await;
     let mut own = driver(&old, &quiet(""));
-    let action_result = own.act(following(1, &new)).await;
+    let outcome = own.carry_out(following(1, &new), None).await;
     assert!(
         matches!(
-            action_result,
-            Ok(ActionResult::Follows(Some((Rejoin::Diverged, _))))
+            outcome,
+            Ok(Proof {
+                rejoin: Some((Rejoin::Diverged, _)),
+                ..
+            })
         ),
-        "{action_result:?}"
+        "{outcome:?}"
     );
     assert_eq!(saved(&old).len(), 1);
 }

@@ -2,12 +2,13 @@
 
 use std::time::Instant;
 
-use tenure_core::agent::{Action, ActionResult, Observed};
+use tenure_client::store::{Observed, Proof};
 use tenure_core::{Endpoint, Health, Presence};
 
 use super::server::Server;
 use super::setup::{
-    FENCE, Group, PLAIN, driver, endpoint, following, lead, position, promotion, see, see_linked,
+    FENCE, Group, IDLE, PLAIN, POSITION, driver, endpoint, following, lead, position, promotion,
+    see, see_linked, sees, strict_promotion,
 };
 
 #[tokio::test]
@@ -41,19 +42,15 @@ async fn promotion_follows_the_policy_and_may_be_repeated() {
         mut drivers,
     } = group;
     let mut client = servers[0].client();
-    let strict = Action::Promote {
-        epoch: tenure_core::Epoch(1),
-        write_acks: 2,
-        strict: true,
-    };
-    assert_eq!(drivers[0].act(strict).await, Ok(ActionResult::Done));
+    let strict = strict_promotion(1, 2);
+    drivers[0].carry_out(strict, None).await.unwrap();
     assert!(
         client
             .ask(&["SET", "a", "1"])
             .error()
             .starts_with("NOREPLICAS")
     );
-    let seen = see(&mut *drivers[0], "held back", |seen| {
+    let seen = see(&mut drivers[0], "held back", |seen| {
         // The probe's write from before the promotion may fail first, with other words.
         seen.note.as_str().contains("too few replicas are in sync")
     })
@@ -61,7 +58,7 @@ async fn promotion_follows_the_policy_and_may_be_repeated() {
     assert_eq!(seen.health, Health::Degraded);
     assert_eq!(seen.stalled.0, 0, "too few replicas is not stuck: {seen:?}");
     for _ in 0..2 {
-        lead(&mut *drivers[0], 1, &servers).await;
+        lead(&mut drivers[0], 1, &servers).await;
     }
     assert!(client.ask(&["SET", "a", "1"]).is("OK"));
 }
@@ -75,18 +72,19 @@ async fn a_restarted_instance_is_not_promoted_or_measured_before_it_is_observed(
         mut servers,
         mut drivers,
     } = Group::start(2, PLAIN).await;
-    let (server, driver) = (&mut servers[1], &mut drivers[1]);
+    let server = &mut servers[1];
+    let driver = &mut drivers[1];
     server.kill();
     server.launch();
-    for action in [promotion(2), Action::Measure, Action::Detach, promotion(2)] {
-        let why = driver.act(action).await.unwrap_err();
+    for request in [promotion(2), POSITION, IDLE, promotion(2)] {
+        let why = driver.carry_out(request, None).await.unwrap_err();
         assert!(why.retry_helps());
         assert!(why.to_string().contains("was restarted"), "{why}");
     }
     // After an observation, the agent knows of the restart.
     let seen = driver.observe().await.role;
     assert_eq!(seen, Observed::Following { linked: false });
-    assert_eq!(driver.act(promotion(2)).await, Ok(ActionResult::Done));
+    driver.carry_out(promotion(2), None).await.unwrap();
 }
 
 #[tokio::test]
@@ -101,17 +99,17 @@ async fn detached_replicas_keep_their_position_and_one_resumes_from_the_other() 
         mut drivers,
     } = group;
     let (mut took, began) = (Vec::new(), Instant::now());
-    let before = position(drivers[0].act(Action::Measure).await);
+    let before = position(drivers[0].carry_out(POSITION, None).await);
     servers[0].kill();
     for driver in &mut drivers[1..] {
         let began = Instant::now();
-        let at = position(driver.act(Action::Detach).await);
+        let at = position(driver.carry_out(IDLE, None).await);
         took.push(("detach", began.elapsed()));
         assert_eq!(
             at, before,
             "nothing was written since, not even a heartbeat"
         );
-        let again = position(driver.act(Action::Detach).await);
+        let again = position(driver.carry_out(IDLE, None).await);
         assert_eq!(again, at);
         assert_eq!(
             driver.observe().await.role,
@@ -119,13 +117,13 @@ async fn detached_replicas_keep_their_position_and_one_resumes_from_the_other() 
         );
     }
     let now = Instant::now();
-    lead(&mut *drivers[1], 2, &servers).await;
+    lead(&mut drivers[1], 2, &servers).await;
     took.push(("promote", now.elapsed()));
     let now = Instant::now();
-    let action_result = drivers[2].act(following(2, &servers[1])).await;
+    let outcome = drivers[2].carry_out(following(2, &servers[1]), None).await;
     took.push(("follow until linked", now.elapsed()));
-    assert_eq!(action_result, Ok(ActionResult::Follows(None)));
-    see_linked(&mut *drivers[2]).await;
+    assert_eq!(outcome, Ok(Proof::following(None)));
+    see_linked(&mut drivers[2]).await;
     let log = servers[2].log();
     let resumed = log.matches("Successful partial resynchronization").count();
     assert_eq!(resumed, 1, "{log}");
@@ -145,77 +143,16 @@ async fn detached_replicas_keep_their_position_and_one_resumes_from_the_other() 
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
-async fn a_repeated_follow_does_not_disturb_the_replica() {
-    let group = Group::start(2, PLAIN).await;
-    let Group {
-        servers,
-        mut drivers,
-    } = group;
-    let link = |server: &Server| {
-        server
-            .log()
-            .matches("MASTER <-> REPLICA sync started")
-            .count()
-    };
-    let before = link(&servers[1]);
-    for _ in 0..3 {
-        let action_result = drivers[1].act(following(1, &servers[0])).await;
-        assert_eq!(action_result, Ok(ActionResult::Follows(None)));
-    }
-    assert_eq!(link(&servers[1]), before);
-}
-
-#[tokio::test]
-#[ignore = "needs redis-server"]
-async fn following_an_unpromoted_instance_fails_and_may_be_retried() {
-    let group = Group::start(3, PLAIN).await;
-    let Group {
-        servers,
-        mut drivers,
-    } = group;
-    let refused = drivers[2].act(following(2, &servers[1])).await.unwrap_err();
-    assert!(refused.retry_helps());
-    assert!(
-        refused.to_string().contains("not promoted yet"),
-        "{refused}"
-    );
-    lead(&mut *drivers[1], 2, &servers).await;
-    let action_result = drivers[2].act(following(2, &servers[1])).await;
-    assert_eq!(action_result, Ok(ActionResult::Follows(None)));
-    see_linked(&mut *drivers[2]).await;
-}
-
-#[tokio::test]
-#[ignore = "needs redis-server"]
-async fn detaching_a_primary_leaves_it_as_it_is() {
-    let group = Group::start(1, PLAIN).await;
-    group.write("a", "1");
-    let Group {
-        servers,
-        mut drivers,
-    } = group;
-    let at = position(drivers[0].act(Action::Detach).await);
-    assert_eq!(at.offset(), Some(servers[0].client().offset()));
-    assert_eq!(servers[0].client().info("role"), "master");
-}
-
-#[tokio::test]
-#[ignore = "needs redis-server"]
 async fn a_probe_needs_an_answer_from_the_process_itself() {
     let (own, primary) = (Server::start(), Server::start());
     let mut driver = driver(&own, PLAIN);
-    let probe = || Action::Probe {
-        primary: endpoint(&primary),
-    };
-    assert_eq!(driver.act(probe()).await, Ok(ActionResult::Sees(true)));
+    assert!(sees(&mut driver, endpoint(&primary)).await);
     primary.freeze();
-    assert_eq!(driver.act(probe()).await, Ok(ActionResult::Sees(false)));
+    assert!(!sees(&mut driver, endpoint(&primary)).await);
     primary.thaw();
-    assert_eq!(driver.act(probe()).await, Ok(ActionResult::Sees(true)));
-    let nobody = Action::Probe {
-        primary: Endpoint::new("127.0.0.1:1").unwrap(),
-    };
-    assert_eq!(driver.act(nobody).await, Ok(ActionResult::Sees(false)));
+    assert!(sees(&mut driver, endpoint(&primary)).await);
+    let nobody = Endpoint::new("127.0.0.1:1").unwrap();
+    assert!(!sees(&mut driver, nobody).await);
 }
 
 #[tokio::test]
@@ -228,12 +165,12 @@ async fn an_action_that_hangs_is_cancelled_in_time_and_replaced_by_a_fence() {
     } = group;
     servers[0].freeze();
     {
-        let hanging = drivers[0].act(promotion(2));
+        let hanging = drivers[0].carry_out(promotion(2), None);
         let given_up = tokio::time::timeout(std::time::Duration::from_millis(50), hanging).await;
         assert!(given_up.is_err(), "{given_up:?}");
     }
     {
-        let mut fencing = drivers[0].act(FENCE);
+        let mut fencing = std::pin::pin!(drivers[0].carry_out(FENCE, None));
         let early = tokio::time::timeout(std::time::Duration::from_millis(50), &mut fencing).await;
         assert!(early.is_err(), "{early:?}");
         servers[0].thaw();

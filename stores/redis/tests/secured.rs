@@ -4,13 +4,14 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use tenure_agent::driver::{Driver, InstanceAt};
-use tenure_core::agent::{Action, ActionResult, Observed};
-use tenure_core::{Endpoint, Health, Millis, Presence, Rejoin, ServiceName};
+use tenure_agent::driver::InstanceAt;
+use tenure_client::store::{Observed, Proof, Reconciler};
+use tenure_core::{Endpoint, Health, Presence, Rejoin, ServiceName};
 
 use super::server::Server;
 use super::setup::{
-    FENCE, Group, PLAIN, driver, following, lead, position, promote, see_linked, write_secret,
+    FENCE, Group, IDLE, PLAIN, POSITION, driver, following, following_at, lead, pausing,
+    permission, permission_at, position, promote, resuming, see_linked, sees, write_secret,
 };
 
 const SECRET: &str = "a secret";
@@ -66,25 +67,26 @@ async fn the_rights_in_the_documentation_are_enough() {
         mut drivers,
     } = Group::of(servers, &settings).await;
     assert_eq!(drivers[0].observe().await.health, Health::Healthy);
-    position(drivers[0].act(Action::Measure).await);
-    let members = Action::Permit {
-        members: std::collections::BTreeMap::new(),
-    };
+    position(drivers[0].carry_out(POSITION, None).await);
+    let members = permission([]);
     // The only replica is not a member.
-    let _detached = drivers[0].act(members).await;
-    position(drivers[1].act(Action::Detach).await);
-    position(drivers[0].act(Action::Quiesce { lasting: Millis(1) }).await);
-    assert_eq!(drivers[0].act(Action::Resume).await, Ok(ActionResult::Done));
+    let _detached = drivers[0].carry_out(members, None).await;
+    position(drivers[1].carry_out(IDLE, None).await);
+    position(drivers[0].carry_out(pausing(1), None).await);
+    drivers[0].carry_out(resuming(), None).await.unwrap();
     assert!(servers[0].client().ask(&["SET", "only", "here"]).is("OK"));
-    position(drivers[0].act(FENCE).await);
-    lead(&mut *drivers[1], 2, &servers).await;
-    let action_result = drivers[0].act(following(2, &servers[1])).await;
-    let Ok(ActionResult::Follows(Some((Rejoin::Ahead | Rejoin::Diverged, note)))) = action_result
+    position(drivers[0].carry_out(FENCE, None).await);
+    lead(&mut drivers[1], 2, &servers).await;
+    let outcome = drivers[0].carry_out(following(2, &servers[1]), None).await;
+    let Ok(Proof {
+        rejoin: Some((Rejoin::Ahead | Rejoin::Diverged, note)),
+        ..
+    }) = outcome
     else {
-        panic!("{action_result:?}");
+        panic!("{outcome:?}");
     };
     assert!(note.as_str().contains("1 change ("), "{note}");
-    see_linked(&mut *drivers[0]).await;
+    see_linked(&mut drivers[0]).await;
 }
 
 /// A certificate of `issuer` for 127.0.0.1, and its key. It expires in two and a half days.
@@ -136,14 +138,16 @@ fn secured(issuer: &CertifiedIssuer<'_, KeyPair>) -> (Server, Endpoint) {
     (server, endpoint)
 }
 
-fn driver_of(server: &Server, endpoint: &Endpoint, tls: &str) -> Box<dyn Driver> {
+fn driver_of(server: &Server, endpoint: &Endpoint, tls: &str) -> Reconciler {
     let instance = InstanceAt {
         service: ServiceName::new("redis-server").unwrap(),
         endpoint: endpoint.clone(),
         directory: server.path().join("agent"),
     };
     let slow = PLAIN.replace("probe_every = '20ms'", "probe_every = '60s'");
-    (tenure_redis::KIND.make)(instance, format!("{slow}\n[tls]\n{tls}").parse().unwrap()).unwrap()
+    (tenure_redis::KIND.make)(instance, format!("{slow}\n[tls]\n{tls}").parse().unwrap())
+        .unwrap()
+        .reconciler
 }
 
 fn files(directory: &Path) -> String {
@@ -164,39 +168,37 @@ async fn everything_goes_over_tls_the_tail_too() {
     let (new, new_at) = secured(&issuer);
     let mut first = driver_of(&old, &old_at, &files(old.path()));
     let mut second = driver_of(&new, &new_at, &files(new.path()));
-    let permit = |member: &Endpoint| Action::Permit {
-        members: [(tenure_core::NodeId(9), member.clone())].into(),
-    };
-    promote(&mut *first, 1).await;
-    position(first.act(permit(&new_at)).await);
-    let follow = |epoch, primary: &Endpoint| Action::Follow {
-        epoch: tenure_core::Epoch(epoch),
-        primary: primary.clone(),
-    };
-    assert!(matches!(
-        second.act(follow(1, &old_at)).await,
-        Ok(ActionResult::Follows(_))
-    ));
-    see_linked(&mut *second).await;
+    let permit = |member: &Endpoint| permission_at([member.clone()]);
+    promote(&mut first, 1).await;
+    position(first.carry_out(permit(&new_at), None).await);
+
+    assert!(
+        second
+            .carry_out(following_at(1, &old_at), None)
+            .await
+            .is_ok()
+    );
+    see_linked(&mut second).await;
     let mut client = old.client();
     assert!(client.ask(&["SET", "a", "1"]).is("OK"));
     assert_eq!(client.ask(&["WAIT", "1", "20000"]).number(), 1);
-    position(second.act(Action::Detach).await);
+    position(second.carry_out(IDLE, None).await);
     assert!(client.ask(&["SET", "only", "here"]).is("OK"));
-    position(first.act(FENCE).await);
-    promote(&mut *second, 2).await;
-    position(second.act(permit(&old_at)).await);
-    let action_result = first.act(follow(2, &new_at)).await;
-    let Ok(ActionResult::Follows(Some((_, note)))) = action_result else {
-        panic!("{action_result:?}");
+    position(first.carry_out(FENCE, None).await);
+    promote(&mut second, 2).await;
+    position(second.carry_out(permit(&old_at), None).await);
+    let outcome = first.carry_out(following_at(2, &new_at), None).await;
+    let Ok(Proof {
+        rejoin: Some((_, note)),
+        ..
+    }) = outcome
+    else {
+        panic!("{outcome:?}");
     };
     assert!(note.as_str().contains("1 change ("), "{note}");
-    let seen = see_linked(&mut *first).await;
+    let seen = see_linked(&mut first).await;
     assert_eq!(seen.role, Observed::Following { linked: true });
-    assert_eq!(
-        second.act(Action::Probe { primary: new_at }).await,
-        Ok(ActionResult::Sees(true))
-    );
+    assert!(sees(&mut second, new_at).await);
 }
 
 #[tokio::test]

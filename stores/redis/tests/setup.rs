@@ -1,19 +1,32 @@
 //! Creates drivers for servers, and waits for their observations.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use tenure_agent::driver::{Driver, DriverError, InstanceAt};
-use tenure_core::agent::{Action, ActionResult, Observation, Observed};
-use tenure_core::{Endpoint, Epoch, NodeId, Position, ServiceName};
+use tenure_agent::driver::InstanceAt;
+use tenure_client::store::{
+    AckSettings, Aspect, FenceKind, Goal, Observation, Observed, PrimaryGoal, Proof, Reconciler,
+    StoreError, StoreRequest, WriteAccess,
+};
+use tenure_core::{Endpoint, Epoch, Millis, NodeId, Position, ServiceName};
 
 use super::server::Server;
 
 pub const BOUND: Duration = Duration::from_secs(20);
 
-/// The fence when a primary's CA ends.
-pub const FENCE: Action = Action::Fence { orderly: false };
+/// The fence when a primary's lease ends.
+pub const FENCE: StoreRequest = StoreRequest::Fence(FenceKind::Full);
 /// The fence during a switchover.
-pub const ORDERLY: Action = Action::Fence { orderly: true };
+pub const ORDERLY: StoreRequest = StoreRequest::Fence(FenceKind::Switchover);
+pub const IDLE: StoreRequest = StoreRequest::Reach {
+    goal: Goal::Idle,
+    aspect: Aspect::Role,
+};
+/// Asks for the position. The goal does not matter for that.
+pub const POSITION: StoreRequest = StoreRequest::Reach {
+    goal: Goal::Idle,
+    aspect: Aspect::Position,
+};
 
 /// Writes a file that only this user can read.
 pub fn write_secret(path: &std::path::Path, text: &str) {
@@ -26,60 +39,132 @@ pub fn endpoint(server: &Server) -> Endpoint {
     Endpoint::new(&server.endpoint()).unwrap()
 }
 
-/// The driver of a server, with these settings. It keeps its files in the server's directory.
-pub fn driver(server: &Server, settings: &str) -> Box<dyn Driver> {
-    let instance = InstanceAt {
+fn instance(server: &Server) -> InstanceAt {
+    InstanceAt {
         service: ServiceName::new("redis-server").unwrap(),
         endpoint: endpoint(server),
         directory: server.path().join("agent"),
-    };
-    (tenure_redis::KIND.make)(instance, settings.parse().unwrap()).expect("the settings are right")
+    }
 }
 
-pub async fn promote(driver: &mut dyn Driver, epoch: u64) {
-    let action_result = driver.act(promotion(epoch)).await;
-    assert_eq!(action_result, Ok(ActionResult::Done));
+/// The driver of a server, with these settings. It keeps its files in the server's directory.
+pub fn driver(server: &Server, settings: &str) -> Reconciler {
+    let made = (tenure_redis::KIND.make)(instance(server), settings.parse().unwrap());
+    made.expect("the settings are right").reconciler
+}
+
+/// Does what `tenure release` does.
+pub async fn release(server: &Server) -> Result<Vec<String>, StoreError> {
+    let make = tenure_redis::KIND.tools.unwrap();
+    let mut tools = make(instance(server), PLAIN.parse().unwrap()).unwrap();
+    tools.release(&WriteAccess::for_operator()).await
+}
+
+pub async fn promote(driver: &mut Reconciler, epoch: u64) {
+    driver.carry_out(promotion(epoch), None).await.unwrap();
+}
+
+fn primary(epoch: u64) -> PrimaryGoal {
+    PrimaryGoal {
+        epoch: Epoch(epoch),
+        acks: AckSettings {
+            write_acks: 1,
+            strict: false,
+        },
+        members: BTreeMap::new(),
+        pause: None,
+    }
+}
+
+fn reach(aspect: Aspect, goal: PrimaryGoal) -> StoreRequest {
+    let goal = Goal::Primary(goal);
+    StoreRequest::Reach { goal, aspect }
 }
 
 /// Lets these servers acknowledge, and nobody else.
-pub fn permission<'a>(servers: impl IntoIterator<Item = &'a Server>) -> Action {
-    let numbered = (1..).map(NodeId).zip(servers);
-    Action::Permit {
-        members: numbered.map(|(node, it)| (node, endpoint(it))).collect(),
-    }
+pub fn permission<'a>(servers: impl IntoIterator<Item = &'a Server>) -> StoreRequest {
+    permission_at(servers.into_iter().map(endpoint))
+}
+
+pub fn permission_at(members: impl IntoIterator<Item = Endpoint>) -> StoreRequest {
+    let members = (1..).map(NodeId).zip(members).collect();
+    reach(
+        Aspect::Members,
+        PrimaryGoal {
+            members,
+            ..primary(1)
+        },
+    )
+}
+
+pub fn pausing(milliseconds: u64) -> StoreRequest {
+    let pause = Some(Millis(milliseconds));
+    reach(
+        Aspect::Pause,
+        PrimaryGoal {
+            pause,
+            ..primary(1)
+        },
+    )
+}
+
+pub fn resuming() -> StoreRequest {
+    reach(Aspect::Pause, primary(1))
 }
 
 /// Promotes, and lets these servers acknowledge.
-pub async fn lead(driver: &mut dyn Driver, epoch: u64, servers: &[Server]) {
+pub async fn lead(driver: &mut Reconciler, epoch: u64, servers: &[Server]) {
     promote(driver, epoch).await;
-    position(driver.act(permission(servers)).await);
+    position(driver.carry_out(permission(servers), None).await);
 }
 
-pub fn promotion(epoch: u64) -> Action {
-    Action::Promote {
+pub fn promotion(epoch: u64) -> StoreRequest {
+    reach(Aspect::Role, primary(epoch))
+}
+
+/// A promotion after which Redis refuses writes unless it has this many replicas.
+pub fn strict_promotion(epoch: u64, write_acks: u32) -> StoreRequest {
+    let acks = AckSettings {
+        write_acks,
+        strict: true,
+    };
+    reach(
+        Aspect::Role,
+        PrimaryGoal {
+            acks,
+            ..primary(epoch)
+        },
+    )
+}
+
+pub fn following(epoch: u64, primary: &Server) -> StoreRequest {
+    following_at(epoch, &endpoint(primary))
+}
+
+pub fn following_at(epoch: u64, primary: &Endpoint) -> StoreRequest {
+    let goal = Goal::Replica {
         epoch: Epoch(epoch),
-        write_acks: 1,
-        strict: false,
+        primary: primary.clone(),
+    };
+    StoreRequest::Reach {
+        goal,
+        aspect: Aspect::Role,
     }
 }
 
-pub fn following(epoch: u64, primary: &Server) -> Action {
-    Action::Follow {
-        epoch: Epoch(epoch),
-        primary: endpoint(primary),
-    }
+pub fn position(outcome: Result<Proof, StoreError>) -> Position {
+    outcome.unwrap().position
 }
 
-pub fn position(action_result: Result<ActionResult, DriverError>) -> Position {
-    match action_result {
-        Ok(ActionResult::At(position) | ActionResult::Permits(position)) => position,
-        other => panic!("expected a position, found {other:?}"),
-    }
+/// Whether the driver gets an answer from this primary.
+pub async fn sees(driver: &mut Reconciler, primary: Endpoint) -> bool {
+    let proof = driver.carry_out(StoreRequest::Probe(primary), None).await;
+    proof.unwrap().sees_primary.unwrap()
 }
 
 /// Observes until `seen` is true.
 pub async fn see(
-    driver: &mut dyn Driver,
+    driver: &mut Reconciler,
     what: &str,
     seen: impl Fn(&Observation) -> bool,
 ) -> Observation {
@@ -97,7 +182,7 @@ pub async fn see(
     }
 }
 
-pub async fn see_linked(driver: &mut dyn Driver) -> Observation {
+pub async fn see_linked(driver: &mut Reconciler) -> Observation {
     let linked = |seen: &Observation| seen.role == Observed::Following { linked: true };
     see(driver, "a link", linked).await
 }
@@ -105,7 +190,7 @@ pub async fn see_linked(driver: &mut dyn Driver) -> Observation {
 /// One primary and its linked replicas, set up by their drivers.
 pub struct Group {
     pub servers: Vec<Server>,
-    pub drivers: Vec<Box<dyn Driver>>,
+    pub drivers: Vec<Reconciler>,
 }
 
 impl Group {
@@ -122,18 +207,15 @@ impl Group {
         Self::by(servers, drivers).await
     }
 
-    pub async fn by(servers: Vec<Server>, drivers: Vec<Box<dyn Driver>>) -> Self {
+    pub async fn by(servers: Vec<Server>, drivers: Vec<Reconciler>) -> Self {
         let mut group = Self { servers, drivers };
-        lead(&mut *group.drivers[0], 1, &group.servers).await;
+        lead(&mut group.drivers[0], 1, &group.servers).await;
         for index in 1..group.servers.len() {
-            let action_result = group.drivers[index]
-                .act(following(1, &group.servers[0]))
+            let outcome = group.drivers[index]
+                .carry_out(following(1, &group.servers[0]), None)
                 .await;
-            assert!(
-                matches!(action_result, Ok(ActionResult::Follows(_))),
-                "{action_result:?}"
-            );
-            see_linked(&mut *group.drivers[index]).await;
+            assert!(outcome.is_ok(), "{outcome:?}");
+            see_linked(&mut group.drivers[index]).await;
         }
         // A link counts as up before data flow, so wait for a write.
         group.write("setup", "done");

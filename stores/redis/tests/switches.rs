@@ -5,18 +5,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use tenure_core::agent::{Action, ActionResult, Observed};
-use tenure_core::{Epoch, Millis, Position};
+use tenure_client::store::{Observed, Proof, Reconciler};
+use tenure_core::{Millis, Position};
 
 use super::client::{Client, Reply};
 use super::setup::{
-    BOUND, Group, ORDERLY, PLAIN, driver, endpoint, following, lead, permission, position, see,
-    see_linked,
+    BOUND, Group, ORDERLY, PLAIN, POSITION, driver, endpoint, following, lead, pausing, permission,
+    position, resuming, see, see_linked, strict_promotion,
 };
 
-const LONG: Action = Action::Quiesce {
-    lasting: Millis(60_000),
-};
+/// A pause that no test outlasts, in milliseconds.
+const LONG: u64 = 60_000;
+
+/// Observes for as long as the driver asks for it, because writers wait.
+async fn observe_while_paused(driver: &mut Reconciler) {
+    let began = Instant::now();
+    while tokio::time::timeout(Duration::from_secs(1), driver.changed())
+        .await
+        .is_ok()
+    {
+        assert!(began.elapsed() < BOUND);
+        driver.observe().await;
+    }
+}
 
 #[tokio::test]
 #[ignore = "needs redis-server"]
@@ -26,19 +37,17 @@ async fn writers_wait_while_held_back_and_readers_do_not() {
         mut drivers,
     } = Group::start(1, PLAIN).await;
     let mut writer = servers[0].client();
-    let at = position(drivers[0].act(LONG).await);
+    let at = position(drivers[0].carry_out(pausing(LONG), None).await);
     writer.send(&["SET", "a", "1"]);
     assert!(writer.is_silent());
     assert!(servers[0].client().ask(&["GET", "setup"]).is("done"));
-    assert_eq!(position(drivers[0].act(Action::Measure).await), at);
+    assert_eq!(position(drivers[0].carry_out(POSITION, None).await), at);
     let seen = drivers[0].observe().await;
     assert_eq!(seen.stalled, Millis(0), "held back on purpose: {seen:?}");
-    assert_eq!(drivers[0].act(Action::Resume).await, Ok(ActionResult::Done));
+    drivers[0].carry_out(resuming(), None).await.unwrap();
     assert!(writer.answer().is("OK"));
-    let short = Action::Quiesce {
-        lasting: Millis(30),
-    };
-    position(drivers[0].act(short).await);
+    let short = pausing(30);
+    position(drivers[0].carry_out(short, None).await);
     assert!(
         writer.ask(&["SET", "a", "2"]).is("OK"),
         "the pause expires by itself"
@@ -51,27 +60,13 @@ async fn no_key_expires_behind_an_orderly_fence() {
     let mut group = Group::start(1, PLAIN).await;
     let mut client = group.servers[0].client();
     assert!(client.ask(&["SET", "short", "1", "PX", "300"]).is("OK"));
-    position(group.drivers[0].act(LONG).await);
-    let fenced = position(group.drivers[0].act(ORDERLY).await);
+    position(group.drivers[0].carry_out(pausing(LONG), None).await);
+    let fenced = position(group.drivers[0].carry_out(ORDERLY, None).await);
     // A read deletes a key whose time is over, unless Redis is paused.
     let is_over = |_: &_| !group.servers[0].client().ask(&["GET", "short"]).is("1");
-    let seen = see(group.drivers[0].as_mut(), "the end of the key", is_over).await;
-    let measured = position(group.drivers[0].act(Action::Measure).await);
+    let seen = see(&mut group.drivers[0], "the end of the key", is_over).await;
+    let measured = position(group.drivers[0].carry_out(POSITION, None).await);
     assert_eq!(measured, fenced, "{seen:?}");
-}
-
-#[tokio::test]
-#[ignore = "needs redis-server"]
-async fn a_replica_is_not_held_back() {
-    let Group {
-        servers: _servers,
-        mut drivers,
-    } = Group::start(2, PLAIN).await;
-    let refused = drivers[1].act(LONG).await.unwrap_err();
-    assert!(
-        refused.to_string().contains("this instance is a replica"),
-        "{refused}"
-    );
 }
 
 #[tokio::test]
@@ -92,7 +87,7 @@ async fn blocked_writers_of_a_demoted_primary_are_closed_and_write_nothing() {
     let mut multi = servers[0].client();
     assert!(multi.ask(&["MULTI"]).is("OK"));
     assert!(multi.ask(&["SET", "blocked", "1"]).is("QUEUED"));
-    let at = position(drivers[0].act(LONG).await);
+    let at = position(drivers[0].carry_out(pausing(LONG), None).await);
     multi.send(&["EXEC"]);
     for command in commands {
         let mut client = servers[0].client();
@@ -102,7 +97,7 @@ async fn blocked_writers_of_a_demoted_primary_are_closed_and_write_nothing() {
     }
     assert!(multi.is_silent());
     // Fence first, as the agent does when the primary's CA ends.
-    assert_eq!(position(drivers[0].act(ORDERLY).await), at);
+    assert_eq!(position(drivers[0].carry_out(ORDERLY, None).await), at);
     let late: [&[&str]; 4] = [
         commands[0],
         commands[1],
@@ -116,18 +111,24 @@ async fn blocked_writers_of_a_demoted_primary_are_closed_and_write_nothing() {
         blocked.push(client);
     }
     let is_slow = || fenced.elapsed() > Duration::from_millis(900);
-    lead(&mut *drivers[1], 2, &servers).await;
-    let action_result = drivers[0].act(following(2, &servers[1])).await;
+    lead(&mut drivers[1], 2, &servers).await;
+    let outcome = drivers[0].carry_out(following(2, &servers[1]), None).await;
     assert!(
-        matches!(action_result, Ok(ActionResult::Follows(Some(_)))),
-        "{action_result:?}"
+        matches!(
+            outcome,
+            Ok(Proof {
+                rejoin: Some(_),
+                ..
+            })
+        ),
+        "{outcome:?}"
     );
     for client in blocked.iter_mut().chain([&mut multi, &mut listening]) {
         // After a second without a successor, the agent lets Redis refuse writes.
         let reply = client.answer();
         assert!(reply == Reply::Ended || is_slow(), "{reply:?}");
     }
-    see_linked(&mut *drivers[0]).await;
+    see_linked(&mut drivers[0]).await;
     for server in &servers {
         assert_eq!(server.client().ask(&["GET", "blocked"]), Reply::Nothing);
     }
@@ -174,24 +175,17 @@ async fn a_handover_under_load_loses_nothing_and_leaves_nothing_in_doubt() {
     };
     written(500);
     let began = Instant::now();
-    let at = position(
-        drivers[0]
-            .act(Action::Quiesce {
-                lasting: Millis(20_000),
-            })
-            .await,
-    );
+    let at = position(drivers[0].carry_out(pausing(20_000), None).await);
     let quiesced = began.elapsed();
-    let caught_up = until_at(&mut *drivers[1], &at).await;
-    position(drivers[0].act(ORDERLY).await);
-    lead(&mut *drivers[1], 2, &servers).await;
+    let caught_up = until_at(&mut drivers[1], &at).await;
+    position(drivers[0].carry_out(ORDERLY, None).await);
+    lead(&mut drivers[1], 2, &servers).await;
     let promoted = began.elapsed();
     for index in [0, 2] {
-        let action_result = drivers[index].act(following(2, &servers[1])).await;
-        assert!(
-            matches!(action_result, Ok(ActionResult::Follows(_))),
-            "{action_result:?}"
-        );
+        let outcome = drivers[index]
+            .carry_out(following(2, &servers[1]), None)
+            .await;
+        assert!(outcome.is_ok(), "{outcome:?}");
     }
     println!(
         "quiesce {quiesced:?}, candidate equal {caught_up:?} later, promoted {promoted:?} after it \
@@ -221,9 +215,9 @@ async fn a_handover_under_load_loses_nothing_and_leaves_nothing_in_doubt() {
     }
 }
 
-async fn until_at(driver: &mut dyn tenure_agent::driver::Driver, at: &Position) -> Duration {
+async fn until_at(driver: &mut Reconciler, at: &Position) -> Duration {
     let began = Instant::now();
-    while position(driver.act(Action::Measure).await) != *at {
+    while position(driver.carry_out(POSITION, None).await) != *at {
         assert!(began.elapsed() < BOUND);
     }
     began.elapsed()
@@ -237,13 +231,13 @@ async fn writes_resume_after_a_handover_is_rolled_back() {
         mut drivers,
     } = Group::start(2, PLAIN).await;
     let mut writer = servers[0].client();
-    position(drivers[0].act(LONG).await);
+    position(drivers[0].carry_out(pausing(LONG), None).await);
     writer.send(&["SET", "a", "1"]);
-    lead(&mut *drivers[0], 1, &servers).await;
+    lead(&mut drivers[0], 1, &servers).await;
     assert!(writer.answer().is("OK"));
     let seen = drivers[0].observe().await;
     assert_eq!(seen.role, Observed::Writable);
-    see_linked(&mut *drivers[1]).await;
+    see_linked(&mut drivers[1]).await;
 }
 
 /// The agent ends the pause in any case after a while. So a slow machine may see the refusal, but never early.
@@ -255,22 +249,18 @@ async fn a_successor_pauses_its_writers_until_it_has_a_replica() {
         servers,
         mut drivers,
     } = Group::start(2, PLAIN).await;
-    position(drivers[0].act(ORDERLY).await);
+    position(drivers[0].carry_out(ORDERLY, None).await);
     let (mut writer, began) = (servers[1].client(), Instant::now());
-    let strict = Action::Promote {
-        epoch: Epoch(2),
-        write_acks: 1,
-        strict: true,
-    };
-    drivers[1].act(strict).await.unwrap();
+    let strict = strict_promotion(2, 1);
+    drivers[1].carry_out(strict, None).await.unwrap();
     writer.send(&["SET", "a", "1"]);
-    position(drivers[1].act(permission(&servers)).await);
+    position(drivers[1].carry_out(permission(&servers), None).await);
     drivers[1].observe().await;
-    drivers[0].act(following(2, &servers[1])).await.unwrap();
-    while drivers[1].look_again_within().is_some() {
-        assert!(began.elapsed() < BOUND);
-        drivers[1].observe().await;
-    }
+    drivers[0]
+        .carry_out(following(2, &servers[1]), None)
+        .await
+        .unwrap();
+    observe_while_paused(&mut drivers[1]).await;
     let reply = writer.answer();
     assert!(reply.is("OK") || began.elapsed() > PAUSE, "{reply:?}");
 }
@@ -285,7 +275,7 @@ async fn an_orderly_fence_confirms_a_paused_barrier_and_refuses_no_paused_writer
     } = Group::start(2, PLAIN).await;
     let barriers = tenure_redis::KIND.barriers.unwrap()(toml::Table::new()).unwrap();
     let mut barrier = barriers(&endpoint(&servers[0]));
-    position(drivers[0].act(LONG).await);
+    position(drivers[0].carry_out(pausing(LONG), None).await);
     let mut writer = servers[0].client();
     writer.send(&["INCR", "a"]);
     let all = Vec::from_iter(servers.iter().map(endpoint));
@@ -294,8 +284,8 @@ async fn an_orderly_fence_confirms_a_paused_barrier_and_refuses_no_paused_writer
         let list = servers[0].client().ask(&["CLIENT", "LIST"]);
         list.text().contains("cmd=spublish") && list.text().contains("cmd=incr")
     };
-    see(&mut *drivers[0], "both paused", are_paused).await;
-    position(drivers[0].act(ORDERLY).await);
+    see(&mut drivers[0], "both paused", are_paused).await;
+    position(drivers[0].carry_out(ORDERLY, None).await);
     assert_eq!(confirmed.await.unwrap(), Ok(()));
     assert_eq!(writer.answer(), Reply::Ended);
 }
@@ -307,11 +297,11 @@ async fn writers_of_a_primary_whose_agent_dies_in_the_switchover_are_closed_by_t
         servers,
         mut drivers,
     } = Group::start(2, PLAIN).await;
-    position(drivers[0].act(LONG).await);
-    position(drivers.remove(0).act(ORDERLY).await);
+    position(drivers[0].carry_out(pausing(LONG), None).await);
+    position(drivers.remove(0).carry_out(ORDERLY, None).await);
     let mut writer = servers[0].client();
     writer.send(&["SET", "a", "1"]);
-    lead(&mut *drivers[0], 2, &servers).await;
+    lead(&mut drivers[0], 2, &servers).await;
     assert_eq!(writer.answer(), Reply::Ended);
     let refused = servers[0].client().ask(&["SET", "a", "1"]);
     assert!(refused.error().starts_with("READONLY"), "{refused:?}");
@@ -320,17 +310,13 @@ async fn writers_of_a_primary_whose_agent_dies_in_the_switchover_are_closed_by_t
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs redis-server"]
 async fn a_restarted_agent_ends_the_pause_of_a_move_and_lets_no_write_in() {
-    let strict = Action::Promote {
-        epoch: Epoch(2),
-        write_acks: 1,
-        strict: true,
-    };
-    for (at, action, refusal) in [(0, ORDERLY, "READONLY"), (1, strict, "NOREPLICAS")] {
+    let strict = strict_promotion(2, 1);
+    for (at, request, refusal) in [(0, ORDERLY, "READONLY"), (1, strict, "NOREPLICAS")] {
         let Group {
             servers,
             mut drivers,
         } = Group::start(2, PLAIN).await;
-        drivers[at].act(action).await.unwrap();
+        drivers[at].carry_out(request, None).await.unwrap();
         let (journal, began) = (
             servers[at].path().join("agent/redis-server.journal"),
             Instant::now(),
@@ -347,10 +333,7 @@ async fn a_restarted_agent_ends_the_pause_of_a_move_and_lets_no_write_in() {
         assert!(writer.is_silent());
         let mut again = driver(&servers[at], PLAIN);
         again.observe().await;
-        while again.look_again_within().is_some() {
-            assert!(began.elapsed() < BOUND);
-            again.observe().await;
-        }
+        observe_while_paused(&mut again).await;
         let reply = writer.answer();
         assert!(reply.error().starts_with(refusal), "{reply:?}");
     }

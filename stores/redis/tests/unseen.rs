@@ -1,7 +1,6 @@
 //! Instances that serve their clients while the agent cannot observe them.
 
-use tenure_agent::driver::Driver;
-use tenure_core::agent::{Observation, Observed};
+use tenure_client::store::{Observation, Observed, Reconciler};
 use tenure_core::{Health, Millis};
 
 use super::client::Client;
@@ -9,14 +8,14 @@ use super::server::Server;
 use super::setup::{PLAIN, driver, promote, see, write_secret};
 
 /// A primary whose password is in the file `password`, and the settings that name this file.
-async fn secured() -> (Server, Box<dyn Driver>, String) {
+async fn secured() -> (Server, Reconciler, String) {
     let server = Server::secured(&["--save", ""], "one");
     let file = server.path().join("password");
     write_secret(&file, "one\n");
     let settings = format!("{PLAIN}\npassword_file = {file:?}");
     let mut driver = driver(&server, &settings);
-    promote(&mut *driver, 1).await;
-    see(&mut *driver, "healthy", is_well).await;
+    promote(&mut driver, 1).await;
+    see(&mut driver, "healthy", is_well).await;
     (server, driver, settings)
 }
 
@@ -49,7 +48,7 @@ async fn a_changed_password_is_read_again_from_its_file() {
             "{seen:?}"
         );
     }
-    see(&mut *driver, "healthy", is_well).await;
+    see(&mut driver, "healthy", is_well).await;
 }
 
 #[tokio::test]
@@ -59,7 +58,7 @@ async fn a_primary_that_refuses_the_agents_login_keeps_its_role_while_it_lives()
     let run = before.observe().await.run;
     change_password(&server);
     let refused = |seen: &Observation| seen.note.as_str().contains("refuses the agent's login");
-    let seen = see(&mut *before, "a refused login", refused).await;
+    let seen = see(&mut before, "a refused login", refused).await;
     assert!(seen.is_unseen(), "{seen:?}");
     assert_eq!(
         (seen.role, seen.run, seen.stalled),
@@ -75,13 +74,13 @@ async fn a_primary_that_refuses_the_agents_login_keeps_its_role_while_it_lives()
     server.kill();
     server.add(&["--requirepass", "two"]);
     server.spawn();
-    let seen = see(&mut *driver(&server, &settings), "another process", refused).await;
+    let seen = see(&mut driver(&server, &settings), "another process", refused).await;
     assert_eq!(
         (seen.role, seen.health),
         (Observed::Nothing, Health::Failing)
     );
     std::fs::write(server.path().join("password"), "two\n").unwrap();
-    see(&mut *after, "the new password", |seen| {
+    see(&mut after, "the new password", |seen| {
         seen.role != Observed::Nothing
     })
     .await;
@@ -92,8 +91,8 @@ async fn a_primary_that_refuses_the_agents_login_keeps_its_role_while_it_lives()
 async fn connections_stay_free_for_replicas_and_the_agent() {
     let server = Server::with(&["--save", "", "--maxclients", "40"]);
     let mut driver = driver(&server, PLAIN);
-    promote(&mut *driver, 1).await;
-    see(&mut *driver, "healthy", is_well).await;
+    promote(&mut driver, 1).await;
+    see(&mut driver, "healthy", is_well).await;
     let mut held: Vec<Client> = Vec::new();
     let mut leak = || {
         while let Some(mut client) = Client::open(server.port) {
@@ -107,7 +106,7 @@ async fn connections_stay_free_for_replicas_and_the_agent() {
     let full = leak();
     assert!(full < 40, "{full}");
     let named = |seen: &Observation| seen.note.as_str().contains("maxclients is 40");
-    let seen = see(&mut *driver, "the limit", named).await;
+    let seen = see(&mut driver, "the limit", named).await;
     assert_eq!(
         (seen.role, seen.health),
         (Observed::Writable, Health::Degraded)
@@ -120,8 +119,8 @@ async fn connections_stay_free_for_replicas_and_the_agent() {
 async fn a_long_command_is_named_and_does_not_count_as_a_stall() {
     let server = Server::start();
     let mut driver = driver(&server, "probe_every = '20ms'\nanswer_within = '50ms'");
-    promote(&mut *driver, 1).await;
-    see(&mut *driver, "healthy", is_well).await;
+    promote(&mut driver, 1).await;
+    see(&mut driver, "healthy", is_well).await;
     let mut client = server.client();
     let never = ["CONFIG", "SET", "busy-reply-threshold", "1000000"];
     assert!(client.ask(&never).is("OK"));
@@ -129,7 +128,7 @@ async fn a_long_command_is_named_and_does_not_count_as_a_stall() {
     let work = "local began = redis.call('TIME')[1] while redis.call('TIME')[1] - began < 3 do end";
     client.send(&["EVAL", work, "0"]);
     let busy = |seen: &Observation| seen.note.as_str().contains("a long command");
-    let seen = see(&mut *driver, "a long command", busy).await;
+    let seen = see(&mut driver, "a long command", busy).await;
     assert_eq!(
         (seen.role, seen.stalled),
         (Observed::Writable, Millis(0)),
@@ -139,5 +138,5 @@ async fn a_long_command_is_named_and_does_not_count_as_a_stall() {
         assert_eq!(seen.stalled, Millis(0), "{seen:?}");
         seen.note.as_str().contains("EVAL blocked it")
     };
-    see(&mut *driver, "its name", named).await;
+    see(&mut driver, "its name", named).await;
 }
