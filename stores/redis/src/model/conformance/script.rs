@@ -94,7 +94,6 @@ impl Request {
     }
 }
 
-#[expect(clippy::too_many_lines, reason = "a table with one row for each act")]
 pub(super) fn script() -> Vec<Act> {
     use Act::{Ask, Refused, Restart, RestartFromAof, Write};
     use Request::{Detach, Fence, Members, Pause, Resume, Survey};
