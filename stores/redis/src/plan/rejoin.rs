@@ -105,15 +105,6 @@ fn before_attach(
             "waiting to replicate from {primary} until Redis has loaded its data"
         ));
     }
-    // The leader leaves out an instance that does not link, and its account goes. The report must still name the cause.
-    if let LongStepState::Done {
-        key,
-        output: SaveOutcome::NoRoom { .. },
-    } = &facts.saving
-        && noted_fork(facts, epoch) == Some(key)
-    {
-        return before_save(facts, &target, key.clone());
-    }
     if theirs.user.is_none() {
         if attempt.waited < facts.settings.link_within {
             return Next::Wait((attempt.waited / 4).max(READ_EVERY));

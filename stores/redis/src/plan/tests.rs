@@ -316,7 +316,6 @@ fn a_save_is_not_tried_without_room_or_a_working_disk() {
         ("SaveTail", |it| { it.own.replication.track.offset = 1_101; it.settings.on_diverged = OnDiverged::Block; }),
         // Redis is not asked for all its data again before they fit.
         (NO_ROOM, |it| has_offered(it, 1_001)),
-        (NO_ROOM, |it| { has_offered(it, 1_001); it.notes.fork = Some(without_history(it)); theirs(it).user = None; }),
         ("SaveTail", |it| has_offered(it, 1_000)),
         (NO_ROOM, |it| { without_history(it); it.free_space = Some(0); }),
         ("SaveTail", |it| { it.saving = LongStepState::Running { key: without_history(it), bytes: 9 }; it.free_space = Some(0); }),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::net::{ConnectionError, Denial};
 use tenure_client::store::warn;
 use tenure_core::store::{Observation, Observed};
@@ -11,10 +12,12 @@ use tenure_core::{
 
 use crate::Redis;
 use crate::connection::answer::{AnswerError, Refusal};
+use crate::facts::tail::SaveOutcome;
 use crate::facts::{Facts, Found};
 
 const SCRIPT_RUNS: &str = "Redis replies BUSY, because a script is running. If the script has written, only killing Redis stops it (see \
      kill_when_stuck)";
+pub(crate) const COMPARING: &str = "the agent is comparing this instance's keys with the primary's";
 pub(crate) const MEMORY_FULL: &str = "Redis has reached maxmemory, so as a primary it refuses writes (OOM) or evicts keys. Raise maxmemory";
 
 impl Redis {
@@ -114,6 +117,7 @@ impl Redis {
         let upstream = own.replication.upstream.as_ref();
         let is_syncing = upstream.is_some_and(|it| it.syncing);
         let is_waiting = upstream.is_some_and(|it| self.resync.waits_for(it));
+        let is_comparing = matches!(facts.comparing, LongStepState::Running { .. });
         let errors = [
             probe_status.why,
             own.persistence
@@ -122,6 +126,8 @@ impl Redis {
             own.memory.is_full().then(|| MEMORY_FULL.to_owned()),
             self.resync.see(is_syncing || is_waiting),
             is_syncing.then(|| "a full resynchronization is running".to_owned()),
+            is_comparing.then(|| COMPARING.to_owned()),
+            lack_of_room(facts),
             is_waiting.then(|| {
                 "this replica is waiting for its primary to begin a full resynchronization"
                     .to_owned()
@@ -136,15 +142,16 @@ impl Redis {
             && self
                 .recovery
                 .is_behind(|goal| own.replication.track.offset >= *goal);
-        // The leader leaves out a replica that does not link in time. A full resync takes longer, so the
-        // replica reports that it is starting.
-        let health = if own.persistence.loading || is_syncing || is_waiting || is_behind {
-            Health::Starting
-        } else if errors.is_empty() {
-            Health::Healthy
-        } else {
-            Health::Degraded
-        };
+        // The leader leaves out a replica that does not link in time. A full resync takes longer, and so may
+        // a comparison of all keys, so the replica reports that it is starting.
+        let health =
+            if own.persistence.loading || is_syncing || is_waiting || is_comparing || is_behind {
+                Health::Starting
+            } else if errors.is_empty() {
+                Health::Healthy
+            } else {
+                Health::Degraded
+            };
         Observation {
             presence: Presence::Running,
             run: self.run_number(),
@@ -157,6 +164,22 @@ impl Redis {
             ..Observation::nothing()
         }
     }
+}
+
+/// The leader stops asking an instance to follow if it does not link in time. Then no step is withheld any more, and
+/// only this names the cause.
+fn lack_of_room(facts: &Facts) -> Option<String> {
+    let LongStepState::Done {
+        output: SaveOutcome::NoRoom { bytes },
+        ..
+    } = facts.saving
+    else {
+        return None;
+    };
+    (!facts.own.follows()).then(|| format!(
+        "this instance cannot become a replica before its data are saved, and {} did not fit into {}. Make room there",
+        tenure_core::wording::size(bytes), facts.settings.save_dir
+    ))
 }
 
 /// Adds the reasons for which the instance is never promoted.

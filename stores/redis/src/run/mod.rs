@@ -33,6 +33,7 @@ use crate::facts::notes::Fork;
 use crate::facts::tail::{DataPair, SaveOutcome, Tail};
 use crate::facts::{CLOSED, Facts, FormerPrimary, Found, MoreClients, Pause};
 use crate::plan::Step;
+use crate::read::report::COMPARING;
 use tail::TailSpec;
 
 /// How long one step waits for a comparison, or until the tail is saved.
@@ -330,7 +331,7 @@ impl Redis {
             self.comparing.wait(SAVE_TIMEOUT).await,
             LongStepState::Running { .. }
         ) {
-            let what = "the agent is comparing this instance's keys with the primary's".to_owned();
+            let what = COMPARING.to_owned();
             return Err(StoreError::UnderWay { what });
         }
         Ok(())
