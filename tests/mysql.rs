@@ -21,6 +21,7 @@ mod proxied;
 mod purged;
 mod reconnects;
 mod replicas;
+mod restraint;
 mod returns;
 mod secured;
 mod sessions;

@@ -135,8 +135,10 @@ pub async fn a_failover_waits_for_no_backup_and_no_long_statement(dialect: Diale
     deployment.stop().await;
 }
 
-pub async fn in_maintenance_a_stopped_replica_stays_stopped(dialect: Dialect) {
-    let mut deployment = Deployment::of(Plan::on(dialect).production_timing()).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn in_maintenance_a_stopped_replica_stays_stopped() {
+    let mut deployment = Deployment::with_production_timing().await;
     let load = deployment.busy().await;
     deployment.set_lifecycle(3, Lifecycle::Maintenance).await;
     deployment.outlast_leases(&load, 1).await;

@@ -4,7 +4,7 @@ use std::process::{Child, Command, Stdio};
 
 use tenure_core::controller::BlockerKind;
 use tenure_core::{Endpoint, Epoch};
-use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::config::{OPERATOR, WRITER};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
@@ -319,5 +319,28 @@ async fn a_reader_of_the_binary_log_stays_attached_where_it_is_allowed_and_is_na
     deployment.whole().await;
     let _reader = deployment.read_log(primary);
     deployment.names(primary, "detached cdc at ").await;
+    deployment.stop().await;
+}
+
+/// The server keeps one connection for administrators. The agent's watch for an exit must not take that one for good.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn an_agent_that_starts_while_clients_hold_all_connections_makes_room() {
+    let mut deployment = Deployment::start().await;
+    deployment.drop_agent(3);
+    let of_agent = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = 'tenure'";
+    deployment.shows(3, of_agent, "0").await;
+    deployment
+        .tell(3, &["SET GLOBAL max_connections = 20"])
+        .await;
+    let mut clients = Vec::new();
+    while let Ok(client) = link::connect(deployment.address(3), WRITER).await {
+        clients.push(client);
+    }
+    deployment.start_agent(3).await;
+    deployment.names(3, "the agent has raised it").await;
+    deployment
+        .shows(3, "SELECT @@max_connections > 20", "1")
+        .await;
     deployment.stop().await;
 }

@@ -1,19 +1,50 @@
-//! An action of the driver ends halfway, as it does after a timeout. Its retry must reach the same result.
+//! A request to the driver ends halfway, as it does after a timeout. Its retry must reach the same result.
 
 use std::path::PathBuf;
 use std::task::Poll;
 
-use tenure_agent::driver::{Driver, InstanceAt};
-use tenure_core::agent::{Action, ActionResult};
-use tenure_core::{Endpoint, Millis, Rejoin};
+use tenure_agent::driver::InstanceAt;
+use tenure_client::store::Reconciler;
+use tenure_core::store::{AckSettings, Aspect, Goal, PrimaryGoal, Proof, StoreRequest};
+use tenure_core::{Endpoint, Epoch, Millis, NodeId, Rejoin};
 use testkit::mariadb::config::{AGENT, OPERATOR};
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 
-use super::deployment::{Deployment, service};
+use super::deployment::{ALL, Deployment, service};
 use super::setup::shown;
 
+pub const DETACH: StoreRequest = StoreRequest::Reach {
+    goal: Goal::Idle,
+    aspect: Aspect::Role,
+};
+
 impl Deployment {
+    /// The request to follow this node.
+    pub fn following(&self, primary: u64, epoch: Epoch) -> StoreRequest {
+        let primary = self.endpoint(primary);
+        StoreRequest::Reach {
+            goal: Goal::Replica { epoch, primary },
+            aspect: Aspect::Role,
+        }
+    }
+
+    /// The goal that the leader gives this node as primary.
+    pub fn primary_goal(&self, primary: u64, epoch: Epoch) -> PrimaryGoal {
+        let replicas = ALL.into_iter().filter(|node| *node != primary);
+        PrimaryGoal {
+            epoch,
+            acks: AckSettings {
+                write_acks: 1,
+                strict: true,
+            },
+            members: replicas
+                .map(|node| (NodeId(node), self.endpoint(node)))
+                .collect(),
+            pause: None,
+        }
+    }
+
     fn endpoint(&self, node: u64) -> Endpoint {
         Endpoint::new(&self.address(node).to_string()).expect("an address")
     }
@@ -24,31 +55,33 @@ impl Deployment {
     }
 
     /// Makes a driver that goes on from the files of a node's agent. That agent must not run.
-    fn bare_driver(&self, node: u64) -> Box<dyn Driver> {
+    pub fn bare_driver(&self, node: u64, more_settings: &str) -> Reconciler {
         let instance = InstanceAt {
             service: service(),
             endpoint: self.endpoint(node),
             directory: self.driver_directory(node),
         };
-        let settings = format!("password = {:?}", AGENT.password);
-        (tenure_mysql::KIND.make)(instance, settings.parse().expect("TOML")).expect("valid")
+        let settings = format!("password = {:?}\n{more_settings}", AGENT.password);
+        (tenure_mysql::KIND.make)(instance, settings.parse().expect("TOML"))
+            .expect("valid")
+            .reconciler
     }
 
-    /// Repeats an action until it succeeds.
-    async fn act(&self, driver: &mut dyn Driver, action: &Action) -> ActionResult {
-        self.until(&format!("{action:?}"), async || {
+    /// Repeats a request until it succeeds.
+    pub async fn act(&self, driver: &mut Reconciler, request: &StoreRequest) -> Proof {
+        self.until(&format!("{request:?}"), async || {
             driver.observe().await;
-            driver.act(action.clone()).await.ok()
+            driver.carry_out(request.clone(), None).await.ok()
         })
         .await
     }
 
-    /// Interrupts a follow action as soon as the node's server has started its receiver.
-    async fn follow_halfway(&self, node: u64, driver: &mut dyn Driver, follow: &Action) {
+    /// Interrupts a request to follow as soon as the node's server has started its receiver.
+    async fn follow_halfway(&self, node: u64, driver: &mut Reconciler, follow: &StoreRequest) {
         let receives = async || self.receives(node).await;
         self.until("the receiver starts", async || {
             driver.observe().await;
-            let ended = interrupted(driver.act(follow.clone()), receives).await;
+            let ended = interrupted(driver.carry_out(follow.clone(), None), receives).await;
             ended.is_none().then_some(())
         })
         .await;
@@ -108,15 +141,14 @@ async fn after_an_interrupted_follow_an_old_primary_can_be_detached_and_says_how
             .ok()
     };
     deployment.until("the old primary runs", answers).await;
-    let mut driver = deployment.bare_driver(old);
-    let primary = deployment.endpoint(new);
-    let follow = Action::Follow { epoch, primary };
-    deployment.follow_halfway(old, &mut *driver, &follow).await;
+    let mut driver = deployment.bare_driver(old, "");
+    let follow = deployment.following(new, epoch);
+    deployment.follow_halfway(old, &mut driver, &follow).await;
 
-    deployment.act(&mut *driver, &Action::Detach).await;
+    deployment.act(&mut driver, &DETACH).await;
     assert!(!deployment.receives(old).await, "it is detached");
-    let followed = deployment.act(&mut *driver, &follow).await;
-    let is_behind = matches!(followed, ActionResult::Follows(Some((Rejoin::Behind, _))));
+    let followed = deployment.act(&mut driver, &follow).await;
+    let is_behind = matches!(followed.rejoin, Some((Rejoin::Behind, _)));
     assert!(is_behind, "{followed:?}");
 
     drop(driver);
@@ -133,16 +165,16 @@ async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old
     let mut deployment = Deployment::patient().await;
     let (_, epoch) = deployment.primary().await;
     deployment.drop_agent(3);
-    let mut driver = deployment.bare_driver(3);
-    let primary = deployment.endpoint(1);
+    let mut driver = deployment.bare_driver(3, "");
+
     deployment
-        .act(&mut *driver, &Action::Follow { epoch, primary })
+        .act(&mut driver, &deployment.following(1, epoch))
         .await;
     let epoch = deployment
         .switchover(Some(2))
         .await
         .expect("node 2 is in sync");
-    deployment.act(&mut *driver, &Action::Detach).await;
+    deployment.act(&mut driver, &DETACH).await;
     let old = deployment.until("node 3 has applied all", async || {
         let received = deployment.replica_status(3, "Gtid_IO_Pos").await;
         let applied = shown(&deployment, 3, "VARIABLES LIKE 'gtid_slave_pos'").await;
@@ -153,9 +185,8 @@ async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old
     let delay = ["STOP SLAVE", "CHANGE MASTER TO MASTER_DELAY = 600"];
     deployment.tell(3, &delay).await;
 
-    let primary = deployment.endpoint(2);
-    let follow = Action::Follow { epoch, primary };
-    deployment.follow_halfway(3, &mut *driver, &follow).await;
+    let follow = deployment.following(2, epoch);
+    deployment.follow_halfway(3, &mut driver, &follow).await;
     let has_all = async || deployment.has_received_all(3, 2).await.then_some(());
     deployment.until("node 3 has the new epoch", has_all).await;
     let now = driver.observe().await.position;
@@ -164,17 +195,21 @@ async fn what_arrives_after_an_interrupted_follow_does_not_count_towards_the_old
     deployment.stop().await;
 }
 
-/// The driver gets no `Resume` after its pause, as when the leader dies during a switchover.
+/// The driver is not told to end its pause, as when the leader dies during a switchover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
 async fn settings_are_still_restored_after_a_pause_that_ran_out() {
     let mut deployment = Deployment::patient().await;
-    let (primary, _) = deployment.primary().await;
+    let (primary, epoch) = deployment.primary().await;
     deployment.drop_agent(primary);
-    let mut driver = deployment.bare_driver(primary);
-    let lasting = Millis(500);
+    let mut driver = deployment.bare_driver(primary, "");
+    let goal = Goal::Primary(PrimaryGoal {
+        pause: Some(Millis(500)),
+        ..deployment.primary_goal(primary, epoch)
+    });
+    let aspect = Aspect::Pause;
     deployment
-        .act(&mut *driver, &Action::Quiesce { lasting })
+        .act(&mut driver, &StoreRequest::Reach { goal, aspect })
         .await;
     deployment
         .tell(primary, &["SET GLOBAL sync_binlog = 0"])
@@ -215,6 +250,7 @@ pub async fn a_log_that_was_cut_halfway_gets_its_position_back(dialect: Dialect)
     let mut journal = read();
     journal["state"]["open"] =
         serde_json::json!({"what": "replacing its binary logs", "why": "", "detail": fork});
+    journal["state"]["notes"]["is_replacing"] = true.into();
     std::fs::write(&path, journal.to_string()).expect("written");
     deployment.tell(3, &[delete]).await;
 

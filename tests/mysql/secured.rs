@@ -64,7 +64,7 @@ impl Deployment {
             AGENT.password
         );
         let driver = (tenure_mysql::KIND.make)(instance, settings.parse().expect("TOML"));
-        let seen = driver.expect("valid").observe().await;
+        let seen = driver.expect("valid").reconciler.observe().await;
         assert!(seen.note.as_str().contains("TLS"), "{seen:?}");
         assert_eq!(seen.presence, Presence::Running, "{seen:?}");
     }

@@ -1,16 +1,11 @@
-//! The policy of a running service changes. Its primary follows the new policy, or takes no writes.
+//! The policy of a running service changes. Its primary follows the new policy.
 
 use tenure_core::LossPolicy;
 use testkit::failover::moment::Moment;
-use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
-use testkit::mariadb::writer::prepare;
 
 use super::deployment::{Deployment, Plan};
 use super::setup::shown;
-
-const TWO: &str =
-    "write_acks is 2, but MariaDB's semi-synchronous replication can wait for only one replica";
 
 impl Deployment {
     /// Waits until a fact of `explain` contains `what`.
@@ -26,45 +21,6 @@ impl Deployment {
     async fn waits(&self, primary: u64) -> bool {
         shown(self, primary, "STATUS LIKE 'Rpl_semi_sync_master_status'").await == "ON"
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs mariadbd"]
-async fn more_acknowledgements_than_mariadb_waits_for_are_refused_and_that_is_explained() {
-    let mut deployment = Deployment::empty(Plan::default().production_timing()).await;
-    deployment.policy(|policy| policy.write_acks = 2).await;
-    deployment.choose_first().await;
-    println!("{}", deployment.explains(TWO).await);
-    assert_eq!(
-        shown(&deployment, 1, "VARIABLES LIKE 'read_only'").await,
-        "ON"
-    );
-    deployment.policy(|policy| policy.write_acks = 1).await;
-    deployment.whole().await;
-    prepare(deployment.address(1), OPERATOR)
-        .await
-        .expect("a table");
-
-    let load = deployment.busy().await;
-    let (primary, epoch) = deployment.primary().await;
-    deployment.policy(|policy| policy.write_acks = 2).await;
-    println!("{}", deployment.explains(TWO).await);
-    deployment
-        .until("it takes no writes", || async {
-            let read_only = shown(&deployment, primary, "VARIABLES LIKE 'read_only'").await;
-            (read_only == "ON").then_some(())
-        })
-        .await;
-    deployment.policy(|policy| policy.write_acks = 1).await;
-    load.acknowledged(200).await;
-    deployment.whole().await;
-    assert_eq!(
-        deployment.primary().await,
-        (primary, epoch),
-        "no replica took over"
-    );
-    assert!(deployment.waits(primary).await);
-    deployment.finish(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,8 +4,8 @@
 use testkit::mariadb::dialect::Dialect;
 
 use super::{
-    adopt, alone, differences, hands, interrupted, operators, replicas, returns, secured, settings,
-    setup, switching,
+    adopt, alone, differences, hands, interrupted, operators, replicas, restraint, returns,
+    secured, settings, setup, switching,
 };
 use crate::stores::rows;
 
@@ -21,7 +21,7 @@ macro_rules! table {
                 differences::broken_links_cause_no_copy,
                 differences::the_servers_defaults_for_sessions_do_not_reach_the_agent,
                 differences::a_failover_waits_for_no_backup_and_no_long_statement,
-                differences::in_maintenance_a_stopped_replica_stays_stopped,
+                restraint::reading_sends_no_write,
                 differences::an_errant_transaction_that_no_log_has_is_never_erased,
                 secured::everything_works_where_tls_is_required,
                 operators::dropped_accounts_stop_no_replica,
