@@ -28,6 +28,47 @@ pub(super) struct Wanted {
     pub slot: Option<watch::Sender<RoleSlot>>,
 }
 
+impl Wanted {
+    fn spec(
+        &self,
+        service: &ServiceName,
+        ip: IpAddr,
+        preference: Option<u32>,
+    ) -> Result<InstanceSpec, NodeError> {
+        let endpoint = match &self.endpoint {
+            Some(endpoint) => endpoint.clone(),
+            None => endpoint((ip, NO_PORT).into())?,
+        };
+        Ok(InstanceSpec {
+            service: service.clone(),
+            endpoint,
+            preference,
+        })
+    }
+
+    /// Promise 2: the leader takes a node's first heartbeat as proof that its earlier process has stopped. A store in another
+    /// process would outlive that one, so it is fenced first.
+    async fn start(
+        self,
+        service: &ServiceName,
+        standing: Standing,
+    ) -> Result<Reconciler, NodeError> {
+        if let (Standing::Peer, Some(slot)) = (standing, &self.slot) {
+            slot.send_modify(RoleSlot::make_peer);
+        }
+        let mut reconciler = (self.store)(standing);
+        match reconciler
+            .carry_out(StoreRequest::Fence(FenceKind::Full), None)
+            .await
+        {
+            Ok(_) => Ok(reconciler),
+            Err(why) => Err(NodeError::Stopped(format!(
+                "its store of {service} could not be made idle ({why})"
+            ))),
+        }
+    }
+}
+
 pub(super) struct NodeConfig {
     pub spec: NodeSpec,
     pub preference: Option<u32>,
@@ -131,23 +172,13 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Tasks, Registrar)
     let mut reconcilers = BTreeMap::new();
     let mut specs = Vec::new();
     for ((service, wanted), is_peer) in config.instances.into_iter().zip(are_peers) {
-        let mut standing = Standing::Candidate { ready_at };
-        if is_peer {
-            standing = Standing::Peer;
-            wanted
-                .slot
-                .inspect(|it| it.send_modify(RoleSlot::make_peer));
-        }
-        let reconciler = fenced(&service, (wanted.store)(standing)).await?;
-        reconcilers.insert(service.clone(), reconciler);
-        let endpoint = wanted
-            .endpoint
-            .map_or_else(|| endpoint((ip, NO_PORT).into()), Ok)?;
-        specs.push(InstanceSpec {
-            service,
-            endpoint,
-            preference: config.preference,
-        });
+        specs.push(wanted.spec(&service, ip, config.preference)?);
+        let standing = if is_peer {
+            Standing::Peer
+        } else {
+            Standing::Candidate { ready_at }
+        };
+        reconcilers.insert(service.clone(), wanted.start(&service, standing).await?);
     }
     let start = Start {
         member: joined.member,
@@ -178,21 +209,6 @@ async fn begin(client: &Client, config: NodeConfig) -> Result<(Tasks, Registrar)
         waits_for_placement: true,
     };
     Ok((tasks, registrar))
-}
-
-/// Promise 2: the leader takes a node's first heartbeat as proof that its earlier process has stopped. A store in another
-/// process would outlive that one, so it is fenced first.
-async fn fenced(
-    service: &ServiceName,
-    mut reconciler: Reconciler,
-) -> Result<Reconciler, NodeError> {
-    let fence = StoreRequest::Fence(FenceKind::Full);
-    match reconciler.carry_out(fence, None).await {
-        Ok(_) => Ok(reconciler),
-        Err(why) => Err(NodeError::Stopped(format!(
-            "its store of {service} could not be made idle ({why})"
-        ))),
-    }
 }
 
 /// Waits for a leader. Fails only if the cluster does not know the caller.

@@ -598,7 +598,6 @@ impl Store {
 }
 
 /// The length of the common prefix of two logs.
-
 pub fn common(a: &Store, b: &Store) -> usize {
     let mut places = (0..a.log.len().min(b.log.len())).rev();
     places
