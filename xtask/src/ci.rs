@@ -62,16 +62,17 @@ impl Ci {
         };
         tests.retain(|_, reason| !reason.contains("cargo xtask"));
         let lacks = self.check_machine(&tests)?;
-        let mut filter = any_of(&runnable(tests, &lacks, self.skip_missing)?);
+        let mut filters = any_of(&runnable(tests, &lacks, self.skip_missing)?);
         let mut run = nextest("run");
         if self.full && self.area.is_none() {
             run = run.arg("--workspace");
-            filter.extend(TOOLS.map(|tool| format!(" | package(={tool})")));
+            filters.extend(TOOLS.map(|tool| format!("package(={tool})")));
+        }
+        for filter in filters {
+            run = run.arg(format!("--filterset={filter}"));
         }
         // Without this variable, each test's process asks cargo for the programs.
-        let run = run
-            .env("TENURE_BUILT", "1")
-            .arg(format!("--filterset={filter}"));
+        let run = run.env("TENURE_BUILT", "1");
         let repeat = "cargo xtask test --full NAME".to_owned();
         run.run("tests")
             .map_err(|failure| Failure { repeat, ..failure })
@@ -188,10 +189,10 @@ fn runnable(tests: Tests, lacks: &[Lack], skip_missing: bool) -> Result<Vec<Stri
     Ok(runnable)
 }
 
-/// A filterset of nextest that matches exactly these tests.
-fn any_of(tests: &[String]) -> String {
-    let exact = tests.iter().map(|test| format!(" | test(={test})"));
-    format!("none(){}", exact.collect::<String>())
+/// Filtersets of nextest that together match exactly these tests. One for all could exceed Linux's limit on an argument.
+fn any_of(tests: &[String]) -> Vec<String> {
+    let exact = tests.iter().map(|test| format!("test(={test})"));
+    exact.chain(["none()".to_owned()]).collect()
 }
 
 /// Asks the test binaries for their ignored tests. A binary says a reason only when it is asked to run the test.
