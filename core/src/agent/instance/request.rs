@@ -13,7 +13,7 @@ use crate::{
 const AGAIN_AFTER: Millis = Millis(50);
 /// How long a replica may lack a link before the agent attaches it again.
 const RELINK_AFTER: Millis = Millis(500);
-/// How often a replica probes its primary, while the leader asks for it.
+/// The pause between two probes of a primary, while the leader asks for them.
 const PROBE_EVERY: Millis = Millis(100);
 /// How long a primary may stay in the fence of a switchover while it waits for its successor.
 const HARDEN_AFTER: Millis = Millis(1_000);
@@ -213,8 +213,7 @@ impl Instance {
                     survey_id = self.directive.as_ref().and_then(|it| it.survey);
                 }
             },
-            StoreRequest::Probe(_) => self.work.probed_at = now,
-            StoreRequest::Fence(_) => {}
+            StoreRequest::Probe(_) | StoreRequest::Fence(_) => {}
         }
         let replaced = self.work.running.take().map(|it| it.request);
         self.work.running = Some(Running {
@@ -231,6 +230,10 @@ impl Instance {
         let Some(running) = self.work.running.take_if(|it| it.id == conclusion.id) else {
             return;
         };
+        // A probe of a frozen primary outlasts the pause. Counted from its beginning, no time would be left to observe.
+        if matches!(running.request, StoreRequest::Probe(_)) {
+            self.work.probed_at = now;
+        }
         match conclusion.outcome {
             Ok(proof) => self.take_proof(running, proof, next),
             Err(_) => self.failed(now, &running.request),

@@ -236,6 +236,24 @@ fn a_replica_that_cannot_probe_any_more_withdraws_its_last_answer() {
     assert_eq!(bench.status().sees_primary, None);
 }
 
+/// A probe of a frozen primary lasts until its timeout. Without a pause, the instance would never be observed.
+#[test]
+fn the_pause_between_probes_counts_from_the_end_of_one() {
+    let mut bench = Bench::new();
+    bench.ends(replica(1), Ok(proof()));
+    bench.see(running(1, Observed::Following { linked: true }));
+    let probing = Directive {
+        probe: true,
+        ..replica(1)
+    };
+    let answers = bench.beats();
+    let (id, _) = one(&bench.granted(answers, probing));
+    bench.pass(150);
+    assert_eq!(requests(&bench.conclude(id, Ok(proof()))), []);
+    let (_, next) = one(&bench.pass(150));
+    assert!(matches!(next, StoreRequest::Probe(_)), "{next:?}");
+}
+
 /// The step applies the whole goal, so it would promote a store that has restarted empty.
 #[test]
 fn a_store_of_one_step_gets_no_members_and_no_pause_unless_it_is_primary() {

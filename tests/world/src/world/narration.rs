@@ -193,7 +193,7 @@ fn shown(request: &StoreRequest, proof: &Proof) -> String {
     match (proof.sees_primary, &proof.rejoin, &proof.position) {
         (Some(true), _, _) => "it answers".to_owned(),
         (Some(false), _, _) => "no answer".to_owned(),
-        (None, Some((rejoin, _)), _) => format!("its own data are {rejoin}"),
+        (None, Some((rejoin, _)), _) => format!("it {rejoin}"),
         (
             None,
             None,
