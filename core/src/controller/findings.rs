@@ -32,10 +32,10 @@ impl<'a> Heard<'a> {
         let service = ctx.state.services().get(name)?;
         let status = |node| {
             let known = cluster.members.member(ctx.member(node)?)?;
-            // The lease of a peer is long, so that a pause of its agent moves no load. The health must not wait for it.
+            // A peer or a slow service has a long lease, so that a pause moves nothing. The health must not wait for it.
             let (lease, heartbeat) = ctx.tempo(known.is_fast);
             let fresh = if known.is_fast {
-                lease.max(known.service_lease).0
+                lease.0
             } else {
                 heartbeat.0.saturating_mul(3)
             };

@@ -6,7 +6,11 @@ use crate::{Health, InstanceStatus, LossPolicy, NodeId, Note, PrimaryState, Writ
 
 /// What the heartbeats say about the writes of the assigned primary, and the agent's note.
 pub(super) fn writes(view: &View<'_>, primary: NodeId) -> (Writes, Note) {
-    let Some(status) = view.status(primary) else {
+    // A service's longer lease delays its failover, but makes no old test write recent.
+    let is_stale = view
+        .primary()
+        .is_some_and(|known| known.silent(view.ctx.now) >= view.ctx.primary_lease());
+    let Some(status) = view.status(primary).filter(|_| !is_stale) else {
         return (unheard(view, primary), Note::default());
     };
     (reported(view, status), status.report.note.clone())

@@ -4,7 +4,9 @@ use super::{begun, done, seamless, world};
 use crate::failover::world::{Setup, World, policy, service};
 use crate::fixture::node_name;
 use tenure_core::decision::Fact;
-use tenure_core::{Command, ControlLoss, LossPolicy, Millis, Policy, PrimaryPolicy, ServiceName};
+use tenure_core::{
+    Command, ControlLoss, LossPolicy, Millis, Policy, PrimaryPolicy, ServiceName, Severity,
+};
 
 const LONG: Millis = Millis(6_000);
 
@@ -155,4 +157,23 @@ fn a_primary_counts_as_stuck_only_after_the_time_of_its_service() {
     let took = world.run_until(Millis(15_000), |world| world.moved_to(2));
     assert!(took >= Millis(10_000), "{took}");
     done(world);
+}
+
+/// Promise 10: a long lease delays the failover, but old heartbeats are no evidence meanwhile.
+#[test]
+fn the_health_does_not_wait_for_a_long_lease() {
+    for lost in [&[1][..], &[1, 2, 3], &[2, 3]] {
+        let mut world = world(520);
+        lengthen(&mut world, &service());
+        for node in lost {
+            world.power_off(*node);
+        }
+        world.run(Millis(2_000));
+        let found = world.findings_of(0).expect("there is a leader");
+        let severity = Severity::worst(&found);
+        assert!(
+            matches!(severity, Severity::Unknown | Severity::Critical),
+            "{lost:?}: {found:?}"
+        );
+    }
 }
