@@ -18,11 +18,10 @@ use crate::stage::{Cargo, Failure, root, timed};
 
 /// The files that hold the safety rules, below `core/src`.
 pub const RULES: &[&str] = &[
-    "agent/action_result.rs",
     "agent/grant.rs",
     "agent/instance.rs",
     "agent/instance/parts.rs",
-    "agent/instance/running.rs",
+    "agent/instance/request.rs",
     "agent/mod.rs",
     "agent/changes.rs",
     "agent/pledges.rs",
@@ -50,6 +49,10 @@ pub const RULES: &[&str] = &[
     "controller/service/view.rs",
     "lease.rs",
     "planner/failover.rs",
+    "store/intents.rs",
+    "store/plan.rs",
+    "store/proven.rs",
+    "store/report.rs",
 ];
 
 /// The mutants that no test has to notice, each with its reason.
