@@ -247,6 +247,11 @@ pub(crate) fn scan(cursor: &str) -> Query {
     Query::of(&["SCAN", cursor, "COUNT", "100"])
 }
 
+/// Estimates the size of a value, so that the comparison reads no large one. Needs the optional `+memory|usage`.
+pub(crate) fn memory_usage(key: &str) -> Query {
+    Query::of(&["MEMORY", "USAGE", key, "SAMPLES", "100"])
+}
+
 /// Reads the value of a key, for that comparison. Needs the optional `+dump`, and the right to read all keys.
 pub(crate) fn dump_key(key: &str) -> Query {
     Query::of(&["DUMP", key])

@@ -134,6 +134,7 @@ fn a_tail_is_saved_completely_or_not_at_all() {
             });
             let directory = tempfile::tempdir().expect("the setup works");
             let wanted = TailSpec {
+                part: Default::default(),
                 history: "a".to_owned(),
                 fork: Some(fork),
                 to: fork + to,

@@ -56,6 +56,8 @@ impl Pair {
     pub async fn promote_by_hand(&mut self) {
         let mut client = self.new.client();
         assert!(client.ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
+        // The instance has left its history, and gets no members before that is reported.
+        self.other.observe().await;
         let set = ["CONFIG", "SET", "min-replicas-to-write", "0"];
         assert!(client.ask(&set).is("OK"));
         position(self.other.carry_out(permission([&self.old]), None).await);
@@ -66,7 +68,7 @@ impl Pair {
     }
 
     /// Repeats the request while a save or a comparison is under way, as the agent does.
-    async fn follows(&mut self) -> (Rejoin, String) {
+    pub async fn follows(&mut self) -> (Rejoin, String) {
         let until = Instant::now() + BOUND;
         let mut outcome = self.follow().await;
         while matches!(outcome, Err(StoreError::UnderWay { .. })) && Instant::now() < until {

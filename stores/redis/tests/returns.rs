@@ -53,6 +53,7 @@ async fn a_replica_that_has_more_than_the_one_promoted_is_saved_too() {
     position(drivers[2].carry_out(IDLE, None).await);
     let mut client = servers[1].client();
     assert!(client.ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
+    drivers[1].observe().await;
     position(drivers[1].carry_out(permission(&servers), None).await);
     let outcome = drivers[2].carry_out(following(2, &servers[1]), None).await;
     let Ok(Proof {
@@ -264,4 +265,70 @@ async fn an_unmanaged_instance_is_saved_before_it_is_overwritten() {
         "{outcome:?}"
     );
     assert_eq!(saved(&old).len(), 1);
+}
+
+/// Redis serves nobody while it serializes a value, and the agent would have all of it in its memory.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_large_value_is_not_read_for_a_comparison() {
+    for is_on_primary in [true, false] {
+        let (old, new) = (Server::start(), Server::start());
+        lead(&mut driver(&new, &quiet("")), 1, std::slice::from_ref(&old)).await;
+        for server in [&old, &new] {
+            assert!(
+                server
+                    .client()
+                    .ask(&["CONFIG", "SET", "min-replicas-to-write", "0"])
+                    .is("OK")
+            );
+            set(server, "tenure:probe:redis-server", "1");
+            set(server, "value", "small");
+        }
+        let large = if is_on_primary { &new } else { &old };
+        assert_eq!(
+            large
+                .client()
+                .ask(&["SETRANGE", "value", "20000000", "x"])
+                .error(),
+            ""
+        );
+        let mut own = driver(&old, &quiet(""));
+        let until = Instant::now() + BOUND;
+        while let Err(error) = own.carry_out(following(1, &new), None).await {
+            assert!(
+                matches!(error, StoreError::UnderWay { .. }) && Instant::now() < until,
+                "{error}"
+            );
+        }
+        let commands = |server: &Server| {
+            server
+                .client()
+                .ask(&["INFO", "commandstats"])
+                .text()
+                .to_owned()
+        };
+        assert!(
+            commands(&old).contains("cmdstat_scan"),
+            "the comparison began"
+        );
+        assert!(!commands(large).contains("cmdstat_dump"));
+        assert_eq!(saved(&old).len(), 1);
+    }
+}
+
+/// The incomplete file would take the room that the next try needs.
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_save_removes_what_an_interrupted_one_has_left() {
+    let mut pair = Pair::start(&quiet(""), &["--save", ""]).await;
+    pair.part().await;
+    set(&pair.old, "only", "here");
+    pair.promote_by_hand().await;
+    let directory = pair.old.path().join("agent").join("tails");
+    std::fs::create_dir_all(&directory).unwrap();
+    let left = directory.join(format!("redis-server.127.0.0.1-{}.part", pair.old.port));
+    std::fs::write(&left, "half").unwrap();
+    pair.follows().await;
+    assert!(!left.exists());
+    assert_eq!(saved(&pair.old).len(), 1);
 }

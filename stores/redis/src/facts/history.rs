@@ -13,7 +13,7 @@ pub(crate) struct Comparison {
 }
 
 /// The last offset up to which the data follow this history. None if they do not belong to it.
-fn reach(track: &HistoryPosition, history: &str) -> Option<u64> {
+pub(crate) fn reach(track: &HistoryPosition, history: &str) -> Option<u64> {
     if track.history == history {
         return Some(track.offset);
     }

@@ -339,6 +339,8 @@ fn a_full_resync_needs_a_primary_that_can_save_and_a_replica_that_can_load() {
         ("Attach", |it| { newer(it, "8.0.2"); it.own.process.version = "7.4.1".to_owned(); }),
         ("Attach", |it| { newer(it, "8.0.2"); it.own.process.is_valkey = true; }),
         ("Attach", |it| newer(it, "6.2.14")),
+        // After `REPLICAOF NO ONE` it offers an id that the primary does not know.
+        ("needs version 7.4", |it| { it.own.replication = at("c", 100, Some(("a", 100))); theirs(it).version = "7.4.1".to_owned(); }),
         ("needs version 7.2", |it| { saved(it, 1); theirs(it).version = "7.2.4".to_owned(); }),
         ("Attach", |it| theirs(it).lacks_working_save = true),
         ("new:1 would have to save", |it| { newer(it, "7.0.15"); theirs(it).lacks_working_save = true; }),

@@ -20,14 +20,16 @@ use crate::facts::tail::DataMatch;
 
 /// Saving all data is faster than a comparison that takes longer.
 const COMPARED_WITHIN: Duration = Duration::from_secs(30);
-/// The primary serves nobody while it serializes values. So the agent asks it for at most this many bytes at once.
-const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The instance is not promoted during a comparison, so that must end soon if the primary freezes.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
+/// Redis serves nobody while it serializes values. So the agent asks for at most about this many bytes at once.
+const BATCH_BYTES_MAX: i64 = 8 * 1024 * 1024;
 
 /// The instance must refuse writes meanwhile. `primary_run` is the run id of the primary's process.
 pub(super) async fn compare(own: Connector, primary: Connector, primary_run: &str) -> DataMatch {
     let mut sides = Sides {
-        own: Connections::new(own, COMPARED_WITHIN),
-        primary: Connections::new(primary, COMPARED_WITHIN),
+        own: Connections::new(own, ANSWERED_WITHIN),
+        primary: Connections::new(primary, ANSWERED_WITHIN),
     };
     match timeout(COMPARED_WITHIN, sides.all_match(primary_run)).await {
         Ok(Some(())) => DataMatch::Same,
@@ -47,6 +49,16 @@ struct Sides {
 async fn ask(connections: &mut Connections, query: &Query) -> Option<Answers> {
     let answers = connections.query(query).await.ok()?;
     answers.all_done().is_ok().then_some(answers)
+}
+
+async fn are_small(connections: &mut Connections, sizes: &Query) -> Option<()> {
+    let mut total: i64 = 0;
+    for answer in ask(connections, sizes).await?.values() {
+        if let Value::Int(bytes) = answer {
+            total = total.saturating_add(*bytes);
+        }
+    }
+    (total <= BATCH_BYTES_MAX).then_some(())
 }
 
 impl Sides {
@@ -77,6 +89,7 @@ impl Sides {
             let [next, keys] = page.get(1).ok()?.as_sequence()? else {
                 return None;
             };
+            let mut sizes = commands::select(database);
             let mut query = commands::select(database);
             for key in keys.as_sequence()? {
                 let Value::BulkString(key) = key else {
@@ -87,9 +100,12 @@ impl Sides {
                 query.push(commands::get_expiry(key));
                 // The test writes of the new primary have replaced the value of the probe's key.
                 if !key.starts_with(KEY_PREFIX) {
+                    sizes.push(commands::memory_usage(key));
                     query.push(commands::dump_key(key));
                 }
             }
+            are_small(&mut self.own, &sizes).await?;
+            are_small(&mut self.primary, &sizes).await?;
             self.same_answers(&query).await?;
             cursor = text(next)?;
             if cursor == "0" {
@@ -100,16 +116,6 @@ impl Sides {
 
     async fn same_answers(&mut self, query: &Query) -> Option<()> {
         let own = ask(&mut self.own, query).await?;
-        let size = |value: &Value| {
-            if let Value::BulkString(bytes) = value {
-                bytes.len()
-            } else {
-                0
-            }
-        };
-        if own.values().iter().map(size).sum::<usize>() > BATCH_BYTES_MAX {
-            return None;
-        }
         let theirs = ask(&mut self.primary, query).await?;
         (own.values() == theirs.values()).then_some(())
     }

@@ -358,7 +358,10 @@ impl Redis {
             self.instance.service, fork.epoch, own.track.history
         );
         let saves = self.settings.on_diverged == OnDiverged::SaveAndResync;
+        let (host, port) = &facts.settings.announced;
+        let part = format!("{}.{host}-{port}.part", self.instance.service);
         let wanted = TailSpec {
+            part: self.settings.save_dir.join(part),
             fork: fork.offset,
             to: own.track.offset,
             backlog_from: own.backlog_from,

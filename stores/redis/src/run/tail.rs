@@ -50,6 +50,8 @@ pub(crate) struct TailSpec {
     pub(crate) backlog_from: Option<u64>,
     /// The file's path without offsets and extension. None to count the commands without saving them.
     pub(crate) stem: Option<PathBuf>,
+    /// The file's path while it is incomplete. It is the same for every save of the instance.
+    pub(crate) part: PathBuf,
 }
 
 /// Reads the tail. `done` counts the bytes that were read so far.
@@ -62,6 +64,8 @@ pub(crate) async fn read(
     done: StepProgress,
     access: WriteAccess,
 ) -> Result<SaveOutcome, StoreError> {
+    // What an interrupted save has left would take the room that this one needs.
+    let _missing = tokio::fs::remove_file(&wanted.part).await;
     let mut source = Source::open(&connector).await?;
     let from = match (wanted.fork, wanted.backlog_from) {
         (Some(fork), Some(oldest)) if oldest <= fork.saturating_add(1) => {
@@ -101,7 +105,7 @@ pub(crate) async fn read(
             {
                 return Ok(SaveOutcome::NoRoom { bytes: length });
             }
-            let mut sink = Sink::new(Some(stem), &access).await?;
+            let mut sink = Sink::new(&wanted, &access).await?;
             source.pour(length, &mut sink, &done).await?;
             let tail = sink
                 .close(length, &format!("0-{}.rdb", wanted.to), false)
@@ -215,7 +219,7 @@ impl Source {
         let database = database_at_end(&earlier, KEY_PREFIX);
         let database = database.or_else(|| database_of(&start, KEY_PREFIX));
         drop(earlier);
-        let mut sink = Sink::new(wanted.stem.as_deref(), access).await?;
+        let mut sink = Sink::new(wanted, access).await?;
         let kind = match database {
             Some(database) => {
                 sink.select(database).await?;
@@ -297,9 +301,9 @@ struct PartFile {
 }
 
 impl Sink {
-    async fn new(stem: Option<&Path>, access: &WriteAccess) -> Result<Self, StoreError> {
+    async fn new(wanted: &TailSpec, access: &WriteAccess) -> Result<Self, StoreError> {
         let counter = Counter::new(KEY_PREFIX);
-        let Some(stem) = stem else {
+        let Some(stem) = &wanted.stem else {
             return Ok(Self {
                 counter,
                 file: None,
@@ -310,7 +314,7 @@ impl Sink {
                 StoreError::file("cannot create the directory", directory, error)
             })?;
         }
-        let part = ending(stem, "part");
+        let part = wanted.part.clone();
         let mut options = File::options();
         // The file holds the clients' data, so only the agent's user may read it.
         options.write(true).create(true).truncate(true).mode(0o600);
