@@ -86,11 +86,13 @@ fn before_reuse(own: &DataSet, theirs: &DataSet) -> Option<Gtids> {
     for change in changes.take_while(|change| !own.lineage.has(change.epoch)) {
         let beginning = Gtids::read(Dialect::MySql, &change.gtids)?;
         let mut added = end.without(&beginning);
-        // An epoch may also have empty transactions with the GTIDs of others. Only the latest one has a known author.
+        // An epoch may also have empty transactions with the GTIDs of others. Only the latest one has a known author,
+        // so in an earlier one the first GTID of any source may be that of the row.
         if Some(change.epoch) == theirs.lineage.epoch() {
             added = added.written_by(&theirs.author);
         }
-        if !added.is_empty() && own.gtids.has_all_of(&added.first_of_each_source()) {
+        let firsts = added.first_of_each_source();
+        if firsts.without(&own.gtids).count() < firsts.count() {
             reused = Some(beginning.clone());
         }
         end = beginning;
@@ -306,7 +308,14 @@ mod tests {
         let one = [(1, "")];
         let two = [(1, ""), (2, fifty.as_str())];
         let three = [(1, ""), (2, fifty.as_str()), (3, ninety.as_str())];
+        let with_empty = named("A:1-90,B:1");
+        let after_empty_commit = [(1, ""), (2, fifty.as_str()), (3, with_empty.as_str())];
         let table = [
+            (
+                data(&one, "A:1-60", ""),
+                data(&after_empty_commit, "A:1-90,B:1-9", "B"),
+                "A:51-60",
+            ),
             (
                 data(&one, "A:1-60", ""),
                 data(&two, "A:1-90", "A"),
