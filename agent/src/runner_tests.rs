@@ -5,7 +5,8 @@ mod store;
 
 use std::time::Duration;
 
-use rig::{Rig, Setup, member, primary, replica, service};
+use rig::{Rig, Setup, member, primary, replica};
+use store::service;
 use tenure_client::pledge::{self, PledgeSender};
 use tenure_core::agent::{PersistentService, PersistentState};
 use tenure_core::store::{Goal, Observed, StoreRequest};

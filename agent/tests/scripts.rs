@@ -263,10 +263,11 @@ async fn a_store_that_has_restarted_unseen_is_neither_surveyed_nor_promoted() {
     let promote = primary(Aspect::Role, None);
     std::fs::write(&run, "first").unwrap();
     store.driver.reconciler.observe().await;
-    for (number, request) in [DETACH, MEASURE, promote].into_iter().enumerate() {
+    let permit = primary(Aspect::Members, None);
+    for (number, request) in [DETACH, MEASURE, permit, promote].into_iter().enumerate() {
         std::fs::write(&run, number.to_string()).unwrap();
         let said = store.fails(request.clone()).await;
-        assert!(said.contains("has lost writes"), "{said}");
+        assert!(said.contains("may have lost writes"), "{said}");
         assert!(!store.directory.path().join("told-promote").exists());
 
         store.driver.reconciler.observe().await;

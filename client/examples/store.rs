@@ -159,6 +159,10 @@ impl Store for Words {
         Ok(FenceResult::ReadBack)
     }
 
+    fn run_number(&self, facts: &Facts) -> u64 {
+        facts.run_number()
+    }
+
     fn report(&mut self, facts: Facts) -> Observation {
         facts.report()
     }

@@ -193,6 +193,10 @@ impl Store for StorageNodeStore {
         Err(NO_ROLE)
     }
 
+    fn run_number(&self, facts: &Observation) -> u64 {
+        facts.run
+    }
+
     fn report(&mut self, facts: Observation) -> Observation {
         facts
     }

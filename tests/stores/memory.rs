@@ -345,6 +345,10 @@ impl tenure_client::Store for Memory {
         Ok(FenceResult::At(position(store)))
     }
 
+    fn run_number(&self, facts: &MemoryFacts) -> u64 {
+        facts.seen.run
+    }
+
     fn report(&mut self, facts: MemoryFacts) -> Observation {
         facts.seen
     }

@@ -12,23 +12,18 @@ use tenure_core::agent::{PersistentService, PersistentState, Start};
 use tenure_core::store::{Observation, Observed, StoreRequest};
 use tenure_core::{
     ControlLoss, DesiredRole, Directive, Endpoint, Epoch, Grant, Heartbeat, Incarnation,
-    InstanceStatus, Member, Millis, NodeId, Pledger, Presence, ServerId, ServiceName,
+    InstanceStatus, Member, Millis, NodeId, Pledger, Presence, ServerId,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
-use super::store::{FakeStore, kept};
+use super::store::{BOOT, FakeStore, kept, service};
 use crate::state::{Directory, StateError, StateFile, StateWriter};
 use tenure_client::clock;
 
 const BOUND: Duration = Duration::from_secs(30);
 const SESSION: u64 = 5;
-pub(super) const BOOT: &str = "boot";
-
-pub(super) fn service() -> ServiceName {
-    ServiceName::new("store").unwrap()
-}
 
 pub(super) fn member(node: u64) -> Member {
     Member {

@@ -9,10 +9,15 @@ use tenure_client::store::{
 };
 use tenure_core::agent::PersistentService;
 use tenure_core::store::{Observation, Observed, in_one_step};
-use tenure_core::{Health, HistoryId, NodeId, Position, Presence};
+use tenure_core::{Health, HistoryId, NodeId, Position, Presence, ServiceName};
 
-use super::rig::{BOOT, service};
 use crate::state::{Directory, StateFile};
+
+pub(super) const BOOT: &str = "boot";
+
+pub(super) fn service() -> ServiceName {
+    ServiceName::new("store").unwrap()
+}
 
 /// The requests that the store got, and its behaviour.
 pub(super) struct Inner {
@@ -101,6 +106,10 @@ impl Store for FakeStore {
         let mut inner = self.lock();
         inner.seen.role = Observed::Fenced;
         Ok(FenceResult::At(inner.seen.position.clone()))
+    }
+
+    fn run_number(&self, facts: &Observation) -> u64 {
+        facts.run
     }
 
     fn report(&mut self, facts: Observation) -> Observation {

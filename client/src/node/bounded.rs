@@ -3,8 +3,8 @@
 
 use crate::clock;
 use crate::store::{
-    Aspect, Attempt, FenceKind, FenceResult, Goal, Next, Observation, Observed, Purpose,
-    Reconciler, Repairs, Store, StoreError, StoreRequest, Upkeep, WriteAccess,
+    Attempt, FenceKind, FenceResult, Goal, Next, Observation, Observed, Purpose, Reconciler,
+    Repairs, Store, StoreError, StoreRequest, Upkeep, WriteAccess,
 };
 use std::time::Duration;
 use tenure_core::{BarrierKind, Endpoint, Health, Millis, Moment, Note, Presence, Writes};
@@ -85,29 +85,12 @@ impl<S: Store> Store for Bounded<S> {
     type Facts = Reading<S::Facts>;
     type Step = S::Step;
 
-    /// Promise 3: a store that has restarted since its latest observation may lack writes, and the leader does not know
-    /// that yet. So it is not promoted, and its position gets into no proof.
     async fn read(&mut self, purpose: Purpose<'_>) -> Result<Self::Facts, StoreError> {
         let began = Instant::now();
-        let facts = within(READ_WITHIN, self.store.read(purpose)).await;
-        let Purpose::Goal(goal, aspect) = purpose else {
-            return Ok(Reading { began, facts });
-        };
-        let facts = facts?;
-        let needs_known_run = match goal {
-            Goal::Primary(_) | Goal::Idle => true,
-            Goal::Replica { .. } => aspect == Aspect::Position,
-        };
-        if needs_known_run && self.glance().await?.run != self.seen.run {
-            return Err(StoreError::Refused {
-                what: "the new role".to_owned(),
-                answer: "this instance has restarted since it was last observed, so it may lack writes. Tenure decides \
-                         again by itself; `tenure explain` shows the outcome"
-                    .to_owned(),
-            });
+        match within(READ_WITHIN, self.store.read(purpose)).await {
+            Err(error) if purpose != Purpose::Observation => Err(error),
+            facts => Ok(Reading { began, facts }),
         }
-        let facts = Ok(facts);
-        Ok(Reading { began, facts })
     }
 
     fn plan(reading: &Self::Facts, goal: &Goal, attempt: &Attempt<S::Step>) -> Next<S::Step> {
@@ -138,6 +121,13 @@ impl<S: Store> Store for Bounded<S> {
             return Ok(FenceResult::ReadBack);
         }
         fenced
+    }
+
+    fn run_number(&self, reading: &Self::Facts) -> u64 {
+        reading
+            .facts
+            .as_ref()
+            .map_or(0, |facts| self.store.run_number(facts))
     }
 
     fn report(&mut self, reading: Self::Facts) -> Observation {

@@ -5,7 +5,7 @@ use super::run::{Joined, Tasks};
 use super::{NodeError, program::RoleSlot};
 use crate::member::{self, InstanceSpec, NodeSpec, Registrar, RegistrationProblem};
 use crate::pledge::{self, PledgeListener, PledgeSender};
-use crate::store::{FenceKind, Reconciler, StoreRequest};
+use crate::store::{Maintenance, Reconciler};
 use crate::{Client, Consistency, Error, Sessions, clock};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::{collections::BTreeMap, ops::ControlFlow, time::Duration};
@@ -57,11 +57,9 @@ impl Wanted {
             slot.send_modify(RoleSlot::make_peer);
         }
         let mut reconciler = (self.store)(standing);
-        match reconciler
-            .carry_out(StoreRequest::Fence(FenceKind::Full), None)
-            .await
-        {
-            Ok(_) => Ok(reconciler),
+        reconciler.set_maintenance(Maintenance::Unknown);
+        match reconciler.make_idle().await {
+            Ok(()) => Ok(reconciler),
             Err(why) => Err(NodeError::Stopped(format!(
                 "its store of {service} could not be made idle ({why})"
             ))),

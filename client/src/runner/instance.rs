@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tenure_core::agent::AgentInput;
 use tenure_core::store::{
-    Aspect, Conclusion, FenceKind, Observation, Observed, Proof, Reporter, RequestError,
+    Aspect, Conclusion, Maintenance, Observation, Observed, Proof, Reporter, RequestError,
     StoreRequest,
 };
-use tenure_core::{Epoch, Health, Millis, Note, Position, Presence, ServiceName, Writes};
+use tenure_core::{Ballot, Epoch, Health, Millis, Note, Position, Presence, ServiceName, Writes};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{Instrument, Span};
@@ -25,6 +25,8 @@ const STOP_AGAIN_AFTER: Duration = Duration::from_millis(50);
 pub(super) struct Instance {
     reconciler: Reconciler,
     context: TaskContext,
+    /// The log from which the latest directions came.
+    ballot: Option<Ballot>,
 }
 
 /// What the task needs while a call of the reconciler is running.
@@ -104,6 +106,7 @@ impl Instance {
         Self {
             reconciler,
             context,
+            ballot: None,
         }
     }
 
@@ -161,6 +164,11 @@ impl Instance {
 
     fn take_over_directions(&mut self) {
         let directions = self.context.slot.directions();
+        // A restored backup may be from before the maintenance. That end must not count as an operator's word that the data
+        // can be trusted again.
+        if std::mem::replace(&mut self.ballot, directions.ballot) != directions.ballot {
+            self.reconciler.set_maintenance(Maintenance::Unknown);
+        }
         self.reconciler.set_maintenance(directions.maintenance);
         self.reconciler.set_goal(directions.goal);
     }
@@ -230,13 +238,7 @@ impl Instance {
     /// Fences the instance, and reports that it never serves again. Without that report, a successor would wait for the
     /// end of the lease.
     async fn stop_for_good(mut self) {
-        let fence = StoreRequest::Fence(FenceKind::Full);
-        while self
-            .reconciler
-            .carry_out(fence.clone(), None)
-            .await
-            .is_err()
-        {
+        while self.reconciler.make_idle().await.is_err() {
             let seen = self.reconciler.observe().await;
             self.context.observed(seen).await;
             sleep(STOP_AGAIN_AFTER).await;

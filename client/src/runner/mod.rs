@@ -318,7 +318,7 @@ impl<L: Link, S: StateSaver> Runner<L, S> {
         let machine = &self.shared.lock().machine;
         let maintenance = machine.maintenance();
         for (service, slot) in &self.outputs.targets.slots {
-            slot.direct(maintenance, machine.goal_of(service));
+            slot.direct(machine.ballot(), maintenance, machine.goal_of(service));
         }
     }
 

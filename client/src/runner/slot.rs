@@ -1,8 +1,8 @@
 //! What the runner leaves for the task of an instance. A new order replaces one that has not begun.
 
 use parking_lot::Mutex;
-use tenure_core::Epoch;
 use tenure_core::store::{Goal, Maintenance, StoreRequest};
+use tenure_core::{Ballot, Epoch};
 use tokio::sync::Notify;
 
 use crate::store::Validity;
@@ -39,6 +39,8 @@ impl Order {
 /// What the latest grant says about an instance, for the time between orders.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Directions {
+    /// The log whose leader made the grant.
+    pub(super) ballot: Option<Ballot>,
     pub(super) maintenance: Maintenance,
     pub(super) goal: Option<Goal>,
 }
@@ -53,8 +55,9 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    pub(super) fn direct(&self, maintenance: Maintenance, goal: Option<&Goal>) {
+    pub(super) fn direct(&self, ballot: Ballot, maintenance: Maintenance, goal: Option<&Goal>) {
         let mut directions = self.directions.lock();
+        directions.ballot = Some(ballot);
         directions.maintenance = maintenance;
         if directions.goal.as_ref() != goal {
             directions.goal = goal.cloned();

@@ -1,7 +1,7 @@
 //! The checks between the state machine and a store. The agent's tests run the runner with a real state file.
 
 use tenure_core::store::{
-    AckSettings, Aspect, Conclusion, PrimaryGoal, RequestError, StoreRequest,
+    AckSettings, Aspect, Conclusion, Intents, Maintenance, PrimaryGoal, RequestError, StoreRequest,
 };
 use tenure_core::{
     ControlLoss, DesiredRole, Directive, Epoch, HighWaterMark, Incarnation, Lifecycle, Member,
@@ -80,14 +80,19 @@ impl Store for Obedient {
         Ok(FenceResult::ReadBack)
     }
 
+    fn run_number(&self, facts: &Facts) -> u64 {
+        facts.run_number()
+    }
+
     fn report(&mut self, facts: Facts) -> Observation {
         facts.report()
     }
 }
 
-/// Gives the task of an instance an order to promote the process `run`, with a lease that ends at `until`.
-async fn promote(store: &Obedient, until: Moment, run: u64) -> Result<Proof, RequestError> {
-    let (tell, mut reports) = mpsc::channel(64);
+type Reports = mpsc::Receiver<(ServiceName, AgentInput)>;
+
+fn spawn_instance(reconciler: Reconciler) -> (Arc<Slot>, Reports, JoinSet<()>) {
+    let (tell, reports) = mpsc::channel(64);
     let slot = Arc::new(Slot::default());
     let context = TaskContext {
         service: service(),
@@ -101,7 +106,13 @@ async fn promote(store: &Obedient, until: Moment, run: u64) -> Result<Proof, Req
         seen: Observation::nothing(),
     };
     let mut tasks = JoinSet::new();
-    tasks.spawn(Instance::new(Reconciler::new(store.clone()), context).run());
+    tasks.spawn(Instance::new(reconciler, context).run());
+    (slot, reports, tasks)
+}
+
+/// Gives the task of an instance an order to promote the process `run`, with a lease that ends at `until`.
+async fn promote(store: &Obedient, until: Moment, run: u64) -> Result<Proof, RequestError> {
+    let (slot, mut reports, _tasks) = spawn_instance(Reconciler::new(store.clone()));
     timeout(BOUND, reports.recv())
         .await
         .expect("the first observation arrives");
@@ -160,6 +171,48 @@ async fn an_order_does_not_start_after_the_process_restarted() {
         .await
         .expect("an order for the current process starts");
     assert!(store.0.borrow().lease.is_some());
+}
+
+/// A journal that could not be read.
+struct LostJournal;
+
+impl crate::store::IntentLog for LostJournal {
+    fn load(&self) -> Intents {
+        Intents::lost()
+    }
+
+    fn save(&mut self, _: Intents) {}
+
+    fn flush(&mut self) -> futures::future::BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_maintenance_that_ends_by_a_restore_makes_no_data_trusted() {
+    let first = HighWaterMark::default().ballot();
+    let restored = HighWaterMark {
+        restored: tenure_core::Timestamp(1),
+        ..Default::default()
+    }
+    .ballot();
+    let (slot, mut reports, _tasks) =
+        spawn_instance(Reconciler::new(Obedient::default()).with_log(LostJournal));
+    for (ballot, maintenance, is_barred) in [
+        (first, Maintenance::On, true),
+        (restored, Maintenance::Off, true),
+        (restored, Maintenance::On, true),
+        (restored, Maintenance::Off, false),
+    ] {
+        slot.direct(ballot, maintenance, None);
+        let Some((_, AgentInput::Reported { report, .. })) = reports.recv().await else {
+            panic!("the instance reports nothing");
+        };
+        assert_eq!(
+            report.seen.facts.never_primary, is_barred,
+            "{ballot:?} {maintenance:?}"
+        );
+    }
 }
 
 /// A leader that answers each heartbeat with the role of primary.

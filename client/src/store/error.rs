@@ -94,7 +94,11 @@ impl StoreError {
             | Self::UnderWay { .. }
             | Self::Local { .. }
             | Self::Other(_)
-            | Self::Withheld(Withheld::Maintenance { .. } | Withheld::Unmet { .. }) => true,
+            | Self::Withheld(
+                Withheld::Maintenance { .. }
+                | Withheld::MaintenanceUnknown { .. }
+                | Withheld::Unmet { .. },
+            ) => true,
             Self::Unreadable { .. }
             | Self::Blocked(_)
             | Self::Unsupported { .. }

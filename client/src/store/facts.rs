@@ -137,6 +137,12 @@ impl Facts {
         }
     }
 
+    /// The body of [`Store::run_number`](super::Store::run_number).
+    #[must_use]
+    pub fn run_number(&self) -> u64 {
+        self.run
+    }
+
     fn role(&self) -> Observed {
         match self.mode {
             Mode::Primary { .. } => Observed::Writable,

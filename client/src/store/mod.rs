@@ -83,6 +83,10 @@ pub trait Store: Send + 'static {
     /// Says what the facts of an observation mean.
     fn report(&mut self, facts: Self::Facts) -> Observation;
 
+    /// The [`Observation::run`] of the data from which the facts for a goal were read. If it is not the one that was
+    /// reported last, the instance may lack writes unknown to the leader, so Tenure neither promotes nor measures it.
+    fn run_number(&self, facts: &Self::Facts) -> u64;
+
     /// Chooses the steps that start a stopped store, or restore what somebody has changed. Tenure calls this with the
     /// facts of each observation. This is a pure function.
     fn repairs(_facts: &Self::Facts, _upkeep: Upkeep<'_>) -> Repairs<Self::Step> {

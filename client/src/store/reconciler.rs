@@ -52,12 +52,15 @@ struct LoopState {
     maintenance: Maintenance,
     /// What the instance should be, for the repairs.
     goal: Option<Goal>,
-    /// The [`Observation::run`] of the latest observation.
+    /// The [`Observation::run`] of the latest observation that had one; 0 if none had.
     run: u64,
     intents: Intents,
     log: Option<Box<dyn IntentLog>>,
     /// The sentences on recent steps, each with its end.
     notices: BTreeMap<String, Instant>,
+    /// The precondition at which the latest request has ended. The leader makes such an instance idle and asks again only
+    /// much later, so a request to be idle does not clear this.
+    unmet: Option<String>,
     /// By problem: why its step has failed or was not tried.
     problems: BTreeMap<String, Problem>,
 }
@@ -121,7 +124,9 @@ impl Reconciler {
     /// Reads the facts, makes the repairs that they demand, and says what the instance is.
     pub async fn observe(&mut self) -> Observation {
         let mut seen = self.store.observe(&mut self.state).await;
-        self.state.run = seen.run;
+        if seen.run != 0 {
+            self.state.run = seen.run;
+        }
         self.state.add_remarks(&mut seen);
         seen
     }
@@ -147,6 +152,20 @@ impl Reconciler {
             proof.position = Position::Unknown;
         }
         Ok(proof)
+    }
+
+    /// Fences the instance and ends its replication, for the time in which no node directs it.
+    pub(crate) async fn make_idle(&mut self) -> Result<(), StoreError> {
+        self.carry_out(StoreRequest::Fence(FenceKind::Full), None)
+            .await?;
+        if matches!(self.observe().await.role, Observed::Following { .. }) {
+            let detach = StoreRequest::Reach {
+                goal: Goal::Idle,
+                aspect: Aspect::Role,
+            };
+            self.carry_out(detach, None).await?;
+        }
+        Ok(())
     }
 
     /// As [`Store::changed`].
@@ -207,7 +226,7 @@ async fn carry_out<S: Store>(
                 Err(error) => Err(error.after_a_step()),
             }
         }
-        StoreRequest::Fence(kind) => match fence(store, state.run, *kind, &access).await {
+        StoreRequest::Fence(kind) => match fence(store, state, *kind, &access).await {
             Ok(position) => Ok((Proof::at(position), None)),
             Err(error) => Err(error.after_a_step()),
         },
@@ -233,8 +252,19 @@ async fn reach<S: Store>(
 ) -> Result<(Proof, S::Facts), StoreError> {
     let began = Instant::now();
     let mut stepped = began;
+    if *goal != Goal::Idle {
+        state.unmet = None;
+    }
     loop {
         let facts = store.read(Purpose::Goal(goal, attempt.aspect)).await?;
+        if goal.relies_on_data(attempt.aspect) && state.is_unreported(store.run_number(&facts)) {
+            return Err(StoreError::Refused {
+                what: "the leader's request".to_owned(),
+                answer: "this instance may have lost writes since it was last observed, as in a restart. Tenure decides \
+                         again by itself; `tenure explain` shows the outcome"
+                    .to_owned(),
+            });
+        }
         attempt.waited = began.elapsed();
         attempt.since_step = stepped.elapsed();
         attempt.open_intent = state.intents.open().cloned();
@@ -267,8 +297,8 @@ async fn reach<S: Store>(
         }
         let maintenance = state.maintenance;
         let admitted = state.change_intents(|it| planned.admit(maintenance, it, wall_clock()));
-        if let Err(unmet @ Withheld::Unmet { what, .. }) = &admitted {
-            state.note_problem(what.clone(), unmet.to_string());
+        if let Err(unmet @ Withheld::Unmet { .. }) = &admitted {
+            state.unmet = Some(unmet.to_string());
         }
         let admitted = admitted?;
         tracing::debug!(step = ?planned.step, after_us = attempt.waited.as_micros(), "step");
@@ -315,7 +345,7 @@ async fn take<S: Store>(
 
 async fn fence<S: Store>(
     store: &mut S,
-    observed_run: u64,
+    state: &mut LoopState,
     kind: FenceKind,
     access: &WriteAccess,
 ) -> Result<Position, StoreError> {
@@ -325,20 +355,19 @@ async fn fence<S: Store>(
     }
     let facts = store.read(Purpose::Observation).await?;
     let seen = store.report(facts);
-    if seen.presence == Presence::Exited || matches!(seen.role, Observed::Fenced | Observed::Peer) {
-        // Promise 3: the leader does not know of a restart yet, and would take this position for that of intact data.
-        let is_restarted = seen.run != observed_run;
-        return Ok(if is_restarted {
-            Position::Unknown
-        } else {
-            seen.position
-        });
-    }
-    let what = match seen.role {
-        Observed::Nothing => seen.note.to_string(),
-        Observed::Writable | Observed::Fenced | Observed::Following { .. } | Observed::Peer => {
-            wording::role_not_shown(seen.role)
+    let what = match (seen.presence, seen.role) {
+        (Presence::Exited, _)
+        | (_, Observed::Fenced | Observed::Following { .. } | Observed::Peer) => {
+            // Promise 3: the leader does not know of a restart yet, and would take this position for that of intact data.
+            let is_restarted = state.is_unreported(seen.run);
+            return Ok(if is_restarted {
+                Position::Unknown
+            } else {
+                seen.position
+            });
         }
+        (_, Observed::Nothing) => seen.note.to_string(),
+        (_, Observed::Writable) => wording::role_not_shown(seen.role),
     };
     Err(StoreError::UnderWay { what })
 }
@@ -351,12 +380,14 @@ async fn observe_and_repair<S: Store>(
     let upkeep = Upkeep {
         goal: state.goal.as_ref(),
         open_intent: state.intents.open(),
+        maintenance: state.maintenance,
     };
     let repairs = S::repairs(&facts, upkeep);
     if repairs.closes_intent {
         state.change_intents(Intents::close);
     }
     let mut has_run = false;
+    let mut postponed = None;
     for repair in repairs.steps {
         let maintenance = state.maintenance;
         let ran = match state.change_intents(|it| repair.admit(maintenance, it, wall_clock())) {
@@ -365,7 +396,10 @@ async fn observe_and_repair<S: Store>(
                 let access = WriteAccess { lease: None };
                 take(store, state, &repair.planned, admitted, &facts, &access).await
             }
-            Err(Withheld::Maintenance { .. }) => continue,
+            Err(why @ (Withheld::Maintenance { .. } | Withheld::MaintenanceUnknown { .. })) => {
+                postponed.get_or_insert(why);
+                continue;
+            }
             Err(withheld) => Err(withheld.into()),
         };
         let is_silent = matches!(ran, Err(StoreError::TimedOut { .. }));
@@ -378,7 +412,12 @@ async fn observe_and_repair<S: Store>(
     if has_run {
         facts = store.read(Purpose::Observation).await?;
     }
-    Ok(store.report(facts))
+    let mut seen = store.report(facts);
+    // An operator who works on a running store expects no repairs, but may wonder why a stopped one is not started.
+    if seen.presence != Presence::Running {
+        warn(&mut seen, postponed.map(|why| why.to_string()));
+    }
+    Ok(seen)
 }
 
 /// The observation of an instance whose facts cannot be read. That says nothing about its process.
@@ -391,6 +430,11 @@ fn unreadable(error: &StoreError) -> Observation {
 }
 
 impl LoopState {
+    /// Whether the leader believes the instance to have other data than those of this run.
+    fn is_unreported(&self, run: u64) -> bool {
+        self.run != 0 && self.run != run
+    }
+
     fn change_intents<T>(&mut self, change: impl FnOnce(&mut Intents) -> T) -> T {
         let before = self.intents.clone();
         let result = change(&mut self.intents);
@@ -416,16 +460,19 @@ impl LoopState {
         if !self.problems.contains_key(&repair.problem) {
             tracing::warn!("{sentence}");
         }
-        self.note_problem(repair.problem, sentence);
-    }
-
-    fn note_problem(&mut self, problem: String, sentence: String) {
         let at = Instant::now();
-        self.problems.insert(problem, Problem { sentence, at });
+        self.problems
+            .insert(repair.problem, Problem { sentence, at });
     }
 
     /// Adds to an observation what only the loop knows.
     fn add_remarks(&mut self, seen: &mut Observation) {
+        // A store may have put the error of the request into its remark.
+        let unmet = self
+            .unmet
+            .clone()
+            .filter(|it| !seen.note.as_str().contains(it));
+        warn(seen, unmet);
         self.problems.retain(|_, it| it.at.elapsed() < PROBLEM_FOR);
         for problem in self.problems.values() {
             warn(seen, Some(problem.sentence.clone()));

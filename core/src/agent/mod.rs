@@ -240,6 +240,12 @@ impl Agent {
         self.rules.lifecycle
     }
 
+    /// The log that the agent follows. It changes when the servers are restored.
+    #[must_use]
+    pub fn ballot(&self) -> crate::Ballot {
+        self.high_water_mark.ballot()
+    }
+
     /// Whether the node is in maintenance, by the latest grant.
     #[must_use]
     pub fn maintenance(&self) -> Maintenance {

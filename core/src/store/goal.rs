@@ -25,6 +25,18 @@ pub enum Goal {
     Idle,
 }
 
+impl Goal {
+    /// Whether the leader has chosen this part of the goal by the instance's data, or will rely on the position in its proof.
+    /// It must then not be pursued for a process that has restarted since its last observation (promise 3).
+    #[must_use]
+    pub fn relies_on_data(&self, aspect: Aspect) -> bool {
+        match self {
+            Self::Primary(_) | Self::Idle => true,
+            Self::Replica { .. } => aspect == Aspect::Position,
+        }
+    }
+}
+
 /// What a primary should be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrimaryGoal {

@@ -1,6 +1,6 @@
 //! What the plan of a store returns, and the rules by which a step may be taken.
 //!
-//! A plan says what kind of step it wants and what the step needs. It does not know whether the node is in maintenance,
+//! A plan says what kind of step it wants and what the step needs. It postpones nothing for maintenance,
 //! and it cannot write to the journal. [`Planned::admit`] alone applies both.
 
 use super::{Aspect, Goal, Intent, Intents, Observed, Precondition};
@@ -67,6 +67,11 @@ pub enum Withheld {
         /// The activity that waits, such as "replacing all its data".
         what: String,
     },
+    /// No leader has said yet whether the node is in maintenance.
+    MaintenanceUnknown {
+        /// The activity that waits.
+        what: String,
+    },
     /// The step would fail, or do harm.
     Unmet {
         /// The activity that is not tried.
@@ -121,9 +126,8 @@ impl<Step: fmt::Display> Planned<Step> {
             StepKind::Fence | StepKind::Role => false,
             StepKind::Routine | StepKind::Destructive(_) => true,
         };
-        if maintenance != Maintenance::Off && waits_in_maintenance {
-            let what = self.activity();
-            return Err(Withheld::Maintenance { what });
+        if waits_in_maintenance {
+            self.check_maintenance(maintenance)?;
         }
         if let Some(unmet) = self.needs.iter().find(|it| !it.is_met()) {
             return Err(Withheld::Unmet {
@@ -134,6 +138,15 @@ impl<Step: fmt::Display> Planned<Step> {
         match &self.kind {
             StepKind::Destructive(intent) => intents.begin(intent, now),
             StepKind::Fence | StepKind::Role | StepKind::Routine => Ok(Admitted::Harmless),
+        }
+    }
+
+    fn check_maintenance(&self, maintenance: Maintenance) -> Result<(), Withheld> {
+        let what = self.activity();
+        match maintenance {
+            Maintenance::Off => Ok(()),
+            Maintenance::On => Err(Withheld::Maintenance { what }),
+            Maintenance::Unknown => Err(Withheld::MaintenanceUnknown { what }),
         }
     }
 
@@ -247,6 +260,8 @@ pub struct Upkeep<'a> {
     pub goal: Option<&'a Goal>,
     /// As [`Attempt::open_intent`].
     pub open_intent: Option<&'a Intent>,
+    /// Tells an operator's work from an accident. A plan need not leave any step out for it, because [`Repair::admit`] does.
+    pub maintenance: Maintenance,
 }
 
 /// What a plan wants between requests.
@@ -297,9 +312,8 @@ impl<Step: fmt::Display> Repair<Step> {
         intents: &mut Intents,
         now: Timestamp,
     ) -> Result<Admitted, Withheld> {
-        if maintenance != Maintenance::Off && self.planned.kind != StepKind::Fence {
-            let what = self.planned.activity();
-            return Err(Withheld::Maintenance { what });
+        if self.planned.kind != StepKind::Fence {
+            self.planned.check_maintenance(maintenance)?;
         }
         self.planned.admit(maintenance, intents, now)
     }

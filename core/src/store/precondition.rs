@@ -22,15 +22,6 @@ pub enum Precondition {
         /// Whether its latest save succeeded.
         works: Option<bool>,
     },
-    /// The step reads writes that an instance keeps only for a while.
-    Backlog {
-        /// The instance that keeps the writes.
-        instance: Endpoint,
-        /// How many bytes of its latest writes the step needs.
-        lag: u64,
-        /// How many bytes it still has.
-        backlog: Option<u64>,
-    },
     /// The step sends an instance something that an older version does not understand.
     Version {
         /// The instance that has to understand it.
@@ -49,7 +40,6 @@ impl Precondition {
         match self {
             Self::FreeSpace { needed, free, .. } => free.is_some_and(|free| free >= *needed),
             Self::WorkingSave { works, .. } => *works == Some(true),
-            Self::Backlog { lag, backlog, .. } => backlog.is_some_and(|backlog| backlog >= *lag),
             Self::Version {
                 at_least, found, ..
             } => found.is_some_and(|found| found >= *at_least),

@@ -37,6 +37,11 @@ impl fmt::Display for Withheld {
                 f,
                 "{what} is postponed until the node leaves maintenance. `tenure node activate NODE` ends the maintenance"
             ),
+            Self::MaintenanceUnknown { what } => write!(
+                f,
+                "{what} is postponed until Tenure's servers say whether the node is in maintenance. If this lasts, check \
+                 that the agent can reach them"
+            ),
             Self::Unmet { what, precondition } => {
                 write!(f, "the agent has not begun {what}, because {precondition}")
             }
@@ -84,16 +89,6 @@ impl fmt::Display for Precondition {
             Self::WorkingSave { instance, .. } => write!(
                 f,
                 "{instance} would have to save its data, and does not say whether it can. Check its log"
-            ),
-            Self::Backlog {
-                instance,
-                lag,
-                backlog,
-            } => write!(
-                f,
-                "that needs the last {} of writes from {instance}, whose backlog has only {}",
-                size(*lag),
-                size(backlog.unwrap_or(0))
             ),
             Self::Version {
                 instance,

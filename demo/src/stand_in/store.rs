@@ -113,6 +113,10 @@ impl Store for StandIn {
         Ok(FenceResult::ReadBack)
     }
 
+    fn run_number(&self, facts: &Facts) -> u64 {
+        facts.run_number()
+    }
+
     fn report(&mut self, facts: Facts) -> Observation {
         facts.report()
     }

@@ -232,6 +232,10 @@ impl Store for Redis {
         self.fence_or_kill(kind, access).await.map(FenceResult::At)
     }
 
+    fn run_number(&self, _: &Found) -> u64 {
+        self.latest_run()
+    }
+
     fn report(&mut self, found: Found) -> Observation {
         self.report_of(found)
     }

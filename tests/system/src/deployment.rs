@@ -169,17 +169,12 @@ impl Deployment {
     ///
     /// # Errors
     /// Why the store gives no facts.
-    pub fn read(
-        &mut self,
-        node: usize,
-        goal: &Goal,
-        aspect: Aspect,
-    ) -> Result<(Observed, Proof), String> {
+    pub fn read(&mut self, node: usize, aspect: Aspect) -> Result<(Observed, Proof), String> {
         // No step is sent for a position, so here the read may get no answer.
         if aspect == Aspect::Position && self.delivery() != Delivery::Answered {
             return Err(NO_ANSWER.to_owned());
         }
-        self.admit(node, goal, aspect)?;
+        self.arrive(node)?;
         let store = &self.stores[node];
         let proof = Proof {
             rejoin: self.rejoins[node]
@@ -188,6 +183,11 @@ impl Deployment {
             ..Proof::at(store.position(now()))
         };
         Ok((store.mode(), proof))
+    }
+
+    /// The number of a store's present process.
+    pub fn run_of(&self, node: usize) -> u64 {
+        self.stores[node].run
     }
 
     /// Whether a node gets an answer from the store at this endpoint.
@@ -244,7 +244,7 @@ impl Deployment {
     fn admit(&mut self, node: usize, goal: &Goal, aspect: Aspect) -> Result<(), String> {
         self.arrive(node)?;
         let store = &self.stores[node];
-        if Store::needs_known_run(goal, aspect) && store.shown != store.run {
+        if goal.relies_on_data(aspect) && store.shown != store.run {
             return Err("another process than was shown".to_owned());
         }
         Ok(())

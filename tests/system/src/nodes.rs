@@ -82,6 +82,7 @@ enum ModelFacts {
         aspect: Aspect,
         role: Observed,
         proof: Proof,
+        run: u64,
     },
 }
 
@@ -106,16 +107,17 @@ impl Store for Model {
 
     async fn read(&mut self, purpose: Purpose<'_>) -> Result<ModelFacts, StoreError> {
         let mut stores = self.stores.lock();
-        let Purpose::Goal(goal, aspect) = purpose else {
+        let Purpose::Goal(_, aspect) = purpose else {
             stores.catch_up(self.node);
             return Ok(ModelFacts::Observed(Box::new(stores.observe(self.node))));
         };
-        let read = stores.read(self.node, goal, aspect);
+        let read = stores.read(self.node, aspect);
         let (role, proof) = read.map_err(|why| self.unreachable(why))?;
         Ok(ModelFacts::ForGoal {
             aspect,
             role,
             proof,
+            run: stores.run_of(self.node),
         })
     }
 
@@ -141,6 +143,13 @@ impl Store for Model {
 
     async fn fence(&mut self, kind: FenceKind, _: &WriteAccess) -> Result<FenceResult, StoreError> {
         self.send(Change::Fence(kind)).await.map(FenceResult::At)
+    }
+
+    fn run_number(&self, facts: &ModelFacts) -> u64 {
+        match facts {
+            ModelFacts::Observed(seen) => seen.run,
+            ModelFacts::ForGoal { run, .. } => *run,
+        }
     }
 
     fn report(&mut self, facts: ModelFacts) -> Observation {

@@ -3,7 +3,6 @@
 //! The world's [`Store`] is the truth that the checks read: the log, who follows whom, and who takes
 //! writes. A model adds what only its kind of store has, such as settings, accounts and the driver's notes.
 
-use crate::store::Store;
 use crate::world::World;
 use std::fmt::{Debug, Display};
 use tenure_core::store::{
@@ -136,7 +135,7 @@ impl Model for OneStep {
     ) -> Result<OneStepFacts, RequestError> {
         let now = world.now;
         let store = world.store_at(at);
-        if Store::needs_known_run(goal, aspect) && store.shown != store.run {
+        if goal.relies_on_data(aspect) && store.shown != store.run {
             return Err(refused("another process than was shown"));
         }
         let rejoin = self.rejoins.remove(&at.node);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tenure_core::{
     Ancestor, Epoch, Health, HistoryId, InstanceFacts, Millis, Moment, NodeId, Note, Position,
     Presence, Rejoin, TestWrite, Writes,
-    store::{Aspect, FenceKind, Goal, Observation, Observed},
+    store::{FenceKind, Observation, Observed},
 };
 
 /// One of this many writes is a test write of the agent.
@@ -501,16 +501,6 @@ impl Store {
             Process::Gone => Err("no process"),
             Process::Running if self.unseen.is_some() => Err("no login"),
             Process::Running | Process::Frozen => Ok(()),
-        }
-    }
-
-    /// Whether a request is only for the process that was observed last. As every driver does, the model refuses it for
-    /// another one, because the leader would take the answer for that of the earlier process.
-    pub fn needs_known_run(goal: &Goal, aspect: Aspect) -> bool {
-        match goal {
-            Goal::Primary(_) => aspect == Aspect::Role,
-            Goal::Replica { .. } => aspect == Aspect::Position,
-            Goal::Idle => true,
         }
     }
 

@@ -14,11 +14,10 @@ use tenure_client::store::{
     Aspect, Attempt, FenceKind, FenceResult, Goal, Next, Observation, Observed, PresenceSender,
     Proof, Purpose, Reconciler, Store, StoreError, WriteAccess,
 };
-use tenure_core::{Endpoint, Health, Note, Presence};
+use tenure_core::{Endpoint, Health, Note, Position, Presence};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::history::RestartRecovery;
 use super::process::pid::LocalProcess;
 use super::process::program::{CommandSpec, run};
 use super::{CopyDriver, Driver, InstanceAt, Journal, SettingsError};
@@ -41,8 +40,8 @@ struct Command {
     watched: Option<Watched>,
     /// The latest observation, and its time. A verb that may change the instance clears it.
     seen: Option<(Instant, Observation)>,
-    /// Knows which run the core has heard of. The program itself says when a replica has caught up.
-    recovery: RestartRecovery<()>,
+    /// The run of the latest report that named one; 0 if none did.
+    reported_run: u64,
     /// The program's answer to the latest verb. The next read takes it.
     answer: Option<Proof>,
 }
@@ -102,7 +101,7 @@ pub(super) fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, S
         presence,
         watched: None,
         seen: None,
-        recovery: RestartRecovery::after(0),
+        reported_run: 0,
         answer: None,
     };
     Ok(Driver {
@@ -172,20 +171,11 @@ impl Store for Command {
             return Ok(Facts { answer: None, seen });
         };
         let answer = self.answer.take();
-        // Promise 3: a store that has restarted since the last report may lack writes, and the leader does not know it yet.
-        // It must not be promoted, and its position must not get into a proof.
-        let must_be_reported = match (goal, aspect) {
-            (Goal::Primary(_), Aspect::Role) => true,
-            (Goal::Idle, _) | (_, Aspect::Position) => answer.is_some(),
-            (Goal::Primary(_) | Goal::Replica { .. }, _) => false,
-        };
-        if must_be_reported {
-            self.seen = None;
-            let run = self.observe().await.run;
-            self.recovery.check_reported(run)?;
-        }
+        // Only `observe` shows a restart. It must follow each answer, and also precede a promotion, which lets writes in.
+        let is_promotion = matches!((goal, aspect), (Goal::Primary(_), Aspect::Role));
         let mut seen = None;
-        if aspect == Aspect::Role && answer.is_some() {
+        if answer.is_some() || is_promotion {
+            self.seen = None;
             seen = Some(self.observe().await);
         }
         Ok(Facts { answer, seen })
@@ -214,19 +204,31 @@ impl Store for Command {
         let is_orderly = kind == FenceKind::Switchover;
         let facts = vec![("TENURE_ORDERLY", u8::from(is_orderly).to_string())];
         let position = self.program.ask("fence", facts).await?.position()?;
-        if self.observe().await.role == Observed::Writable {
+        let seen = self.observe().await;
+        if seen.role == Observed::Writable {
             let what =
                 "the driver script's verb `fence` succeeded, but `observe` still shows role=writable. If this lasts, \
                  stop the instance's writes by hand and fix the script".to_owned();
             return Err(StoreError::UnderWay { what });
         }
+        // The leader would take the position of a restarted store for that of intact data.
+        if self.reported_run != 0 && seen.run != self.reported_run {
+            return Ok(FenceResult::At(Position::Unknown));
+        }
         Ok(FenceResult::At(position))
+    }
+
+    fn run_number(&self, facts: &Facts) -> u64 {
+        facts
+            .seen
+            .as_ref()
+            .map_or(self.reported_run, |seen| seen.run)
     }
 
     fn report(&mut self, facts: Facts) -> Observation {
         let seen = facts.seen.unwrap_or_else(Observation::nothing);
         if seen.run != 0 {
-            self.recovery.report(seen.run);
+            self.reported_run = seen.run;
         }
         seen
     }

@@ -10,7 +10,7 @@ use tenure_core::store::{
 pub(in crate::driver) struct Facts {
     /// What the latest verb has answered. None before the verb.
     pub(super) answer: Option<Proof>,
-    /// None if the goal has no role that `observe` could show.
+    /// What `observe` shows. None before a verb other than `promote`.
     pub(super) seen: Option<Observation>,
 }
 
@@ -31,11 +31,13 @@ pub(super) fn plan(facts: &Facts, goal: &Goal, attempt: &Attempt<Verb>) -> Next<
     let verb = verb(goal, attempt.aspect);
     match (&facts.answer, &facts.seen) {
         (None, _) => Next::step(StepKind::Role, verb),
-        (Some(_), Some(seen)) if contradicts(seen.role, goal) => Next::NotYet(format!(
-            "the driver script's verb `{}` succeeded, but `observe` does not show the new role. If this lasts, \
+        (Some(_), Some(seen)) if attempt.aspect == Aspect::Role && contradicts(seen.role, goal) => {
+            Next::NotYet(format!(
+                "the driver script's verb `{}` succeeded, but `observe` does not show the new role. If this lasts, \
              check both verbs in the script",
-            verb.name
-        )),
+                verb.name
+            ))
+        }
         (Some(answer), _) => Next::Reached(answer.clone()),
     }
 }

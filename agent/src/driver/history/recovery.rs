@@ -1,13 +1,11 @@
 //! Tracks a replica from the loss of acknowledged writes until it has them again.
 //!
-//! A driver reports a loss by a new [`Observation::run`]. Until then an action must not answer with a position, because
-//! the leader would take it as proof. After that the replica is [`Health::Starting`] until it has caught up with its
-//! primary. Otherwise its agent would call it complete as soon as the link is up, and a new leader would believe that.
+//! A driver reports a loss by a new [`Observation::run`]. After that the replica is [`Health::Starting`] until it has caught
+//! up with its primary. Otherwise its agent would call it complete as soon as the link is up, and a new leader would
+//! believe that.
 //!
 //! [`Observation::run`]: tenure_core::store::Observation::run
 //! [`Health::Starting`]: tenure_core::Health::Starting
-
-use tenure_client::store::StoreError;
 
 /// What a replica must receive before it counts as complete. `P` is a position of its store.
 #[derive(Debug, Clone)]
@@ -38,24 +36,10 @@ impl<P> RestartRecovery<P> {
 
     /// Notes the run of an observation. A new run begins a recovery.
     pub fn report(&mut self, run: u64) {
-        if self.check_reported(run).is_err() {
+        if self.reported != 0 && self.reported != run {
             self.goal = Goal::Unknown;
         }
         self.reported = run;
-    }
-
-    /// Checks that the leader can know of every loss.
-    ///
-    /// # Errors
-    /// [`StoreError::Refused`] if no observation has reported this run yet. A retry is safe.
-    pub fn check_reported(&self, run: u64) -> Result<(), StoreError> {
-        if self.reported == 0 || self.reported == run {
-            return Ok(());
-        }
-        Err(StoreError::Refused {
-            what: "an action that was planned for the replica's earlier data".to_owned(),
-            answer: "the replica has lost writes since the agent last observed it".to_owned(),
-        })
     }
 
     /// Notes the primary's present position. It covers all that the replica has lost.
@@ -100,9 +84,8 @@ mod tests {
         recovery.aim_at(10);
         assert!(!recovery.is_behind(|goal| 5 >= *goal), "nothing was lost");
 
-        assert!(recovery.check_reported(2).is_err());
         recovery.report(2);
-        assert!(recovery.check_reported(2).is_ok() && recovery.lacks_goal());
+        assert!(recovery.lacks_goal());
         recovery.aim_at(20);
         assert!(recovery.is_behind(|goal| 19 >= *goal));
         assert!(!recovery.is_behind(|goal| 20 >= *goal));

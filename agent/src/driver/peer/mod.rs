@@ -169,6 +169,10 @@ impl Store for Peer {
         Err(NO_ROLE)
     }
 
+    fn run_number(&self, facts: &Observation) -> u64 {
+        facts.run
+    }
+
     fn report(&mut self, facts: Observation) -> Observation {
         facts
     }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use tenure_core::store::{Intent, Precondition, Repairs};
+use tenure_core::store::{AckSettings, Intent, Precondition, PrimaryGoal, Repairs};
+use tenure_core::{Endpoint, Epoch};
 
 use super::*;
 
@@ -27,6 +28,8 @@ struct World {
     is_stopped: bool,
     ignores_fences: bool,
     is_writable: bool,
+    /// A fence does not end this, but any step does.
+    is_following: bool,
     run: u64,
     /// The steps that were sent, each with the journal that was on disk then.
     ran: Vec<(u32, Intents)>,
@@ -121,6 +124,7 @@ impl Store for Counter {
             });
         }
         world.value += 1;
+        world.is_following = false;
         Ok(())
     }
 
@@ -130,12 +134,22 @@ impl Store for Counter {
         Ok(FenceResult::ReadBack)
     }
 
+    fn run_number(&self, facts: &World) -> u64 {
+        facts.run
+    }
+
     fn report(&mut self, facts: World) -> Observation {
         Observation {
-            presence: Presence::Running,
+            presence: if facts.is_stopped {
+                Presence::Exited
+            } else {
+                Presence::Running
+            },
             health: Health::Healthy,
             role: if facts.is_writable {
                 Observed::Writable
+            } else if facts.is_following {
+                Observed::Following { linked: true }
             } else {
                 Observed::Fenced
             },
@@ -166,6 +180,13 @@ async fn reach_goal(reconciler: &mut Reconciler) -> Result<Proof, StoreError> {
         aspect: Aspect::Role,
     };
     reconciler.carry_out(request, None).await
+}
+
+fn replica() -> Goal {
+    Goal::Replica {
+        epoch: Epoch(1),
+        primary: Endpoint::new("primary:1").unwrap(),
+    }
 }
 
 fn every_kind() -> [StepKind; 4] {
@@ -408,4 +429,96 @@ async fn a_lost_journal_makes_the_instance_unknown_until_an_operator_has_looked(
     reconciler.set_maintenance(Maintenance::On);
     reconciler.set_maintenance(Maintenance::Off);
     assert!(!reconciler.observe().await.facts.never_primary);
+}
+
+#[tokio::test]
+async fn a_store_that_has_restarted_unnoticed_is_neither_promoted_nor_measured() {
+    let primary = Goal::Primary(PrimaryGoal {
+        epoch: Epoch(1),
+        acks: AckSettings {
+            write_acks: 1,
+            strict: true,
+        },
+        members: BTreeMap::new(),
+        pause: None,
+    });
+    for (goal, aspect) in [
+        (primary.clone(), Aspect::Role),
+        (primary.clone(), Aspect::Members),
+        (primary, Aspect::Pause),
+        (replica(), Aspect::Position),
+        (Goal::Idle, Aspect::Role),
+    ] {
+        let request = StoreRequest::Reach { goal, aspect };
+        let store = Counter::at(REACHED - 1);
+        let mut reconciler = store.reconciler();
+        // An observation that cannot tell the run must not make the loop forget the last one.
+        for run in [1, 0] {
+            store.world().run = run;
+            reconciler.observe().await;
+        }
+        for run in [0, 2] {
+            store.world().run = run;
+            let outcome = reconciler.carry_out(request.clone(), None).await;
+            assert!(outcome.is_err(), "{request:?} in run {run}");
+            assert!(store.steps().is_empty());
+        }
+        reconciler.observe().await;
+        reconciler.carry_out(request, None).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_replica_counts_as_fenced_while_it_follows() {
+    let store = Counter::at(REACHED - 1);
+    store.world().is_following = true;
+    let fence = StoreRequest::Fence(FenceKind::Full);
+    store.reconciler().carry_out(fence, None).await.unwrap();
+    store.reconciler().make_idle().await.unwrap();
+    assert!(!store.world().is_following);
+}
+
+/// The leader makes a replica idle if it does not link in time, and asks it to follow again only much later.
+#[tokio::test(start_paused = true)]
+async fn an_unmet_precondition_stays_in_the_report_while_the_instance_is_idle() {
+    let store = Counter::at(REACHED - 1);
+    store.world().needs = vec![Precondition::FreeSpace {
+        directory: "/data".to_owned(),
+        needed: 2,
+        free: Some(1),
+    }];
+    let mut reconciler = store.reconciler();
+    let follow = StoreRequest::Reach {
+        goal: replica(),
+        aspect: Aspect::Role,
+    };
+    reconciler
+        .carry_out(follow.clone(), None)
+        .await
+        .unwrap_err();
+    store.world().value = REACHED;
+    reach_goal(&mut reconciler).await.unwrap();
+    tokio::time::advance(PROBLEM_FOR * 10).await;
+    let note = reconciler.observe().await.note;
+    assert!(note.as_str().contains("Make room there"), "{note}");
+
+    reconciler.carry_out(follow, None).await.unwrap();
+    assert_eq!(reconciler.observe().await.health, Health::Healthy);
+}
+
+#[tokio::test]
+async fn the_report_says_why_a_stopped_store_is_not_started() {
+    for (maintenance, why) in [
+        (Maintenance::On, "until the node leaves maintenance"),
+        (Maintenance::Unknown, "until Tenure's servers say"),
+    ] {
+        let store = Counter::at(0);
+        store.world().is_stopped = true;
+        let mut reconciler = store.reconciler();
+        reconciler.set_goal(Some(Goal::Idle));
+        reconciler.set_maintenance(maintenance);
+        let note = reconciler.observe().await.note;
+        assert!(note.as_str().contains(why), "{note}");
+        assert!(store.steps().is_empty());
+    }
 }

@@ -27,7 +27,7 @@ fn answer(admitted: &Result<Admitted, Withheld>) -> Answer {
         Ok(Admitted::Harmless) => Answer::Harmless,
         Ok(Admitted::Begins) => Answer::Begins,
         Ok(Admitted::Continues) => Answer::Continues,
-        Err(Withheld::Maintenance { .. }) => Answer::Waits,
+        Err(Withheld::Maintenance { .. } | Withheld::MaintenanceUnknown { .. }) => Answer::Waits,
         Err(Withheld::Unmet { .. }) => Answer::Unmet,
         Err(Withheld::JournalLost(_)) => Answer::JournalLost,
         Err(Withheld::TriedTooOften(_)) => Answer::TriedTooOften,
@@ -156,11 +156,6 @@ fn an_unknown_fact_meets_no_precondition() {
         instance: instance(),
         works,
     };
-    let backlog = |backlog| Precondition::Backlog {
-        instance: instance(),
-        lag: 10,
-        backlog,
-    };
     let version = |text| Precondition::Version {
         instance: instance(),
         at_least: StoreVersion { major: 8, minor: 4 },
@@ -169,7 +164,6 @@ fn an_unknown_fact_meets_no_precondition() {
     let rows = [
         (space(Some(10)), space(Some(9)), space(None)),
         (save(Some(true)), save(Some(false)), save(None)),
-        (backlog(Some(10)), backlog(Some(9)), backlog(None)),
         (version("8.4.3-log"), version("8.0.40"), version("unstable")),
         (version("10.0"), version("7.9"), version("9")),
     ];

@@ -48,7 +48,7 @@ impl RedisModel {
             return Err(refused("Redis was restarted"));
         }
         let store = store_of(world, at);
-        if Store::needs_known_run(goal, aspect) && store.shown != store.run {
+        if goal.relies_on_data(aspect) && store.shown != store.run {
             return Err(refused(
                 "the replica has lost writes since the agent last observed it",
             ));

@@ -43,7 +43,7 @@ const ATTACHMENTS_EVERY: Duration = Duration::from_secs(1);
 
 impl Redis {
     /// The core's number for the data that were seen last; 0 if there were none.
-    pub(crate) fn run_number(&self) -> u64 {
+    pub(crate) fn latest_run(&self) -> u64 {
         self.received
             .run_number(self.journal.notes().run.as_deref())
     }
@@ -135,15 +135,9 @@ impl Redis {
             attachments,
             ..self.facts(own)
         };
-        match (goal, aspect) {
-            (Goal::Primary(_), Aspect::Role) | (Goal::Idle, _) | (_, Aspect::Position) => {
-                self.recovery.check_reported(self.run_number())?;
-            }
-            (Goal::Replica { epoch, primary }, _) => {
-                facts.primary = self.read_primary_for(&facts, *epoch, primary).await?;
-                self.read_costs(&mut facts).await;
-            }
-            (Goal::Primary(_), Aspect::Pause | Aspect::Members) => {}
+        if let (Goal::Replica { epoch, primary }, Aspect::Role) = (goal, aspect) {
+            facts.primary = self.read_primary_for(&facts, *epoch, primary).await?;
+            self.read_costs(&mut facts).await;
         }
         Ok(facts)
     }

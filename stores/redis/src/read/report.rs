@@ -12,7 +12,6 @@ use tenure_core::{
 
 use crate::Redis;
 use crate::connection::answer::{AnswerError, Refusal};
-use crate::facts::tail::SaveOutcome;
 use crate::facts::{Facts, Found};
 
 const SCRIPT_RUNS: &str = "Redis replies BUSY, because a script is running. If the script has written, only killing Redis stops it (see \
@@ -41,7 +40,7 @@ impl Redis {
             self.deposing.forget();
             return Found::Stopped(start);
         }
-        Found::Unanswered(Box::new(self.supervisor.unseen(self.run_number(), &error)))
+        Found::Unanswered(Box::new(self.supervisor.unseen(self.latest_run(), &error)))
     }
 
     /// The same after an answer that lacks something, for example because the agent has no right
@@ -58,13 +57,13 @@ impl Redis {
         } else if error.has_code(&["BUSY"]) {
             // A script gets the timeout of any long command. Redis only answers during it.
             let silence = ConnectionError::Timeout(self.connections.within);
-            let mut seen = self.supervisor.unseen(self.run_number(), &silence);
+            let mut seen = self.supervisor.unseen(self.latest_run(), &silence);
             warn(&mut seen, Some(SCRIPT_RUNS.to_owned()));
             return Found::Unanswered(Box::new(seen));
         } else {
             let seen = self
                 .supervisor
-                .unanswered(self.run_number(), Presence::Running, &said);
+                .unanswered(self.latest_run(), Presence::Running, &said);
             return Found::Unanswered(Box::new(seen));
         };
         self.connections.log_out();
@@ -127,7 +126,6 @@ impl Redis {
             self.resync.see(is_syncing || is_waiting),
             is_syncing.then(|| "a full resynchronization is running".to_owned()),
             is_comparing.then(|| COMPARING.to_owned()),
-            lack_of_room(facts),
             is_waiting.then(|| {
                 "this replica is waiting for its primary to begin a full resynchronization"
                     .to_owned()
@@ -137,7 +135,7 @@ impl Redis {
                 .map(|it| format!("the replication link to {}:{} is down", it.host, it.port)),
         ];
         let errors: Vec<String> = errors.into_iter().flatten().collect();
-        self.recovery.report(self.run_number());
+        self.recovery.report(self.latest_run());
         let is_behind = own.is_linked()
             && self
                 .recovery
@@ -154,7 +152,7 @@ impl Redis {
             };
         Observation {
             presence: Presence::Running,
-            run: self.run_number(),
+            run: self.latest_run(),
             health,
             role: facts.role(),
             position: facts.position(),
@@ -164,22 +162,6 @@ impl Redis {
             ..Observation::nothing()
         }
     }
-}
-
-/// The leader stops asking an instance to follow if it does not link in time. Then no step is withheld any more, and
-/// only this names the cause.
-fn lack_of_room(facts: &Facts) -> Option<String> {
-    let LongStepState::Done {
-        output: SaveOutcome::NoRoom { bytes },
-        ..
-    } = facts.saving
-    else {
-        return None;
-    };
-    (!facts.own.follows()).then(|| format!(
-        "this instance cannot become a replica before its data are saved, and {} did not fit into {}. Make room there",
-        tenure_core::wording::size(bytes), facts.settings.save_dir
-    ))
 }
 
 /// Adds the reasons for which the instance is never promoted.

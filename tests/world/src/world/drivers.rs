@@ -299,6 +299,7 @@ impl<M: Model> Driver<M> {
         self.follow_lifecycle(world, at);
         let agent = world.node(at.node).agent.as_ref();
         let upkeep = Upkeep {
+            maintenance: self.instance(at).maintenance,
             goal: agent.and_then(|it| it.goal_of(&world.services[at.service])),
             open_intent: self.instance(at).intents.open(),
         };

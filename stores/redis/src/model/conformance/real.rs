@@ -211,6 +211,10 @@ impl Store for Recorded {
         self.redis.fence(kind, access).await
     }
 
+    fn run_number(&self, found: &Found) -> u64 {
+        self.redis.run_number(found)
+    }
+
     fn report(&mut self, found: Found) -> Observation {
         self.recording.lock().unwrap().facts = match &found {
             Found::Running(facts) => Some((**facts).clone()),
