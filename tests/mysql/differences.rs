@@ -10,7 +10,7 @@ use super::sessions::Session;
 use super::setup::shown;
 
 impl Deployment {
-    async fn set_lifecycle(&self, node: u64, to: Lifecycle) {
+    pub async fn set_lifecycle(&self, node: u64, to: Lifecycle) {
         let (admin, node) = (self.client.admin(), NodeId(node));
         let nodes =
             testkit::deployment::operator::resolve(&self.client, &super::deployment::service())

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use tenure_core::Lifecycle;
 use testkit::mariadb::config::AGENT;
 
 use super::deployment::{Deployment, Plan, eventually, rounds};
@@ -10,6 +11,15 @@ use super::deployment::{Deployment, Plan, eventually, rounds};
 /// The primary, whose process the agents cannot find locally, and the replica that needs a copy.
 const PRIMARY: u64 = 1;
 const LATE: u64 = 2;
+
+/// Tables whose files a script can remove or exchange.
+const TABLES: [&str; 3] = [
+    "CREATE TABLE app.old (id INT) ENGINE = MyISAM",
+    "CREATE TABLE app.blank LIKE app.old",
+    "INSERT INTO app.old VALUES (1), (2)",
+];
+/// Leaves a table without its rows, as half a logical restore does.
+const LOSE_ROWS: &str = "cd \"$TENURE_DATADIR\"/app; cp blank.MYD old.MYD; cp blank.MYI old.MYI";
 
 impl Deployment {
     /// A deployment whose primary appears to run on another machine.
@@ -51,6 +61,13 @@ impl Deployment {
         self.left_out(LATE).await;
         self.purge(PRIMARY).await;
         self.start_store(LATE);
+    }
+
+    /// Checks that the late replica has the rows of [`TABLES`] once it is in sync.
+    async fn ends_with_all_rows(self) {
+        self.whole().await;
+        self.shows(LATE, "SELECT COUNT(*) FROM app.old", "2").await;
+        self.stop().await;
     }
 
     /// Restarts the late replica's agent with more settings.
@@ -119,18 +136,98 @@ async fn an_operator_program_does_the_whole_copy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
-async fn a_copy_that_lacks_a_table_is_noticed_although_the_agent_has_restarted() {
+async fn a_copy_that_lacks_a_table_is_made_again() {
+    let deployment = with_a_bad_first_copy("rm \"$TENURE_DATADIR\"/app/old.*", "exit 0").await;
+    deployment.ends_with_all_rows().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn what_a_failed_program_has_left_is_no_copy() {
+    let deployment = with_a_bad_first_copy(LOSE_ROWS, "exit 1").await;
+    deployment.ends_with_all_rows().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn what_a_program_has_left_that_ended_with_its_agent_is_no_copy() {
+    let mut deployment = with_a_bad_first_copy(LOSE_ROWS, "exec sleep 600").await;
+    deployment.restart_agents(&[LATE]).await;
+    deployment.ends_with_all_rows().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_second_try_keeps_the_data_that_the_first_has_replaced() {
     let mut deployment = Deployment::with_primary_elsewhere().await;
-    let table = [
-        "CREATE TABLE app.old (id INT) ENGINE = MyISAM",
-        "INSERT INTO app.old VALUES (1), (2)",
-    ];
-    deployment.tell(PRIMARY, &table).await;
+    deployment.tell(PRIMARY, &TABLES).await;
+    let own = deployment.stores[&LATE].files.directory.clone();
+    let script = format!(
+        "{}if mkdir {once}; then set -- --tables-exclude=app.old; fi\nbackup --stream=xbstream \"$@\"\n",
+        deployment.backup_there(),
+        once = own.join("copied-once").display()
+    );
+    let backup = deployment.program("backup", &script);
+    deployment.told_how(format!("backup = {backup}\n")).await;
+    deployment.whole().await;
+    let data = deployment.stores[&LATE].files.data();
+    std::fs::write(data.join("original"), "").expect("written");
+    deployment.comes_too_late().await;
+    deployment.names(LATE, "the copy of all data lacks").await;
+    deployment.whole().await;
+    assert!(data.with_extension("tenure-old").join("original").exists());
+    deployment.ends_with_all_rows().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_backup_that_arrives_during_maintenance_replaces_nothing_before_its_end() {
+    let mut deployment = Deployment::with_primary_elsewhere().await;
+    let load = deployment.busy().await;
+    let go = deployment.directory.path().join("go");
+    let script = format!(
+        "{}while [ ! -e {} ]; do sleep 0.05; done\nbackup --stream=xbstream\n",
+        deployment.backup_there(),
+        go.display()
+    );
+    let backup = deployment.program("backup", &script);
+    deployment.told_how(format!("backup = {backup}\n")).await;
+    deployment.whole().await;
+    let data = deployment.data_of(LATE);
+    deployment.comes_too_late().await;
+    deployment.names(LATE, "copying all data from").await;
+    deployment.set_lifecycle(LATE, Lifecycle::Maintenance).await;
+    deployment.outlast_leases(&load, 1).await;
+
+    std::fs::write(go, "").expect("written");
+    deployment
+        .until("the backup has arrived", || async {
+            assert_eq!(deployment.data_of(LATE), data);
+            deployment
+                .remark(LATE)
+                .await
+                .contains("is ready to replace")
+                .then_some(())
+        })
+        .await;
+    deployment.outlast_leases(&load, 2).await;
+    deployment.shows(LATE, "SELECT 1", "1").await;
+    assert_eq!(deployment.data_of(LATE), data);
+
+    deployment.set_lifecycle(LATE, Lifecycle::Active).await;
+    deployment.whole().await;
+    assert_ne!(deployment.data_of(LATE), data, "its data are a copy");
+    deployment.finish(load).await;
+}
+
+/// A deployment whose first `reclone` has copied all data, has run `damage`, and now runs `ending`.
+async fn with_a_bad_first_copy(damage: &str, ending: &str) -> Deployment {
+    let mut deployment = Deployment::with_primary_elsewhere().await;
+    deployment.tell(PRIMARY, &TABLES).await;
     let own = deployment.stores[&LATE].files.directory.clone();
     let marker = own.join("copied-once");
-    // The first copy loses the table, and its program does not end before the agent does.
     let script = format!(
-        "{}{}if [ ! -e {marker} ]; then\nrm \"$TENURE_DATADIR\"/app/old.*\ntouch {marker}\nexec sleep 600\nfi\n",
+        "{}{}if [ ! -e {marker} ]; then\n{damage}\ntouch {marker}\n{ending}\nfi\n",
         deployment.backup_there(),
         copying(&own),
         marker = marker.display()
@@ -142,13 +239,7 @@ async fn a_copy_that_lacks_a_table_is_noticed_although_the_agent_has_restarted()
     deployment
         .until("the first copy", || async { marker.exists().then_some(()) })
         .await;
-
-    deployment.restart_agents(&[LATE]).await;
     deployment
-        .shows(LATE, "SELECT COUNT(*) FROM app.old", "2")
-        .await;
-    deployment.whole().await;
-    deployment.stop().await;
 }
 
 /// A script that makes a backup, stops the server in `own`, and replaces its data.

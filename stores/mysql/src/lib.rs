@@ -201,6 +201,10 @@ impl Store for Mysql {
         fenced.await.map(FenceResult::At)
     }
 
+    fn run_number(&self, _: &Reading) -> u64 {
+        self.journal.notes().run
+    }
+
     fn report(&mut self, reading: Reading) -> Observation {
         self.observation(reading)
     }

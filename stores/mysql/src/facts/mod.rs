@@ -68,7 +68,43 @@ pub(crate) enum Suspicion {
 pub(crate) struct CopyNote {
     /// The primary's GTIDs at that time.
     pub(crate) began_at: String,
+    /// The instance's own GTIDs at that time.
+    pub(crate) own_before: String,
+    /// Whether an operator's program has touched the data, and no copy has succeeded since. Nothing in the data shows how
+    /// far such a program came: half a logical restore has all GTIDs and all tables.
+    pub(crate) awaits_success: bool,
     pub(crate) datadir: PathBuf,
+    /// Where a swap puts the present data directory.
+    pub(crate) aside: Aside,
+}
+
+/// A place beside the data directory for the data that a copy replaces.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Aside {
+    /// The place of the instance's own data.
+    #[default]
+    Old,
+    /// The place of a copy that did not work. Promise 11: the data that it has replaced may be the only record of some
+    /// transactions, so the next try must leave them alone.
+    Rejected,
+}
+
+impl Aside {
+    /// How the names of the directories end.
+    pub(crate) fn ending(self) -> &'static str {
+        match self {
+            Self::Old => "tenure-old",
+            Self::Rejected => "tenure-rejected",
+        }
+    }
+
+    /// The places that a copy empties before it begins. Otherwise the disk would need room for the data once more.
+    pub(crate) fn emptied(self) -> &'static [Self] {
+        match self {
+            Self::Old => &[Self::Old, Self::Rejected],
+            Self::Rejected => &[Self::Rejected],
+        }
+    }
 }
 
 /// What a restarted agent must still know.
@@ -87,6 +123,8 @@ pub(crate) struct Notes {
     pub(crate) may_be_importing: bool,
     /// The copy of all data that the agent has begun, and has not verified yet.
     pub(crate) unverified_copy: Option<CopyNote>,
+    /// Whether the agent has swapped the data directory, and the instance has neither replicated nor served since.
+    pub(crate) is_on_trial: bool,
     /// Whether the agent itself is replacing the binary logs or the data, so that the GTIDs may shrink.
     pub(crate) is_replacing: bool,
     /// The latest run that has had every write which the instance had acknowledged.
@@ -118,6 +156,7 @@ impl Notes {
         // Its data are the reference from now on.
         self.lacks_for_good = None;
         self.unverified_copy = None;
+        self.is_on_trial = false;
     }
 
     /// Notes that the instance is a replica. If it is about to discard what it has acknowledged, it counts as a new store.
@@ -144,6 +183,18 @@ impl Notes {
         self.unverified_copy = Some(copy);
         self.is_replacing = true;
         self.next_run();
+    }
+
+    /// Notes that a copy has failed before it has touched the data.
+    pub(crate) fn cancel_copy(&mut self) {
+        self.unverified_copy.take_if(|copy| !copy.awaits_success);
+    }
+
+    /// Notes that the tool of a copy has reported its success.
+    pub(crate) fn copy_succeeded(&mut self) {
+        if let Some(copy) = &mut self.unverified_copy {
+            copy.awaits_success = false;
+        }
     }
 
     /// Notes that all data were replaced.
@@ -339,6 +390,8 @@ impl CopyMethod {
 pub(crate) struct CopyFacts {
     /// A sentence on the running copy. None if there is none.
     pub(crate) progress: Option<String>,
+    /// Whether a complete backup lies beside the data directory, ready for the swap.
+    pub(crate) is_prepared: bool,
     /// Whether a copy has ended, well or not, and no step for another one was taken since.
     pub(crate) has_ended: bool,
     /// Why the latest copy from this primary has failed, while the pause before the next one lasts.
@@ -428,8 +481,8 @@ pub(crate) struct Stopped {
     pub(crate) is_copying: bool,
     /// Whether MySQL was told to stop, but its process still waits for replicas.
     pub(crate) is_lingering: bool,
-    /// The data directory, if an agent has ended between the two renames that replace it.
-    pub(crate) half_swapped: Option<PathBuf>,
+    /// Whether an agent has ended between the two renames that replace the data directory.
+    pub(crate) is_half_swapped: bool,
 }
 
 /// The facts of a running instance. A part that the goal does not need stays empty.
@@ -506,12 +559,32 @@ impl Facts {
         began_at.is_none_or(|gtids| self.own.replication.done.has_all_of(&gtids))
     }
 
-    /// Whether a clone has begun, and the data are not its result. MySQL drops all data at the beginning of a clone, and
-    /// goes on running if the clone fails. Such a server must not be taken for a new one, or for a copy.
-    pub(crate) fn has_unfinished_clone(&self) -> bool {
-        self.settings.copy_method == CopyMethod::ClonePlugin
-            && self.notes.unverified_copy.is_some()
-            && (self.own.lineage.epoch().is_none() || !self.has_recent_copy())
+    /// The note on a copy from this primary that begins now.
+    pub(crate) fn copy_note(&self, theirs: &Status, aside: Aside) -> CopyNote {
+        let earlier = self.notes.unverified_copy.as_ref();
+        CopyNote {
+            began_at: theirs.replication.done.to_string(),
+            own_before: self.own.replication.done.to_string(),
+            awaits_success: self.settings.copy_method == CopyMethod::Program
+                || earlier.is_some_and(|copy| copy.awaits_success),
+            datadir: PathBuf::from(self.own.values.text("datadir")),
+            aside,
+        }
+    }
+
+    /// Whether a copy has begun, and the data are what its failure has left. MySQL drops all data at the beginning of a
+    /// clone, and goes on running if the clone fails. Such a server must not be taken for a new one, or for a copy.
+    ///
+    /// No clone leaves other data that are older than its donor's. Those are a backup that an operator has restored.
+    pub(crate) fn has_unfinished_copy(&self) -> bool {
+        let Some(copy) = &self.notes.unverified_copy else {
+            return false;
+        };
+        let done = &self.own.replication.done;
+        let is_dropped = self.own.lineage.epoch().is_none() || done.is_empty();
+        let is_as_before = !self.has_recent_copy() && done.to_string() == copy.own_before;
+        let is_clone = self.settings.copy_method == CopyMethod::ClonePlugin;
+        copy.awaits_success || (is_clone && (is_dropped || is_as_before))
     }
 
     /// Whether a copy has produced data that the agent has not verified yet.
@@ -519,7 +592,7 @@ impl Facts {
         // MariaDB has no GTIDs right after a copy. A step sets them first.
         let lacks_gtids =
             self.own.replication.done.is_empty() && self.own.lineage.epoch().is_some();
-        self.notes.unverified_copy.is_some() && !lacks_gtids && !self.has_unfinished_clone()
+        self.notes.unverified_copy.is_some() && !lacks_gtids && !self.has_unfinished_copy()
     }
 
     /// Whether a copy must not begin unless the binary logs are kept. No tail was saved after a reset, so those logs are the

@@ -6,7 +6,7 @@
 //! | `replication.rs` | what the servers do by themselves |
 //! | `read.rs` | the driver's notes, its facts and its reports |
 //! | `steps.rs`, `rejoin.rs` | what each step does, and the checks that it destroys nothing unsaved |
-//! | `simulation.rs`, `conformance.rs` | the tests: random faults, and the comparison with real servers |
+//! | `simulation.rs`, `conformance/` | the tests: random faults, and the comparison with real servers |
 //!
 //! A step does only what its statements do. So if the plan leaves a step out, a check of the world or of the model fails.
 //!
@@ -197,7 +197,10 @@ impl Model for Sql {
     }
 
     fn destroys(step: &Step) -> bool {
-        matches!(step, Step::Rewind(..) | Step::Reset | Step::Copy(..))
+        matches!(
+            step,
+            Step::Rewind(..) | Step::Reset | Step::Copy(..) | Step::SwapData
+        )
     }
 
     fn tick(&mut self, world: &mut World) {

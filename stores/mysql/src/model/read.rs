@@ -57,6 +57,8 @@ pub(super) struct Memory {
     pub(super) tail: Option<(TailKey, Tail)>,
     pub(super) copying: Option<Copying>,
     pub(super) has_copy_ended: bool,
+    /// What the real loop remembers of the latest report.
+    reported_run: u64,
     pub(super) failed_copy: Option<FailedCopy>,
     pub(super) deposing: Option<Deposing>,
     next_upkeep: Moment,
@@ -87,6 +89,7 @@ impl Default for Memory {
             tail: None,
             copying: None,
             has_copy_ended: false,
+            reported_run: 0,
             failed_copy: None,
             deposing: None,
             next_upkeep: Moment(0),
@@ -254,6 +257,10 @@ impl Sql {
             copy: CopyFacts {
                 progress: memory.copying.as_ref().map(|_| "copying".to_owned()),
                 has_ended: memory.has_copy_ended,
+                is_prepared: memory
+                    .copying
+                    .as_ref()
+                    .is_some_and(|it| it.prepared.is_some()),
                 ..CopyFacts::default()
             },
             room: Default::default(),
@@ -295,10 +302,13 @@ impl Sql {
             let has_data = self.server(node).applied > 0;
             facts.schemas = Some(Vec::from_iter(has_data.then(|| "app".to_owned())));
         }
+        let reported = self.driver(node).memory.reported_run;
+        if goal.relies_on_data(aspect) && reported != 0 && reported != facts.notes.run {
+            return Err(refused("it has lost writes since the last report"));
+        }
         match (goal, aspect) {
-            (_, Aspect::Position) | (Goal::Idle, _) => self.check_reported(node)?,
+            (_, Aspect::Position) | (Goal::Idle, _) => {}
             (Goal::Primary(goal), Aspect::Role) => {
-                self.check_reported(node)?;
                 let instance = self.instance(node);
                 if facts.own.read_only || goal.acks.enforced() < instance.promised_acks {
                     instance.promised_acks = goal.acks.enforced();
@@ -320,12 +330,6 @@ impl Sql {
         }
         self.hide_position(world, node, &mut facts);
         Ok(Reading::Running(Box::new(facts)))
-    }
-
-    fn check_reported(&mut self, node: u64) -> Result<(), RequestError> {
-        let driver = self.driver(node);
-        let checked = driver.memory.recovery.check_reported(driver.notes.run);
-        checked.map_err(|error| RequestError::from(&error))
     }
 
     fn read_as_replica(
@@ -524,6 +528,7 @@ impl Sql {
         let differs = report::difference(facts, before).is_some();
         let is_failing = facts.own.read_only && (store.is_broken || memory.copying.is_some());
         memory.recovery.report(notes.run);
+        memory.reported_run = notes.run;
         let replica = facts.replica();
         let is_fit = !is_failing
             && !differs

@@ -13,13 +13,12 @@ use tenure_world::store::{Process, common};
 use tenure_world::world::World;
 
 use super::Sql;
-use super::read::Earlier;
-use super::server::{Receiver, Server};
+use super::server::{Receiver, Server, Tables};
 use super::transactions::{Gtid, GtidState};
 use crate::facts::comparison::Comparison;
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::{BinlogState, Gtids};
-use crate::facts::{CopyNote, Facts, Tail, TailKey};
+use crate::facts::{Aside, Facts, Tail, TailKey};
 
 /// The pause after a failed copy.
 const COPY_AGAIN_AFTER: Millis = Millis(10_000);
@@ -33,6 +32,17 @@ pub(super) struct Copying {
     primary_restarts: u64,
     own_restarts: u64,
     ends: Moment,
+    /// The backup of MariaDB, once it waits for the swap. It no longer depends on either server.
+    pub(super) prepared: Option<Backup>,
+}
+
+/// The data of a primary at the end of a copy.
+#[derive(Debug, Clone)]
+pub(super) struct Backup {
+    log: Vec<u64>,
+    tables: Tables,
+    /// Empty for MariaDB, whose backup has them only in a file.
+    gtids: GtidState,
 }
 
 #[derive(Debug, Clone)]
@@ -245,7 +255,7 @@ impl Sql {
         let instance = self.instance(node);
         instance.server.begin_binlog(log, state);
         instance.driver.memory.tail = None;
-        instance.driver.memory.earlier = Earlier::default();
+        instance.driver.memory.earlier = Default::default();
         instance.driver.notes.is_replacing = true;
     }
 
@@ -288,11 +298,9 @@ impl Sql {
             primary_restarts: self.server(primary).restarts,
             own_restarts: self.server(node).restarts,
             ends: world.now.after(self.store(world, node).copy_time),
+            prepared: None,
         };
-        let note = CopyNote {
-            began_at: theirs.status.replication.done.to_string(),
-            datadir: PathBuf::new(),
-        };
+        let note = facts.copy_note(&theirs.status, Aside::Old);
         let driver = self.driver(node);
         driver.notes.begin_copy(note, result);
         driver.memory.copying = Some(copying);
@@ -318,6 +326,9 @@ impl Sql {
         let Some(copying) = &self.instances[&node].driver.memory.copying else {
             return;
         };
+        if copying.prepared.is_some() {
+            return;
+        }
         let primary = copying.primary;
         let store = self.store(world, node);
         let is_intact = store.process != Process::Gone
@@ -341,18 +352,36 @@ impl Sql {
         driver.memory.has_copy_ended = true;
         driver.memory.failed_copy = Some(FailedCopy { primary, at: now });
         driver.notes.is_replacing = false;
-        driver.notes.unverified_copy.take_if(|_| is_untouched);
+        if is_untouched {
+            driver.notes.cancel_copy();
+        }
+    }
+
+    fn finish_copy(&mut self, world: &mut World, node: u64, primary: u64) {
+        let mut backup = Backup {
+            log: self.store(world, primary).log.clone(),
+            tables: self.server(primary).tables.clone(),
+            gtids: GtidState::default(),
+        };
+        if self.dialect() == Dialect::MySql {
+            backup.gtids = self.server(primary).executed.clone();
+            self.restart_with(world, node, backup);
+        } else if let Some(copying) = &mut self.driver(node).memory.copying {
+            copying.prepared = Some(backup);
+        }
+    }
+
+    pub(super) fn swap_data(&mut self, world: &mut World, node: u64) {
+        let copying = self.driver(node).memory.copying.as_mut();
+        if let Some(backup) = copying.and_then(|copying| copying.prepared.take()) {
+            self.restart_with(world, node, backup);
+        }
     }
 
     /// The server restarts with the primary's data, and with empty binary logs.
-    fn finish_copy(&mut self, world: &mut World, node: u64, primary: u64) {
-        let log = self.store(world, primary).log.clone();
-        let tables = self.server(primary).tables.clone();
+    fn restart_with(&mut self, world: &mut World, node: u64, backup: Backup) {
+        let Backup { log, tables, gtids } = backup;
         let is_clone = self.dialect() == Dialect::MySql;
-        let mut gtids = GtidState::default();
-        if is_clone {
-            gtids = self.server(primary).executed.clone();
-        }
         let store = world.store_at(self.at(node));
         store.wipe();
         store.log = log;

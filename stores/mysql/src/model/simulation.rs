@@ -28,6 +28,7 @@ const MYSQL: RealPlan = RealPlan {
         "SetVariable",
         "StopApplier",
         "StopReceiver",
+        "SwapData",
     ],
 };
 

@@ -107,6 +107,7 @@ impl Sql {
             }
             Step::Rewind(fork, result) => self.rewind(world, node, facts, fork, result),
             Step::SetPosition(gtids) => self.set_gtids(world, node, facts, &gtids.to_string()),
+            Step::SwapData => self.swap_data(world, node),
             Step::Copy(primary, result) => {
                 return self.begin_copy(world, node, facts, primary, result.clone());
             }
@@ -114,7 +115,7 @@ impl Sql {
             Step::AwaitApplied(..) | Step::EndClients => {}
             Step::Start
             | Step::KillLingering
-            | Step::RestoreOldData(_)
+            | Step::RestoreOldData
             | Step::RaiseConnectionLimit(_)
             | Step::ConfirmReset
             | Step::AcceptRestore

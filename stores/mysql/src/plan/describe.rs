@@ -9,7 +9,7 @@ impl Display for Step {
         match self {
             Self::Start => f.write_str("starting the instance"),
             Self::KillLingering => f.write_str("killing the server, whose shutdown hangs"),
-            Self::RestoreOldData(_) => f.write_str("putting the old data directory back"),
+            Self::RestoreOldData => f.write_str("putting the old data directory back"),
             Self::RaiseConnectionLimit(_) => f.write_str("raising max_connections"),
             Self::ConfirmReset => f.write_str("recording that the GTID set was reset"),
             Self::AcceptRestore => f.write_str("accepting the GTID set of a restored backup"),
@@ -61,6 +61,7 @@ impl Display for Step {
             Self::Rewind(..) => f.write_str("removing errant GTIDs that changed no data"),
             Self::SetPosition(_) => f.write_str("setting the GTID position"),
             Self::Reset => f.write_str("resetting the binary log of an empty instance"),
+            Self::SwapData => f.write_str("replacing the data directory with its copy"),
             Self::Copy(primary, _) => write!(f, "copying all data from {primary}"),
         }
     }

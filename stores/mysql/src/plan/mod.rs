@@ -16,7 +16,6 @@ mod replica;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use tenure_agent::driver::history::RejoinResult;
@@ -44,13 +43,13 @@ pub(crate) enum Step {
     Start,
     /// Kills a MySQL whose shutdown hangs.
     KillLingering,
-    /// Puts the old data back at this path, after half a swap.
-    RestoreOldData(PathBuf),
+    /// Puts the old data back after half a swap.
+    RestoreOldData,
 
     RaiseConnectionLimit(LimitRaise),
     /// Only notes that a shrunk GTID set is an accident, so that the instance is fenced.
     ConfirmReset,
-    /// Only notes that a shrunk GTID set is an operator's restore, unless [`Self::ConfirmReset`] came first.
+    /// Only notes that a shrunk GTID set is an operator's restore.
     AcceptRestore,
     /// Repairs accounts and installs plug-ins, outside the binary log and also on a read-only instance.
     SetUp(Vec<Setup>),
@@ -130,6 +129,8 @@ pub(crate) enum Step {
     Reset,
     /// Copies all data from the primary. The result is what the leader hears afterwards.
     Copy(Endpoint, Option<RejoinResult>),
+    /// Stops MariaDB, and replaces its data directory with the backup that [`Self::Copy`] has prepared.
+    SwapData,
 }
 
 pub(crate) fn plan(reading: &Reading, goal: &Goal, attempt: &Attempt<Step>) -> Next<Step> {

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use tenure_core::store::{Planned, Repair, Repairs, StepKind, Upkeep};
+use tenure_core::store::{Intent, Maintenance, Planned, Repair, Repairs, StepKind, Upkeep};
 
-use super::{Step, has_copy_ended};
+use super::{COPY, Step, has_copy_ended};
 use crate::facts::dialect::Dialect;
 use crate::facts::{Deadlock, Facts, PrimaryRole, Reading, Stopped, accounts, variables};
 
@@ -65,7 +65,11 @@ fn detached(facts: &Facts) -> Vec<String> {
 pub(crate) fn repairs(reading: &Reading, upkeep: Upkeep<'_>) -> Repairs<Step> {
     match reading {
         Reading::Running(facts) => Repairs {
-            steps: of_running(facts),
+            steps: [
+                of_running(facts, upkeep.maintenance),
+                Vec::from_iter(swapping(facts, upkeep.open_intent)),
+            ]
+            .concat(),
             closes_intent: has_copy_ended(facts, upkeep.open_intent),
         },
         Reading::Stopped(stopped) => of_stopped(stopped).into(),
@@ -82,15 +86,26 @@ fn of_stopped(stopped: &Stopped) -> Vec<Repair<Step>> {
     if stopped.is_copying {
         return repairs;
     }
-    if let Some(datadir) = &stopped.half_swapped {
-        let step = Step::RestoreOldData(datadir.clone());
-        repairs.push(routine("a copy from the primary was interrupted", step));
+    // A start script may create an empty data directory where it finds none.
+    if stopped.is_half_swapped {
+        repairs.push(routine(
+            "a copy from the primary was interrupted",
+            Step::RestoreOldData,
+        ));
+        return repairs;
     }
     repairs.extend(stopped.start.repair(Step::Start));
     repairs
 }
 
-fn of_running(facts: &Facts) -> Vec<Repair<Step>> {
+/// A backup may take hours, and an operator may have begun to work on the instance since. So the swap is admitted anew.
+fn swapping(facts: &Facts, open: Option<&Intent>) -> Option<Repair<Step>> {
+    let copy = open.filter(|intent| intent.what == COPY && facts.copy.is_prepared)?;
+    let planned = Planned::new(StepKind::Destructive(copy.clone()), Step::SwapData);
+    Some(Repair::new(REPAIR_FAILED, planned))
+}
+
+fn of_running(facts: &Facts, maintenance: Maintenance) -> Vec<Repair<Step>> {
     let own = &facts.own;
     let upkeep = &facts.upkeep;
     let mut repairs = Vec::new();
@@ -105,10 +120,11 @@ fn of_running(facts: &Facts) -> Vec<Repair<Step>> {
         repairs.push(Repair::new(REPAIR_FAILED, planned));
     }
     if upkeep.may_be_restored {
-        // An operator who works on the instance may restore a backup, together with its GTIDs. Only then does the
-        // routine step wait, so only then has the second step anything left to accept.
-        repairs.push(routine(REPAIR_FAILED, Step::ConfirmReset));
-        repairs.push(of_fence(REPAIR_FAILED, Step::AcceptRestore));
+        // An operator who works on the instance may restore a backup, together with its GTIDs.
+        repairs.push(match maintenance {
+            Maintenance::On => of_fence(REPAIR_FAILED, Step::AcceptRestore),
+            Maintenance::Off | Maintenance::Unknown => routine(REPAIR_FAILED, Step::ConfirmReset),
+        });
     }
     if facts.settings.is_fence_due {
         repairs.push(of_fence(

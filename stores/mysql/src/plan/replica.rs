@@ -82,7 +82,7 @@ fn attaching(
     let is_promoted = |it: &Primary| !it.status.read_only && it.status.lineage.epoch().is_some();
     let attached = facts
         .attached_to(primary)
-        .filter(|_| facts.notes.suspicion.is_none() && !facts.has_unfinished_clone());
+        .filter(|_| facts.notes.suspicion.is_none() && !facts.has_unfinished_copy());
     match (&facts.primary, attached) {
         (Some(Ok(theirs)), _) if is_promoted(theirs) => Choice {
             facts,
@@ -157,7 +157,7 @@ impl Choice<'_> {
         if !theirs.has_account {
             return take(Step::CreateAccountAt(primary.clone()));
         }
-        if facts.has_unfinished_clone() {
+        if facts.has_unfinished_copy() {
             return self.copy("an earlier copy of all data was interrupted");
         }
         if let Some(suspicion) = &facts.notes.suspicion {

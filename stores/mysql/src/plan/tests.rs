@@ -615,7 +615,10 @@ fn emptied() -> Facts {
     let mut facts = replica();
     facts.notes.unverified_copy = Some(CopyNote {
         began_at: gtids("A:1-10").to_string(),
+        own_before: gtids("A:1-5").to_string(),
+        awaits_success: false,
         datadir: "/data".into(),
+        aside: Default::default(),
     });
     facts.own.replication.replica = None;
     facts.own.replication.done = gtids("");
@@ -632,6 +635,13 @@ fn an_interrupted_clone_is_made_again() {
         ("it looks like a new server", |_| (), again),
         ("it has kept its GTIDs", |it| it.own.replication.done = gtids("A:1-10"), again),
         ("it has kept its epochs", |it| { it.own.lineage = lineage(&["1"]); it.own.replication.done = gtids("A:1-5"); }, again),
+        ("it has only its epochs", |it| it.own.lineage = lineage(&["1"]), again),
+        ("an operator has restored a backup", |it| { it.own.lineage = lineage(&["1"]); it.own.replication.done = gtids("A:1-3"); }, "Step(Attach"),
+        ("a program has failed with all GTIDs", |it| {
+            it.own = replica().own;
+            it.settings.copy_method = CopyMethod::Program;
+            it.notes.unverified_copy = Some(it.copy_note(&it.own, Default::default()));
+        }, again),
         ("the pause is not over", |it| it.copy.failure = Some(StoreError::Blocked("why".to_owned())), "NotYet … try again (why)"),
         ("the primary is away", |it| { it.own.replication = replica().own.replication; it.primary = None; }, "NotYet"),
     ];
@@ -673,8 +683,8 @@ fn a_stopped_instance_is_started_unless_its_data_are_being_replaced() {
     let cases: &[StoppedCase] = &[
         (|_| (), "starting the instance: Routine"),
         (|it| it.start.is_due = false, ""),
-        (|it| it.half_swapped = Some("/data".into()), "putting the old data directory back: Routine; starting the instance: Routine"),
-        (|it| { it.half_swapped = Some("/data".into()); it.is_copying = true; }, ""),
+        (|it| it.is_half_swapped = true, "putting the old data directory back: Routine"),
+        (|it| { it.is_half_swapped = true; it.is_copying = true; }, ""),
         (|it| { it.is_lingering = true; it.start.is_due = false; }, "killing the server, whose shutdown hangs: Fence"),
     ];
     for (change, wanted) in cases {
@@ -707,7 +717,7 @@ fn each_repair_says_whether_it_belongs_to_the_fence() {
         }, "fencing the former primary old:1: Fence"),
         ("its applier is stuck", |it| it.upkeep.retry = Some(crate::facts::Retry { account: None }), "starting the replication SQL thread: Routine"),
         ("its GTIDs have shrunk", |it| it.upkeep.may_be_restored = true,
-            "recording that the GTID set was reset: Routine; accepting the GTID set of a restored backup: Fence"),
+            "recording that the GTID set was reset: Routine"),
     ];
     for (name, change, wanted) in cases {
         let mut facts = replica();
@@ -768,4 +778,21 @@ fn lost_acknowledgements_cost_mysql_no_client() {
         repairs_of(&running(&facts))[0].planned.step,
         Step::Close { gently: false }
     );
+}
+
+#[test]
+fn shrunk_gtids_count_as_a_restore_only_in_a_known_maintenance() {
+    let mut facts = replica();
+    facts.upkeep.may_be_restored = true;
+    for maintenance in [Maintenance::On, Maintenance::Off, Maintenance::Unknown] {
+        let upkeep = Upkeep {
+            maintenance,
+            ..Upkeep::default()
+        };
+        let steps = repairs(&running(&facts), upkeep).steps;
+        let is_accepted = steps
+            .iter()
+            .any(|it| it.planned.step == Step::AcceptRestore);
+        assert_eq!(is_accepted, maintenance == Maintenance::On);
+    }
 }

@@ -5,13 +5,22 @@ use std::time::Duration;
 use tenure_core::{Endpoint, Millis, wording::size};
 use tokio::time::Instant;
 
-use crate::facts::CopyMethod;
+/// How far a copy is. A clone and an operator's program begin with the last stage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CopyStage {
+    /// A backup arrives in a directory beside the data.
+    Fetching,
+    /// That backup is complete, and no task runs.
+    Prepared,
+    /// The data are being replaced.
+    Replacing,
+}
 
 /// A copy whose end the agent has not noted yet.
 #[derive(Debug)]
 pub(crate) struct Copying {
     pub(crate) from: Endpoint,
-    pub(crate) method: CopyMethod,
+    pub(crate) stage: CopyStage,
     pub(crate) since: Instant,
     /// The estimated total size of the copy, in bytes; 0 if not known.
     pub(crate) about: u64,
@@ -22,6 +31,12 @@ impl Copying {
     pub(super) fn progress(&self, bytes: u64) -> String {
         let elapsed = self.since.elapsed();
         let from = &self.from;
+        if self.stage == CopyStage::Prepared {
+            return format!(
+                "a copy from {from} is ready to replace this instance's data. The agent does that next, unless the \
+                 node is in maintenance"
+            );
+        }
         let spent = Millis(elapsed.as_secs() * 1_000);
         if bytes == 0 {
             // MySQL copies by itself, so the agent does not see how many bytes.

@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 
 use crate::facts::dialect::Dialect;
 use crate::facts::gtid::Gtids;
+use crate::facts::{Aside, CopyNote, Facts};
 
 /// The files in which copy tools record the position of a copy.
 pub(crate) const COPY_SAYS: [&str; 2] = ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];
 
-/// The ending of the directory with the data that a copy has replaced.
-pub(crate) const OLD: &str = "tenure-old";
 /// The ending of the directory into which `mariadb-backup` copies.
 pub(crate) const NEW: &str = "tenure-copy";
 
@@ -21,8 +20,18 @@ pub(crate) fn beside(datadir: &Path, what: &str) -> PathBuf {
 }
 
 /// Whether an agent has ended between the two renames that replace the data directory.
-pub(super) fn is_half_swapped(datadir: &Path) -> bool {
-    !datadir.exists() && beside(datadir, OLD).exists()
+pub(super) fn is_half_swapped(copy: &CopyNote) -> bool {
+    !copy.datadir.exists() && beside(&copy.datadir, copy.aside.ending()).exists()
+}
+
+/// Where the next swap puts the present data.
+pub(crate) fn next_aside(facts: &Facts) -> Aside {
+    let datadir = Path::new(facts.own.values.text("datadir"));
+    if facts.notes.is_on_trial && beside(datadir, Aside::Old.ending()).exists() {
+        Aside::Rejected
+    } else {
+        Aside::Old
+    }
 }
 
 /// The position that the copy tool has recorded in a data directory.

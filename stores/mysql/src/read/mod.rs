@@ -46,6 +46,7 @@ use crate::facts::{
     Source, Suspicion, UpkeepFacts,
 };
 use crate::{Mysql, sql};
+use copy_progress::CopyStage;
 use relay_log::RelayLog;
 use stuck::Stuck;
 use tables::Tables;
@@ -70,6 +71,7 @@ pub(crate) struct Earlier {
     done: Option<Gtids>,
     pub(crate) done_when_observed: Option<Gtids>,
     noting: Every,
+    copy_size: Option<room::CopySize>,
     pub(crate) maybe_restored: Option<MaybeRestored>,
 }
 
@@ -110,6 +112,10 @@ impl Mysql {
         let copy = CopyFacts {
             progress: self.copy_progress(),
             has_ended: self.has_copy_ended,
+            is_prepared: self
+                .copying
+                .as_ref()
+                .is_some_and(|it| it.stage == CopyStage::Prepared),
             ..CopyFacts::default()
         };
         let mut tail = None;
@@ -197,24 +203,34 @@ impl Mysql {
 
     /// Notes the end of a copy, if one has just ended.
     fn note_end_of_copy(&mut self) {
-        let Some(method) = self.copying.as_ref().map(|copying| copying.method) else {
+        let Some(copying) = &mut self.copying else {
             return;
         };
+        let is_untouched = copying.stage != CopyStage::Replacing;
         match self.copier.state() {
             LongStepState::Running { .. } => return,
+            // An operator has had the instance promoted meanwhile, so its data must stay.
+            LongStepState::Done { .. }
+                if is_untouched && self.journal.notes().unverified_copy.is_none() =>
+            {
+                self.copier.forget()
+            }
+            LongStepState::Done { .. } if is_untouched => {
+                copying.stage = CopyStage::Prepared;
+                return;
+            }
             LongStepState::Done { .. } => {
                 self.copier.forget();
+                self.journal.note(Notes::copy_succeeded);
                 self.note_new_data();
             }
             LongStepState::Failed { error, .. } => {
                 tracing::warn!(%error, "cannot copy all data from the primary");
                 self.has_copy_ended = true;
-                // A clone or a program may have replaced a part of the data before it failed.
-                let is_untouched = method.keeps_old_data();
-                self.journal.note(|notes| {
-                    notes.is_replacing = false;
-                    notes.unverified_copy.take_if(|_| is_untouched);
-                });
+                self.journal.note(|notes| notes.is_replacing = false);
+                if is_untouched {
+                    self.journal.note(Notes::cancel_copy);
+                }
             }
             LongStepState::Idle => {}
         }
@@ -224,8 +240,10 @@ impl Mysql {
     /// Whether the data were replaced unseen: by an operator with a new server, or by the copy of an earlier agent.
     fn has_new_data(&self, own: &Status) -> bool {
         let notes = self.journal.notes();
-        let was_copying =
-            notes.unverified_copy.is_some() && notes.is_replacing && self.copying.is_none();
+        if self.copying.is_some() {
+            return false;
+        }
+        let was_copying = notes.unverified_copy.is_some() && notes.is_replacing;
         let is_copied =
             || copy_record::copied_up_to(Path::new(own.values.text("datadir"))).is_some();
         (was_copying && own.replication.done.is_empty() && is_copied())
@@ -282,15 +300,9 @@ impl Mysql {
                 .map(|row| row.text("name").to_owned());
             facts.schemas = Some(names.collect());
         }
-        match (goal, aspect) {
-            (_, Aspect::Position) | (Goal::Idle, _) | (Goal::Primary(_), Aspect::Role) => {
-                self.recovery.check_reported(facts.notes.run)?;
-            }
-            (Goal::Replica { epoch, primary }, _) => {
-                self.read_as_replica(&mut facts, *epoch, primary).await?;
-                self.read_for_rejoin(&mut facts, primary).await?;
-            }
-            (Goal::Primary(_), Aspect::Members | Aspect::Pause) => {}
+        if let (Goal::Replica { epoch, primary }, Aspect::Role) = (goal, aspect) {
+            self.read_as_replica(&mut facts, *epoch, primary).await?;
+            self.read_for_rejoin(&mut facts, primary).await?;
         }
         Ok(Reading::Running(Box::new(facts)))
     }
@@ -300,7 +312,7 @@ impl Mysql {
         self.copying.as_ref()?;
         let state = self.copier.wait(COPY_TIMEOUT).await;
         self.note_end_of_copy();
-        if matches!(state, LongStepState::Done { .. }) {
+        if self.copying.is_none() && matches!(state, LongStepState::Done { .. }) {
             return Some("all data is copied, and the instance is starting".to_owned());
         }
         self.copy_progress()
@@ -370,7 +382,7 @@ impl Mysql {
             return Ok(());
         };
         let may_need_copy = facts.notes.suspicion.is_some()
-            || facts.has_unfinished_clone()
+            || facts.has_unfinished_copy()
             || facts.needs_purged_logs_of(primary)
             || facts
                 .tail
@@ -393,7 +405,13 @@ impl Mysql {
         if facts.settings.copy_method == CopyMethod::MariadbBackup
             || self.supervisor.process().is_some()
         {
-            room::add_copy(facts, &self.connections.connector, primary).await;
+            room::add_copy(
+                facts,
+                &mut self.earlier.copy_size,
+                &self.connections.connector,
+                primary,
+            )
+            .await;
         }
         Ok(())
     }

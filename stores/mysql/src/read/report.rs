@@ -6,11 +6,12 @@ use tenure_agent::driver::LongStepState;
 use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::StartFacts;
 use tenure_client::store::{StoreError, warn};
-use tenure_core::store::{Observation, Observed};
+use tenure_core::store::{Observation, Observed, Withheld};
 use tenure_core::{Attributes, Health, InstanceFacts, Millis, Note, Presence, Unmanaged};
 use tokio::time::Instant;
 
 use super::checks::{self, Checks};
+use super::copy_progress::CopyStage;
 use super::{accounts, copy_record, probe_wait};
 use crate::connection::process::is_same;
 use crate::connection::{On, at_login};
@@ -71,12 +72,14 @@ impl Mysql {
 
     fn stopped(&mut self, start: StartFacts) -> Stopped {
         let copy = self.journal.notes().unverified_copy.as_ref();
-        let datadir = copy.map(|copy| copy.datadir.clone());
         Stopped {
             start,
-            is_copying: self.copying.is_some(),
+            is_copying: self
+                .copying
+                .as_ref()
+                .is_some_and(|it| it.stage != CopyStage::Prepared),
             is_lingering: self.waits.is_lingering(),
-            half_swapped: datadir.filter(|datadir| copy_record::is_half_swapped(datadir)),
+            is_half_swapped: copy.is_some_and(copy_record::is_half_swapped),
         }
     }
 
@@ -325,6 +328,9 @@ impl Mysql {
         if let Some(run) = self.recovery.complete_run() {
             self.journal.note(|notes| notes.complete_run = run);
         }
+        if seen.role == (Observed::Following { linked: true }) && seen.health.serves() {
+            self.journal.note(|notes| notes.is_on_trial = false);
+        }
         let process = self.connections.watching.as_ref().and_then(|conn| conn.id);
         self.supervisor.saw(&seen, process);
         if seen.health.serves() {
@@ -402,7 +408,7 @@ impl Mysql {
             .checks
             .failed
             .as_ref()
-            .filter(|(error, at)| !error.retry_helps() && at.elapsed() < DELAYED_FOR);
+            .filter(|(error, at)| needs_operator(error) && at.elapsed() < DELAYED_FOR);
         let waits = facts
             .copy
             .progress
@@ -512,13 +518,17 @@ impl Mysql {
     }
 }
 
+fn needs_operator(error: &StoreError) -> bool {
+    !error.retry_helps() || matches!(error, StoreError::Withheld(Withheld::Unmet { .. }))
+}
+
 /// How the GTIDs of a replica differ from those of its primary.
 ///
 /// For errant transactions this compares what was applied at the previous observation (`before`) with what is received now. A
 /// replica must receive before it applies.
 pub(crate) fn difference(facts: &Facts, before: Option<Gtids>) -> Option<String> {
     let own = &facts.own;
-    if facts.has_unfinished_clone() && facts.copy.progress.is_none() {
+    if facts.has_unfinished_copy() && facts.copy.progress.is_none() {
         return Some("a copy of all data from the primary was interrupted, so this instance's data cannot be used. The agent \
              copies them again, or reports why it cannot".to_owned());
     }

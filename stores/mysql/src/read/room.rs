@@ -11,9 +11,9 @@ use tenure_agent::driver::disk::free_space;
 use tenure_client::store::StoreError;
 use tenure_core::Endpoint;
 use tenure_core::store::Precondition;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::copy_record::{NEW, OLD, beside};
+use super::copy_record::{NEW, beside, next_aside};
 use crate::connection::{Connections, Connector};
 use crate::facts::row::{Row, rows};
 use crate::facts::{CopyMethod, Facts, Room};
@@ -25,6 +25,8 @@ pub(crate) const COPIED_BYTES_MAX: u64 = 1 << 30;
 const TAIL_BYTES_MIN: u64 = 1 << 20;
 /// How long it may take to add up the sizes of files.
 const MEASURED_WITHIN: Duration = Duration::from_secs(10);
+/// A step that is not tried is planned again many times a second, and each measurement opens all tablespaces of the primary.
+const SIZE_KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// The binary logs of an instance. Only an agent on the same machine can read them.
 pub(crate) struct BinaryLogs {
@@ -76,32 +78,64 @@ pub(super) async fn for_saving(
     })
 }
 
+/// How large a copy of all data would be.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CopySize {
+    /// About how many bytes it transfers; 0 if not known.
+    transferred: u64,
+    /// By how many bytes the use of the disk grows; 0 if not known. The step then fails by itself if the disk is too small.
+    needed: u64,
+    measured_at: Instant,
+}
+
 /// Adds the room for a copy of all data. The instance must run on this machine.
-pub(super) async fn add_copy(facts: &mut Facts, own: &Connector, primary: &Endpoint) {
-    let datadir = PathBuf::from(facts.own.values.text("datadir"));
-    let theirs = data_size(&own.to(primary)).await.unwrap_or_default();
-    facts.room.copy_bytes = theirs.number("bytes").unwrap_or(0);
-    let (directory, freed) = match facts.settings.copy_method {
-        CopyMethod::Program => return,
-        // A clone drops the present data first.
-        CopyMethod::ClonePlugin => {
-            let own = data_size(own).await;
-            (datadir, own.and_then(|row| row.number("allocated")))
-        }
-        // The step first removes what earlier copies have left.
-        CopyMethod::MariadbBackup => {
-            let left = [OLD, NEW].map(|ending| beside(&datadir, ending));
-            let freed = on_disk(move || Some(left.iter().map(|path| bytes_under(path)).sum()));
-            (datadir.parent().unwrap_or(&datadir).to_owned(), freed.await)
-        }
+pub(super) async fn add_copy(
+    facts: &mut Facts,
+    known: &mut Option<CopySize>,
+    own: &Connector,
+    primary: &Endpoint,
+) {
+    let size = match known.filter(|size| size.measured_at.elapsed() < SIZE_KEPT_FOR) {
+        Some(size) => size,
+        None => *known.insert(measure_copy(facts, own, primary).await),
     };
-    // Without both sizes, nothing is known to be needed. The step then fails by itself if the disk is too small.
-    let sizes = theirs.number("allocated").zip(freed);
+    facts.room.copy_bytes = size.transferred;
+    let datadir = Path::new(facts.own.values.text("datadir"));
+    let directory = match facts.settings.copy_method {
+        CopyMethod::Program => return,
+        CopyMethod::ClonePlugin => datadir,
+        CopyMethod::MariadbBackup => datadir.parent().unwrap_or(datadir),
+    };
     facts.room.for_copy = Some(Precondition::FreeSpace {
         directory: directory.display().to_string(),
-        needed: sizes.map_or(0, |(copy, freed)| copy.saturating_sub(freed)),
-        free: free_space(&directory).await,
+        needed: size.needed,
+        free: free_space(directory).await,
     });
+}
+
+async fn measure_copy(facts: &Facts, own: &Connector, primary: &Endpoint) -> CopySize {
+    let theirs = data_size(&own.to(primary)).await.unwrap_or_default();
+    let freed = match facts.settings.copy_method {
+        CopyMethod::Program => None,
+        // A clone drops the present data first.
+        CopyMethod::ClonePlugin => data_size(own).await.and_then(|row| row.number("allocated")),
+        // The step first removes what earlier copies have left.
+        CopyMethod::MariadbBackup => {
+            let datadir = Path::new(facts.own.values.text("datadir"));
+            let endings = next_aside(facts)
+                .emptied()
+                .iter()
+                .map(|aside| aside.ending());
+            let left = Vec::from_iter(endings.chain([NEW]).map(|ending| beside(datadir, ending)));
+            on_disk(move || Some(left.iter().map(|path| bytes_under(path)).sum())).await
+        }
+    };
+    let sizes = theirs.number("allocated").zip(freed);
+    CopySize {
+        transferred: theirs.number("bytes").unwrap_or(0),
+        needed: sizes.map_or(0, |(copy, freed)| copy.saturating_sub(freed)),
+        measured_at: Instant::now(),
+    }
 }
 
 async fn data_size(server: &Connector) -> Option<Row> {

@@ -4,8 +4,8 @@
 //! * MySQL uses its clone plug-in.
 //! * Either can use a program of the operator (`reclone`).
 //!
-//! `mariadb-backup` copies into a directory beside the old data. The instance stops only when that copy is
-//! complete.
+//! `mariadb-backup` copies into a directory beside the old data. When that copy is complete, a second step stops
+//! the instance and swaps the directories.
 
 use std::fs;
 use std::io;
@@ -24,8 +24,9 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::swap::{Options, remove, remove_log_index, remove_old, replace, set_logs_aside};
+use super::swap::{Options, remove, remove_log_index, replace, set_logs_aside};
 use crate::connection::Connector;
+use crate::facts::Aside;
 use crate::facts::dialect::Dialect;
 use crate::facts::row::Row;
 use crate::read::copy_record::{NEW, beside};
@@ -57,6 +58,7 @@ pub(crate) struct Job {
     /// Whether the primary runs on this machine.
     pub(crate) beside: bool,
     pub(crate) datadir: PathBuf,
+    pub(crate) aside: Aside,
     /// The answer to [`sql::file_places`].
     pub(crate) places: Row,
     pub(crate) service: String,
@@ -202,8 +204,9 @@ impl Job {
     ) -> Result<(), StoreError> {
         let copy = beside(&self.datadir, NEW);
         remove(&copy, access)?;
-        // Otherwise the disk would need room for the data three times.
-        remove_old(&self.datadir, access)?;
+        for aside in self.aside.emptied() {
+            remove(&beside(&self.datadir, aside.ending()), access)?;
+        }
         fs::create_dir_all(&copy)
             .map_err(|error| StoreError::file("cannot create directory", &copy, error))?;
 
@@ -229,11 +232,22 @@ impl Job {
         if !prepared.status.success() {
             return Err(failed(&argv, &prepared.complaint));
         }
+        Ok(())
+    }
+
+    /// Stops the instance, and puts the prepared backup in the place of its data.
+    pub(crate) async fn swap(self, access: WriteAccess) -> Result<(), StoreError> {
+        let access = &access;
         self.stop(access).await?;
-        replace(&self.datadir, &copy, access)?;
+        replace(
+            &self.datadir,
+            &beside(&self.datadir, NEW),
+            self.aside,
+            access,
+        )?;
         let [logs, index] = ["logs", "log_index"].map(|it| self.datadir.join(self.places.text(it)));
         if !logs.starts_with(&self.datadir) {
-            set_logs_aside(&logs, access)?;
+            set_logs_aside(&logs, self.aside, access)?;
         }
         remove_log_index(&index, access)
     }

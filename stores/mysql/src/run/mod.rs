@@ -30,10 +30,11 @@ use crate::facts::gtid::{BinlogState, Gtids};
 use crate::facts::row::rows;
 use crate::facts::status::{Replica, Status};
 use crate::facts::{
-    CopyNote, Facts, LimitRaise, Predecessor, PrimaryRole, Reading, Role, Setup, TailKey,
+    Aside, CopyNote, Facts, LimitRaise, Predecessor, PrimaryRole, Reading, Role, Setup, TailKey,
 };
 use crate::plan::Step;
-use crate::read::copy_progress::Copying;
+use crate::read::copy_progress::{CopyStage, Copying};
+use crate::read::copy_record::next_aside;
 use crate::read::room::binary_logs;
 use crate::read::tables::Tables;
 use crate::sql::{self, Change};
@@ -63,8 +64,10 @@ impl Mysql {
             self.supervisor.start(access);
         } else if *step == Step::KillLingering {
             self.kill_lingering(access).await;
-        } else if let Step::RestoreOldData(datadir) = step {
-            swap::undo_half_a_swap(datadir, access)?;
+        } else if let (Step::RestoreOldData, Some(copy)) =
+            (step, &self.journal.notes().unverified_copy)
+        {
+            swap::undo_half_a_swap(&copy.datadir, copy.aside, access)?;
         }
         Ok(())
     }
@@ -112,7 +115,7 @@ impl Mysql {
         let dialect = facts.own.dialect;
         let (what, done) = match step {
             // Only a stopped instance gets these steps.
-            Step::Start | Step::KillLingering | Step::RestoreOldData(_) => return Ok(()),
+            Step::Start | Step::KillLingering | Step::RestoreOldData => return Ok(()),
             Step::RaiseConnectionLimit(raise) => {
                 self.raise_connection_limit(*raise, access).await;
                 return Ok(());
@@ -345,6 +348,7 @@ impl Mysql {
                     .set_gtids(what, own, "", &Gtids::none(dialect), access)
                     .await;
             }
+            Step::SwapData => return self.begin_swap(facts, access).await,
             Step::Copy(primary, result) => {
                 return self
                     .begin_copy(facts, primary, result.clone(), access)
@@ -829,15 +833,12 @@ impl Mysql {
         done.map_err(|error| self.connections.about(what, error))
     }
 
-    async fn begin_copy(
+    async fn copy_job(
         &mut self,
-        facts: &Facts,
+        own: &Status,
         primary: &Endpoint,
-        result: Option<RejoinResult>,
-        access: &WriteAccess,
-    ) -> Result<(), StoreError> {
-        self.has_copy_ended = false;
-        let own = &facts.own;
+        aside: Aside,
+    ) -> Result<Job, StoreError> {
         let port = host_and_port(primary).1;
         let places = match own.dialect {
             Dialect::MariaDb => {
@@ -850,7 +851,8 @@ impl Mysql {
             }
             Dialect::MySql => Vec::new(),
         };
-        let job = Job {
+        Ok(Job {
+            aside,
             places: rows(&places, 0).first().cloned().unwrap_or_default(),
             settings: Arc::clone(&self.settings),
             dialect: own.dialect,
@@ -862,7 +864,19 @@ impl Mysql {
                 .is_some_and(|it| Process::find(it, port).is_some()),
             datadir: PathBuf::from(own.values.text("datadir")),
             service: self.instance.service.to_string(),
-        };
+        })
+    }
+
+    async fn begin_copy(
+        &mut self,
+        facts: &Facts,
+        primary: &Endpoint,
+        result: Option<RejoinResult>,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        self.has_copy_ended = false;
+        let own = &facts.own;
+        let job = self.copy_job(own, primary, next_aside(facts)).await?;
         let Some(Ok(theirs)) = &facts.primary else {
             return Ok(());
         };
@@ -884,10 +898,7 @@ impl Mysql {
         } else if !method.keeps_old_data() {
             self.keep_logs_if_readable(own, access).await?;
         }
-        let copy = CopyNote {
-            began_at: theirs.status.replication.done.to_string(),
-            datadir: job.datadir.clone(),
-        };
+        let copy = facts.copy_note(&theirs.status, job.aside);
         self.note_copy(copy, result).await?;
         if self
             .copier
@@ -898,10 +909,31 @@ impl Mysql {
             self.copied_tables = Some(original);
             self.copying = Some(Copying {
                 from: primary.clone(),
-                method,
+                stage: if method.keeps_old_data() {
+                    CopyStage::Fetching
+                } else {
+                    CopyStage::Replacing
+                },
                 since: Instant::now(),
                 about: facts.room.copy_bytes,
             });
+        }
+        Ok(())
+    }
+
+    async fn begin_swap(&mut self, facts: &Facts, access: &WriteAccess) -> Result<(), StoreError> {
+        let (Some(copying), Some(copy)) = (&self.copying, &facts.notes.unverified_copy) else {
+            return Ok(());
+        };
+        let primary = copying.from.clone();
+        let job = self.copy_job(&facts.own, &primary, copy.aside).await?;
+        self.journal.note(|notes| notes.is_on_trial = true);
+        self.journal.flush().await?;
+        self.copier.forget();
+        self.copier
+            .begin(primary, access, |_, access| job.swap(access));
+        if let Some(copying) = &mut self.copying {
+            copying.stage = CopyStage::Replacing;
         }
         Ok(())
     }

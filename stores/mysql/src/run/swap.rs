@@ -11,7 +11,8 @@ use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
 
 use crate::connection::tls;
-use crate::read::copy_record::{COPY_SAYS, OLD, beside};
+use crate::facts::Aside;
+use crate::read::copy_record::{COPY_SAYS, beside};
 use crate::read::room::COPIED_BYTES_MAX;
 use crate::settings::Settings;
 
@@ -69,22 +70,26 @@ pub(crate) fn remove(directory: &Path, _: &WriteAccess) -> Result<(), StoreError
     }
 }
 
-/// Deletes the data that the previous copy has replaced.
-pub(crate) fn remove_old(datadir: &Path, access: &WriteAccess) -> Result<(), StoreError> {
-    remove(&beside(datadir, OLD), access)
-}
-
 /// Puts the old data back if an agent has ended between the two renames of [`replace`].
-pub(crate) fn undo_half_a_swap(datadir: &Path, _: &WriteAccess) -> Result<(), StoreError> {
-    fs::rename(beside(datadir, OLD), datadir)
+pub(crate) fn undo_half_a_swap(
+    datadir: &Path,
+    aside: Aside,
+    _: &WriteAccess,
+) -> Result<(), StoreError> {
+    fs::rename(beside(datadir, aside.ending()), datadir)
         .map_err(|error| StoreError::file("cannot put the old data back at", datadir, error))?;
     tracing::warn!(datadir = %datadir.display(), "a copy from the primary was interrupted, so the agent put the old data directory back. No action is needed, because the agent copies again if the instance still needs it");
     Ok(())
 }
 
-/// Replaces the data with the copy. Promise 11: the old data stay beside it until the next copy begins.
-pub(crate) fn replace(datadir: &Path, copy: &Path, _: &WriteAccess) -> Result<(), StoreError> {
-    let old = beside(datadir, OLD);
+/// Replaces the data with the copy. Promise 11: the old data stay beside it until the next rebuild begins.
+pub(crate) fn replace(
+    datadir: &Path,
+    copy: &Path,
+    aside: Aside,
+    _: &WriteAccess,
+) -> Result<(), StoreError> {
+    let old = beside(datadir, aside.ending());
     let owner = fs::metadata(datadir)
         .map_err(|error| StoreError::file("cannot read the owner of", datadir, error))?;
     own(copy, owner.uid(), owner.gid())
@@ -105,11 +110,15 @@ pub(crate) fn replace(datadir: &Path, copy: &Path, _: &WriteAccess) -> Result<()
     synced.map_err(|error| StoreError::file("cannot sync", parent, error))
 }
 
-/// Moves binary logs that lie outside the data directory into `BASE-tenure-old`. The copy would otherwise start with the
-/// GTIDs of the old data. `base` is `log_bin_basename`.
-pub(crate) fn set_logs_aside(base: &Path, access: &WriteAccess) -> Result<(), StoreError> {
+/// Moves binary logs that lie outside the data directory into a directory such as `BASE-tenure-old`. The copy would
+/// otherwise start with the GTIDs of the old data. `base` is `log_bin_basename`.
+pub(crate) fn set_logs_aside(
+    base: &Path,
+    aside: Aside,
+    access: &WriteAccess,
+) -> Result<(), StoreError> {
     let name = base.file_name().unwrap_or_default().to_string_lossy();
-    let old = base.with_file_name(format!("{name}-{OLD}"));
+    let old = base.with_file_name(format!("{name}-{}", aside.ending()));
     let prefix = format!("{name}.");
     remove(&old, access)?;
     let set_aside = || -> io::Result<()> {
@@ -204,14 +213,14 @@ mod tests {
             fs::create_dir(path).unwrap();
             fs::write(path.join("f"), text).unwrap();
         }
-        replace(&datadir, &copy, &WriteAccess::for_operator()).unwrap();
+        replace(&datadir, &copy, Aside::Old, &WriteAccess::for_operator()).unwrap();
         assert_eq!(fs::read_to_string(datadir.join("f")).unwrap(), "new");
         assert_eq!(
-            fs::read_to_string(beside(&datadir, OLD).join("f")).unwrap(),
+            fs::read_to_string(beside(&datadir, "tenure-old").join("f")).unwrap(),
             "old"
         );
         fs::rename(&datadir, &copy).unwrap();
-        undo_half_a_swap(&datadir, &WriteAccess::for_operator()).unwrap();
+        undo_half_a_swap(&datadir, Aside::Old, &WriteAccess::for_operator()).unwrap();
         assert_eq!(fs::read_to_string(datadir.join("f")).unwrap(), "old");
     }
 }

@@ -92,6 +92,10 @@ impl Store for Recording {
         self.store.fence(kind, access).await
     }
 
+    fn run_number(&self, reading: &Reading) -> u64 {
+        self.store.run_number(reading)
+    }
+
     fn report(&mut self, reading: Reading) -> Observation {
         if let Reading::Running(facts) = &reading {
             self.record.lock().observed = Some(Facts::clone(facts));
