@@ -98,6 +98,8 @@ pub struct Store {
     pub needs_copy: bool,
     /// The store is loading data until then, and cannot tell its position.
     pub loads_until: Moment,
+    /// For how many more observations a fenced or restarted Redis is starting, as while its agent compares its keys.
+    pub compares_for: u32,
     /// The store cannot tell its position.
     pub is_mute: bool,
     /// The store needs an operator before it can take over. It says so unless it takes writes.
@@ -164,6 +166,7 @@ impl Store {
             copying_since: None,
             needs_copy: false,
             loads_until: Moment(0),
+            compares_for: 0,
             is_mute: false,
             is_broken: false,
             is_remote: false,
@@ -337,6 +340,13 @@ impl Store {
             let linked = self.linked;
             Observed::Following { linked }
         };
+        let is_restarted = self.recovery == Recovery::Due && self.follows.is_none();
+        let stands_alone = seen.role == Observed::Fenced || is_restarted;
+        if self.flavor == Flavor::Redis && stands_alone && self.compares_for > 0 {
+            seen.role = Observed::Fenced;
+            self.compares_for -= 1;
+            seen.health = Health::Starting;
+        }
         let recent = self
             .acked_at
             .values()

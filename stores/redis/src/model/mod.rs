@@ -3,7 +3,7 @@
 //! The world's store has the data and the replication link. `server.rs` adds the settings and accounts of Redis, and says
 //! what each command does to both. `read.rs` builds the facts, and `run.rs` takes the steps, as the driver does.
 //! The model obeys every step, however harmful, so only the plan keeps the promises. `simulation.rs` runs the random
-//! faults, and `conformance.rs` compares the model with real servers.
+//! faults, and `conformance/` compares the model with real servers.
 //!
 //! The model leaves out the configuration file, the clients' connections, a shared login for replicas, replicas that an
 //! operator has attached, and full disks. It counts a replica's loss of writes by the truth, and not by

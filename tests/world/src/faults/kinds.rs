@@ -180,6 +180,7 @@ pub const FAULTS: &[FaultKind] = &[
     (4, "backlog overflows", |world, node, _| {
         let store = world.store_mut(node);
         store.needs_copy = !store.writable;
+        store.compares_for = 10;
         store.unlink();
     }),
     (5, "position unknown", |world, node, _| {
