@@ -121,11 +121,12 @@ fn explain(config: &AgentConfig, error: JoinError) -> Error {
     }
 }
 
-/// Starts the task that caches addresses. It covers the other Redis and MySQL instances, and the proxies' primaries and
+/// Starts the task that caches addresses. It covers the other instances of each store, and the proxies' primaries and
 /// replicas.
 pub(crate) fn watch_stores(config: &AgentConfig, client: &Client, tasks: &mut JoinSet<()>) {
     let services = config.services.iter();
-    let stores = services.filter(|it| matches!(it.driver.as_str(), "redis" | "mysql"));
+    let connecting = config.kinds.iter().filter(|kind| kind.connects_to_others);
+    let stores = services.filter(|it| connecting.clone().any(|kind| kind.name == it.driver));
     let mut names: BTreeSet<_> = stores.map(|it| it.name.clone()).collect();
     let proxied = config
         .proxies

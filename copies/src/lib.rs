@@ -37,6 +37,7 @@ pub const FILES: DriverKind = DriverKind {
     barriers: None,
     tools: None,
     needs_agent: false,
+    connects_to_others: false,
     make: |at, table| driver::make(ItemKind::Files, at, table),
 };
 
@@ -46,6 +47,7 @@ pub const GIT: DriverKind = DriverKind {
     barriers: None,
     tools: None,
     needs_agent: false,
+    connects_to_others: false,
     make: |at, table| driver::make(ItemKind::Git, at, table),
 };
 

@@ -136,6 +136,9 @@ pub struct DriverKind {
     /// Whether only its own agent can stop an instance. The leader then replaces a primary whose agent is silent only if
     /// the instance does not answer either.
     pub needs_agent: bool,
+    /// Whether the driver connects to the service's other instances. The agent then resolves their host names in advance, so
+    /// that a failover needs no name server.
+    pub connects_to_others: bool,
 }
 
 /// Makes something for an instance from its table `settings`.
@@ -153,6 +156,7 @@ pub const BUILT_IN: [DriverKind; 2] = [
         name: "command",
         barriers: None,
         needs_agent: true,
+        connects_to_others: false,
         make: command::make,
         tools: None,
     },
@@ -160,6 +164,7 @@ pub const BUILT_IN: [DriverKind; 2] = [
         name: "peer",
         barriers: None,
         needs_agent: false,
+        connects_to_others: false,
         make: peer::make,
         tools: None,
     },

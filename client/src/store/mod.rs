@@ -160,7 +160,7 @@ pub struct WriteAccess {
 }
 
 impl WriteAccess {
-    /// The permission for a change that an operator has ordered while no agent runs, such as by `tenure release`.
+    /// The permission for a change that an operator has ordered while no agent runs, such as by `tenure agent --release`.
     #[must_use]
     pub fn for_operator() -> Self {
         Self { lease: None }

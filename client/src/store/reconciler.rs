@@ -94,6 +94,13 @@ impl Reconciler {
         self
     }
 
+    /// Names the [run](Store::run_number) that an earlier process has reported, which counts until the first observation.
+    #[must_use]
+    pub fn after_run(mut self, run: u64) -> Self {
+        self.state.run = run;
+        self
+    }
+
     /// Adds a watch on the store's process. An exit is then reported at once, even while a call of the store hangs.
     #[must_use]
     pub fn with_presence(mut self, presence: PresenceWatch) -> Self {

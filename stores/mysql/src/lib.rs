@@ -69,6 +69,7 @@ pub const KIND: DriverKind = DriverKind {
     name: "mysql",
     barriers: None,
     needs_agent: false,
+    connects_to_others: true,
     make,
     tools: Some(tools::make),
 };
@@ -114,10 +115,12 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
     let settings = Settings::parse(&instance, table)?;
     let (journal, intents) = Journal::open(&instance);
     let store = Mysql::new(instance, settings, journal);
+    let run = store.journal.notes().complete_run;
     let presence = store.supervisor.presence();
     let probe_times = Some(store.supervisor.probe_times());
     Ok(Driver {
         reconciler: Reconciler::new(store)
+            .after_run(run)
             .with_log(intents)
             .with_presence(presence),
         copies: None,

@@ -82,6 +82,7 @@ pub const KIND: DriverKind = DriverKind {
     name: "redis",
     barriers: Some(barrier::barriers),
     needs_agent: false,
+    connects_to_others: true,
     make,
     tools: Some(tools::make),
 };
@@ -128,10 +129,12 @@ fn make(instance: InstanceAt, table: toml::Table) -> Result<Driver, SettingsErro
     let settings = Settings::parse(&instance, table)?;
     let (journal, intents) = Journal::open(&instance);
     let redis = Redis::new(instance, settings, journal);
+    let run = redis.journal.notes().complete_run;
     let presence = redis.supervisor.presence();
     Ok(Driver {
         probe_times: Some(redis.supervisor.probe_times()),
         reconciler: Reconciler::new(redis)
+            .after_run(run)
             .with_log(intents)
             .with_presence(presence),
         copies: None,
