@@ -34,7 +34,7 @@ impl Deployment {
         journals.iter().any(|path| {
             std::fs::read_to_string(path)
                 .expect("a journal")
-                .contains("replacing")
+                .contains("\"replacing ")
         })
     }
 }

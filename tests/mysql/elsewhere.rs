@@ -211,11 +211,17 @@ async fn a_backup_that_arrives_during_maintenance_replaces_nothing_before_its_en
         })
         .await;
     deployment.outlast_leases(&load, 2).await;
-    deployment.shows(LATE, "SELECT 1", "1").await;
+    deployment
+        .tell(LATE, &["CREATE TABLE app.by_hand (id INT)"])
+        .await;
     assert_eq!(deployment.data_of(LATE), data);
 
     deployment.set_lifecycle(LATE, Lifecycle::Active).await;
     deployment.whole().await;
+    let saved = deployment.agent_files(LATE, |path| {
+        path.extension().is_some_and(|it| it == "binlog")
+    });
+    assert_eq!(saved.len(), 1, "the operator's write is saved");
     assert_ne!(deployment.data_of(LATE), data, "its data are a copy");
     deployment.finish(load).await;
 }

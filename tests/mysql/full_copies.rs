@@ -49,7 +49,10 @@ async fn replicas_that_lack_a_dump_cannot_take_over_and_are_copied_only_after_it
     deployment
         .tell(2, &["STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD"])
         .await;
-    deployment.names(2, "Once the import has ended").await;
+    for replica in [2, 3] {
+        deployment.names(replica, "Once the import has ended").await;
+    }
+    deployment.names(2, "fatal error 1236").await;
     deployment
         .tell(
             1,

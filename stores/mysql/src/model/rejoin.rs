@@ -32,7 +32,7 @@ pub(super) struct Copying {
     primary_restarts: u64,
     own_restarts: u64,
     ends: Moment,
-    /// The backup of MariaDB, once it waits for the swap. It no longer depends on either server.
+    /// The backup of MariaDB, once it waits for the swap. It no longer depends on the primary.
     pub(super) prepared: Option<Backup>,
 }
 
@@ -326,7 +326,7 @@ impl Sql {
         let Some(copying) = &self.instances[&node].driver.memory.copying else {
             return;
         };
-        if copying.prepared.is_some() {
+        if copying.prepared.is_some() && self.store(world, node).restarts == copying.own_restarts {
             return;
         }
         let primary = copying.primary;

@@ -5,7 +5,8 @@
 //! while it has them. It stays read-only, and `replica.rs` lets it stand still and compares the histories. Then:
 //!
 //! 1. **The agent saves them** ([`Step::SaveTail`]). It copies them from the binary logs into a file in `save_dir`, which
-//!    the receipt names. Nothing ever replays that file. Only a server without any data skips this.
+//!    the receipt names. Nothing ever replays that file. Only a server without any data skips this, and with
+//!    `on_diverged = "block"` the transactions are only counted.
 //! 2. **If they changed no data**, like the agent's own test writes or a `FLUSH`, the data stay. In MySQL the primary
 //!    commits their GTIDs as empty transactions ([`Step::CommitEmpty`]). Otherwise the agent keeps the binary logs, and
 //!    resets them to the fork ([`Step::Rewind`]).

@@ -21,6 +21,8 @@ pub(crate) enum CopyStage {
 pub(crate) struct Copying {
     pub(crate) from: Endpoint,
     pub(crate) stage: CopyStage,
+    /// The instance's server process when the copy began.
+    pub(crate) process: Option<String>,
     pub(crate) since: Instant,
     /// The estimated total size of the copy, in bytes; 0 if not known.
     pub(crate) about: u64,

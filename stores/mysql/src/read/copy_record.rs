@@ -24,6 +24,11 @@ pub(super) fn is_half_swapped(copy: &CopyNote) -> bool {
     !copy.datadir.exists() && beside(&copy.datadir, copy.aside.ending()).exists()
 }
 
+/// Whether the directory of a backup is still beside the data, so that no swap has happened.
+pub(super) fn has_backup_beside(copy: &CopyNote) -> bool {
+    beside(&copy.datadir, NEW).exists()
+}
+
 /// Where the next swap puts the present data.
 pub(crate) fn next_aside(facts: &Facts) -> Aside {
     let datadir = Path::new(facts.own.values.text("datadir"));

@@ -108,6 +108,13 @@ impl Mysql {
                     .note(|notes| notes.suspicion = Some(Suspicion::Filtered(filter)));
             }
         }
+        // Every reading must notice an operator's `STOP REPLICA`, because the step after it may start replication again.
+        if own
+            .replica()
+            .is_none_or(|it| !it.applies && !it.has_receiver())
+        {
+            self.journal.note(|notes| notes.may_be_importing = false);
+        }
         self.earlier.stuck = Stuck::after(self.earlier.stuck.take(), &own.replication);
         let copy = CopyFacts {
             progress: self.copy_progress(),
@@ -235,6 +242,38 @@ impl Mysql {
             LongStepState::Idle => {}
         }
         self.copying = None;
+    }
+
+    /// Forgets a backup that has not replaced the data and no longer should, so that the plan decides again.
+    fn give_up_unused_backup(&mut self, own: &Status) {
+        let notes = self.journal.notes();
+        let Some(copy) = &notes.unverified_copy else {
+            return;
+        };
+        let is_unused = match &self.copying {
+            // Promise 11: an operator may have restored the instance or written to it, and nothing of that is saved.
+            Some(copying) => {
+                let has_changed = copying.process != notes.process
+                    || own.replication.done.to_string() != copy.own_before;
+                copying.stage == CopyStage::Prepared && has_changed
+            }
+            // The swap has failed, or an earlier agent has ended before it. Intact data must not count as half a copy.
+            None => {
+                self.settings.copy_method(own.dialect).keeps_old_data()
+                    && copy_record::has_backup_beside(copy)
+            }
+        };
+        if !is_unused {
+            return;
+        }
+        if self.copying.take().is_some() {
+            self.copier.forget();
+            self.has_copy_ended = true;
+        }
+        self.journal.note(|notes| {
+            notes.is_replacing = false;
+            notes.cancel_copy();
+        });
     }
 
     /// Whether the data were replaced unseen: by an operator with a new server, or by the copy of an earlier agent.

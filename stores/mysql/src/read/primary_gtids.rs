@@ -128,12 +128,6 @@ impl PrimaryReader {
         journal: &mut Journal<Notes>,
         connections: &Connections,
     ) {
-        if own
-            .replica()
-            .is_none_or(|it| !it.applies && !it.has_receiver())
-        {
-            journal.note(|notes| notes.may_be_importing = false);
-        }
         let is_linked = own.replica().is_some_and(Replica::is_linked);
         let link = &mut self.link;
         *link = link.after(is_linked, None);

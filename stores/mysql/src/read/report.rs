@@ -98,6 +98,7 @@ impl Mysql {
         if let Some(former) = own.semi.former().filter(|_| !self.supervisor.managed) {
             self.journal.note(|notes| notes.former = former);
         }
+        self.give_up_unused_backup(&own);
         if self.has_new_data(&own) {
             self.note_new_data();
         }

@@ -914,6 +914,7 @@ impl Mysql {
                 } else {
                     CopyStage::Replacing
                 },
+                process: facts.notes.process.clone(),
                 since: Instant::now(),
                 about: facts.room.copy_bytes,
             });

@@ -1,5 +1,6 @@
 //! The script's deployment in the model. The world has no agents here, so only the script makes requests.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tenure_core::store::{
@@ -26,6 +27,8 @@ pub(super) struct Modelled {
     world: World,
     model: Sql,
     steps: Vec<Step>,
+    /// The journal of each node.
+    intents: BTreeMap<u64, Intents>,
 }
 
 impl Modelled {
@@ -42,6 +45,7 @@ impl Modelled {
             world,
             model,
             steps: Vec::new(),
+            intents: BTreeMap::new(),
         }
     }
 
@@ -60,10 +64,11 @@ impl Modelled {
             let reading = self.model.read(&mut self.world, at, goal, aspect)?;
             attempt.waited = Duration::from_millis(self.world.now.since(began).0);
             attempt.since_step = Duration::from_millis(self.world.now.since(stepped).0);
+            let intents = self.intents.entry(node).or_default();
+            attempt.open_intent = intents.open().cloned();
             match Sql::plan(&reading, goal, &attempt) {
                 Next::Take(planned) => {
-                    let admitted =
-                        planned.admit(Maintenance::Off, &mut Intents::default(), self.world.wall());
+                    let admitted = planned.admit(Maintenance::Off, intents, self.world.wall());
                     admitted.expect("the model meets every precondition");
                     self.steps.push(planned.step.clone());
                     self.model
@@ -74,7 +79,7 @@ impl Modelled {
                 Next::Reached(proof) => return Ok(proof),
                 Next::NotYet(why) | Next::Blocked(why) => return Err(refused(&why)),
                 Next::Wait(_) => {}
-                Next::CloseIntent => unreachable!("the script keeps no journal"),
+                Next::CloseIntent => intents.close(),
             }
             self.tick();
         }
@@ -101,7 +106,11 @@ impl Deployment for Modelled {
         let at = self.model.at(node);
         self.tick();
         if let Some(reading) = self.model.read_for_repairs(&mut self.world, at) {
-            for repair in Sql::repairs(&reading, Upkeep::default()).steps {
+            let upkeep = Upkeep {
+                open_intent: self.intents.get(&node).and_then(Intents::open),
+                ..Upkeep::default()
+            };
+            for repair in Sql::repairs(&reading, upkeep).steps {
                 let ran = self
                     .model
                     .run(&mut self.world, at, &repair.planned.step, &reading);
