@@ -149,7 +149,7 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
     let said = deployment.returned(next).await;
     println!("{said}");
     assert_eq!(said.rejoin, Rejoin::Diverged, "{said}");
-    assert!(said.tail.as_str().starts_with("all its data"), "{said}");
+    assert!(said.tail.as_str().contains("so all its data"), "{said}");
     load.acknowledged(200).await;
     load.rest().await;
     deployment.stop().await;

@@ -65,7 +65,9 @@ async fn a_stopped_instance_is_started_only_after_the_maintenance() {
     for _ in 0..200 {
         let seen = agent.observe().await;
         assert!(
-            seen.note.as_str().starts_with("nothing listens"),
+            seen.note
+                .as_str()
+                .starts_with("starting Redis is postponed"),
             "{seen:?}"
         );
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;

@@ -149,7 +149,7 @@ async fn a_replica_that_left_its_history_answers_no_survey_before_it_counts_as_r
         }
         assert!(replica.client().ask(&["REPLICAOF", "NO", "ONE"]).is("OK"));
         let why = agent.carry_out(IDLE, None).await.unwrap_err().to_string();
-        assert!(why.contains("has lost writes"), "{why}");
+        assert!(why.contains("may have lost writes"), "{why}");
         assert_ne!(agent.observe().await.run, before);
         assert!(agent.carry_out(IDLE, None).await.is_ok());
     }
