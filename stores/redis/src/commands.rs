@@ -5,7 +5,7 @@
 //!
 //! 1. A [`Query`] changes neither data nor settings. Anybody may send one. Three of them look like writes, but concern only
 //!    the agent's own connections: [`name_connection`], [`discard_abandoned_steps`] and [`try_rights`].
-//! 2. A [`Change`] needs a `WriteAccess`, which only a step, the fence and `tenure release` have.
+//! 2. A [`Change`] needs a `WriteAccess`, which only a step, the fence and `tenure agent --release` have.
 //! 3. A [`Signal`] writes the agent's own key or channel, to see that writes are replicated. The probe's task and the
 //!    durable proxies send these without a step.
 

@@ -8,10 +8,14 @@
 //!    (`run/compare.rs`). If the primary has exactly the same ones, it is attached too.
 //! 4. Otherwise its *tail*, the commands after the fork, is saved to a file in `save_dir` (`run/tail.rs`). If the fork is
 //!    unknown or older than the backlog, all its data are saved. The step waits while there is no room (`needs.rs`).
+//!    With `on_diverged = "block"` the commands are only counted.
 //! 5. A tail of nothing but pings and test writes is harmless, and the instance is attached. With real writes, it stays
 //!    fenced under `on_diverged = "block"`. By default it is attached in a destructive step, which the journal records,
 //!    and a full resync replaces its data.
 //! 6. The proof of the goal carries the comparison and the file's name into the receipt.
+//!
+//! A write to a replica with `replica-read-only no` moves no offset, so this does not find it. `repairs.rs` keeps that
+//! setting at `yes`.
 //!
 //! The reverse case is a primary that has less than its replica.
 //! Redis reconnects a broken replication link by itself, and copies any data that it finds at the primary's
