@@ -134,7 +134,7 @@ impl Tally {
         }
         self.add("watcher told of a gap", world.watching.compacted);
         self.add("primary epochs", world.checks.primary_epochs);
-        self.add("elections", world.term);
+        self.add("elections", world.checks.elections);
     }
 
     /// A summary of the work done and the time taken.

@@ -48,6 +48,8 @@ pub struct Checks {
     pub fences: BTreeMap<(u64, usize), Fence>,
     /// How many leases began.
     pub primary_epochs: u64,
+    /// How many leaders were elected. The term does not show that, because a restore makes it jump.
+    pub elections: u64,
     /// An operator accepted that something may be lost.
     pub loss_allowed: bool,
     /// A clock has jumped, so checks that depend on clocks are off.

@@ -143,6 +143,7 @@ impl World {
     pub fn elected(&mut self, server: u64) {
         self.freeze_deposed(server);
         self.term += 1;
+        self.checks.elections += 1;
         let term = self.term;
         let voters: Vec<u64> = (1..=3)
             .filter(|it| self.net.talk(Place::Server(server), Place::Server(*it)))
