@@ -1,0 +1,191 @@
+//! The steps at a primary: promotion, the wait for replicas, and the pause of a switchover.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_agent::driver::net::ConnectionError;
+use tenure_client::store::{StoreError, WriteAccess};
+use tenure_core::Epoch;
+use tokio::time::Instant;
+
+use super::fence::{BACKUP_LOCK, HELD_UP_AFTER};
+use super::pause::Pause;
+use crate::Mysql;
+use crate::connection::NO_TABLE;
+use crate::facts::dialect::Dialect;
+use crate::facts::events::Event;
+use crate::facts::status::{Replica, Status};
+use crate::facts::{Predecessor, PrimaryRole, Role};
+use crate::sql::{self, Change};
+
+use super::depose;
+
+impl Mysql {
+    /// Begins to fence the former primary in the background.
+    pub(super) fn begin_deposing(
+        &mut self,
+        former: &Predecessor,
+        dialect: Dialect,
+        access: &WriteAccess,
+    ) {
+        let settings = Arc::clone(&self.settings);
+        let work = |_, access| depose::depose(settings, former.clone(), dialect, access);
+        self.deposing.begin(former.clone(), access, work);
+    }
+
+    /// Notes that the instance is primary.
+    pub(super) fn assume(&mut self, primary_role: PrimaryRole) {
+        // The leader names the members again for each epoch.
+        if self
+            .journal
+            .notes()
+            .primary_role()
+            .is_none_or(|it| it.epoch != primary_role.epoch)
+        {
+            self.members = None;
+            self.old_clients = None;
+            self.earlier.source = None;
+            self.checks.promoted_at = Some(Instant::now());
+        }
+        self.recovery.end();
+        self.journal
+            .note(|notes| notes.become_primary(primary_role));
+    }
+
+    /// Writes the epoch into the data, and opens a read-only instance.
+    pub(super) async fn promote(
+        &mut self,
+        primary_role: PrimaryRole,
+        own: &Status,
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
+        let dialect = own.dialect;
+        // A primary may still have the settings of an older replication.
+        let was_replica = self.journal.notes().role == Some(Role::Replica);
+        if let Some(former) = own
+            .replica()
+            .filter(|_| was_replica)
+            .and_then(Replica::primary)
+        {
+            let former = Predecessor {
+                endpoint: former,
+                replaced_in: primary_role.epoch,
+            };
+            self.begin_deposing(&former, dialect, access);
+        }
+        self.assume(primary_role);
+        let change = sql::promote(own, primary_role);
+        let done = if own.read_only || !primary_role.is_adopting {
+            // MariaDB's applier may still run the first phase of an `ALTER` that the old primary never committed.
+            let ends_appliers = own.read_only && dialect == Dialect::MariaDb;
+            self.connections
+                .send_despite_locks(&change, HELD_UP_AFTER, ends_appliers, access)
+                .await
+        } else {
+            // An adoption must fail no commit.
+            self.connections
+                .execute_once(&change, self.connections.within, access)
+                .await
+        };
+        match done {
+            // The applier has nothing left to do. So the backup may go on, and a repair stops the applier afterwards.
+            Err(ConnectionError::Server {
+                code: BACKUP_LOCK, ..
+            }) => {
+                let rest = sql::promote_without_stop(own, primary_role);
+                self.connections
+                    .send_despite_locks(&rest, HELD_UP_AFTER, false, access)
+                    .await
+            }
+            // The data are new, or an operator has dropped a table at the old primary.
+            Err(ConnectionError::Server { code, .. }) if NO_TABLE[..2].contains(&code) => {
+                self.connections
+                    .execute_once(&sql::create_tables(), self.settings.apply_within, access)
+                    .await
+            }
+            done => done,
+        }
+    }
+
+    pub(super) async fn wait_for_replicas(
+        &mut self,
+        primary_role: PrimaryRole,
+        own: &Status,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        self.assume(primary_role);
+        let change = sql::wait_for_replicas(own.dialect, own.semi.plugins, primary_role.acks);
+        self.change("turning on semi-synchronous replication", &change, access)
+            .await
+    }
+
+    /// On the connection for steps, a commit that waits would hold up a fence.
+    pub(super) async fn commit_once_more(
+        &self,
+        epoch: Epoch,
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
+        let connector = self.connections.connector.by(self.settings.probe_login());
+        let mut conn = connector.open().await?;
+        conn.execute(
+            &sql::commit_once_more(epoch),
+            self.connections.within,
+            access,
+        )
+        .await
+    }
+
+    pub(super) async fn enable_events(
+        &mut self,
+        events: &[Event],
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        for event in events {
+            self.change(
+                "enabling a scheduled event",
+                &sql::enable_event(event),
+                access,
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn begin_pause(
+        &mut self,
+        lasting: Duration,
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
+        let until = Instant::now() + lasting;
+        self.pause = Some(Pause::begin(&mut self.connections, lasting, access).await?);
+        self.supervisor.quiesced_until = Some(until);
+        Ok(())
+    }
+
+    pub(super) async fn resume(
+        &mut self,
+        own: &Status,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        // After a pause that never began, a stall must go on counting. Otherwise no failover would follow.
+        if self.pause.is_some() {
+            self.supervisor.probe().reset();
+        }
+        let is_ended = self.end_pause_with(&sql::end_pause(), access).await;
+        let abandoned = own.pause().filter(|_| !is_ended);
+        self.connections.end(abandoned.as_slice(), access).await
+    }
+
+    /// Ends the agent's own pause, as [`Pause::end_with`] does. False if there is none.
+    pub(super) async fn end_pause_with(&mut self, ending: &Change, access: &WriteAccess) -> bool {
+        self.supervisor.quiesced_until = None;
+        match self.pause.take() {
+            Some(pause) => {
+                pause
+                    .end_with(ending, self.settings.fence_within, access)
+                    .await
+            }
+            None => false,
+        }
+    }
+}

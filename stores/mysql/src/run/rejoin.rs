@@ -1,0 +1,301 @@
+//! The steps for an instance that cannot follow its primary as it is. They save what only this instance has, and then
+//! correct its GTIDs or replace its data with a copy.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_agent::driver::history::RejoinResult;
+use tenure_agent::driver::net::{ConnectionError, host_and_port};
+use tenure_client::store::{StoreError, WriteAccess};
+use tenure_core::{Endpoint, Epoch};
+use tokio::time::Instant;
+
+use super::copy::Job;
+use super::tail::TailSpec;
+use crate::Mysql;
+use crate::connection::process::Process;
+use crate::facts::comparison::Comparison;
+use crate::facts::dialect::Dialect;
+use crate::facts::gtid::Gtids;
+use crate::facts::row::rows;
+use crate::facts::status::Status;
+use crate::facts::{Aside, CopyNote, Facts, TailKey};
+use crate::plan::Step;
+use crate::read::copy_progress::{CopyStage, Copying};
+use crate::read::copy_record::next_aside;
+use crate::read::room::binary_logs;
+use crate::read::tables::Tables;
+use crate::sql::{self};
+
+use super::{swap, tail};
+
+/// How long one step waits until transactions or logs are saved.
+const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
+
+impl Mysql {
+    /// Saves the transactions beyond the fork. With `on_diverged = "block"` it only counts them.
+    pub(super) async fn save_tail(
+        &mut self,
+        facts: &Facts,
+        epoch: Epoch,
+        found: Option<&Comparison>,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let own = &facts.own;
+        let dialect = facts.own.dialect;
+        let fork = found.map_or(Gtids::none(dialect), |it| it.fork.clone());
+        let key = TailKey::of(own, found);
+        let beyond: String = fork
+            .to_string()
+            .replace([':', ','], "_")
+            .chars()
+            .take(100)
+            .collect();
+        let beyond = if beyond.is_empty() {
+            "the-beginning"
+        } else {
+            &beyond
+        };
+        let name = format!(
+            "{}.epoch-{epoch}.beyond-{beyond}.binlog",
+            self.instance.service
+        );
+        let wanted = TailSpec {
+            dialect,
+            logs: binary_logs(&mut self.connections).await?.paths,
+            strays: found.and_then(|it| it.strays.clone()),
+            named: (dialect == Dialect::MySql).then(|| key.own.clone()),
+            to: facts
+                .settings
+                .may_resync
+                .then(|| unused(self.settings.save_dir.join(name))),
+            fork,
+        };
+        let work = |progress, access| on_disk(move || tail::read(&wanted, &progress, &access));
+        let activity = "saving the transactions that exist only on this instance";
+        let saving = self.saving.run(key, activity, SAVE_TIMEOUT, access, work);
+        saving.await.map(drop)
+    }
+
+    pub(super) async fn keep_logs(
+        &mut self,
+        own: &Status,
+        access: &WriteAccess,
+    ) -> Result<PathBuf, StoreError> {
+        let logs = binary_logs(&mut self.connections).await?.paths;
+        let directory = self.settings.save_dir.clone();
+        let prefix = format!("{}.binlogs", self.instance.service);
+        let work = |_, access| {
+            on_disk(move || {
+                let kept = swap::keep_logs(&logs, &directory, &prefix, &access);
+                kept.map_err(|error| {
+                    StoreError::file("cannot keep the binary logs in", &directory, error)
+                })
+            })
+        };
+        let key = own.replication.done.clone();
+        let activity = "saving the logs that exist only on this instance";
+        let keeping = self.keeping.run(key, activity, SAVE_TIMEOUT, access, work);
+        keeping.await
+    }
+
+    /// For logs that have nothing of their own. An agent on another machine cannot keep them.
+    pub(super) async fn keep_logs_if_readable(
+        &mut self,
+        own: &Status,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        match self.keep_logs(own, access).await {
+            Err(error @ StoreError::Local { .. }) => {
+                tracing::warn!("{error}");
+                Ok(())
+            }
+            kept => kept.map(drop),
+        }
+    }
+
+    pub(super) async fn commit_empty(
+        &mut self,
+        primary: &Endpoint,
+        gtids: &[String],
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let about = |error: ConnectionError| error.about(primary, "an empty commit");
+        // After an error a connection keeps its `GTID_NEXT`. So this one is not used again.
+        let mut conn = self
+            .connections
+            .connector
+            .to(primary)
+            .open()
+            .await
+            .map_err(about)?;
+        tracing::info!(gtids = %gtids.join(","), %primary, "committing errant GTIDs as empty transactions on the primary, because they changed no data");
+        conn.execute(&sql::commit_empty(gtids), self.connections.within, access)
+            .await
+            .map_err(about)
+    }
+
+    /// Deletes the binary logs and the relay logs, and sets the GTIDs. `state` is MariaDB's `gtid_binlog_state`.
+    pub(super) async fn set_gtids(
+        &mut self,
+        what: &str,
+        own: &Status,
+        state: &str,
+        gtids: &Gtids,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        if own.replication.unapplied().is_some() {
+            self.become_replica(own, true);
+        }
+        self.saving.forget();
+        self.earlier = Default::default();
+        // A restarted agent must not take this reset for somebody else's.
+        self.journal.note(|notes| {
+            notes.had.clear();
+            notes.is_replacing = true;
+        });
+        self.journal.flush().await?;
+        let within = self.settings.apply_within.max(self.connections.within);
+        let change = sql::reset_gtids(own, state, gtids);
+        let done = self.connections.execute_once(&change, within, access).await;
+        done.map_err(|error| self.connections.about(what, error))
+    }
+
+    pub(super) async fn begin_copy(
+        &mut self,
+        facts: &Facts,
+        primary: &Endpoint,
+        result: Option<RejoinResult>,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        self.has_copy_ended = false;
+        let own = &facts.own;
+        let job = self.copy_job(own, primary, next_aside(facts)).await?;
+        let Some(Ok(theirs)) = &facts.primary else {
+            return Ok(());
+        };
+        let original = Tables::of(&self.connections.connector.to(primary)).await?;
+        let method = facts.settings.copy_method;
+        let left_behind = || original.left_behind_by(method, &job.datadir);
+        if let Some(why) = job.impossible().or_else(left_behind) {
+            let saved: String = result.iter().map(|it| format!("{}; ", it.1)).collect();
+            return Err(StoreError::Blocked(format!("{saved}{why}")));
+        }
+        if own
+            .replica()
+            .is_some_and(|it| it.applies || it.has_receiver())
+        {
+            return Box::pin(self.take(&Step::StopApplier, facts, access)).await;
+        }
+        if facts.must_keep_logs() {
+            self.keep_logs(own, access).await?;
+        } else if !method.keeps_old_data() {
+            self.keep_logs_if_readable(own, access).await?;
+        }
+        let copy = facts.copy_note(&theirs.status, job.aside);
+        self.note_copy(copy, result).await?;
+        if self
+            .copier
+            .begin(primary.clone(), access, |progress, access| {
+                job.run(progress, access)
+            })
+        {
+            self.copied_tables = Some(original);
+            self.copying = Some(Copying {
+                from: primary.clone(),
+                stage: if method.keeps_old_data() {
+                    CopyStage::Fetching
+                } else {
+                    CopyStage::Replacing
+                },
+                process: facts.notes.process.clone(),
+                since: Instant::now(),
+                about: facts.room.copy_bytes,
+            });
+        }
+        Ok(())
+    }
+
+    async fn copy_job(
+        &mut self,
+        own: &Status,
+        primary: &Endpoint,
+        aside: Aside,
+    ) -> Result<Job, StoreError> {
+        let port = host_and_port(primary).1;
+        let places = match own.dialect {
+            Dialect::MariaDb => {
+                self.connections
+                    .read(
+                        "reading the paths of the data and log files",
+                        &sql::file_places(),
+                    )
+                    .await?
+            }
+            Dialect::MySql => Vec::new(),
+        };
+        Ok(Job {
+            aside,
+            places: rows(&places, 0).first().cloned().unwrap_or_default(),
+            settings: Arc::clone(&self.settings),
+            dialect: own.dialect,
+            connector: self.connections.connector.clone(),
+            primary: primary.clone(),
+            beside: self
+                .connections
+                .other_pid_file()
+                .is_some_and(|it| Process::find(it, port).is_some()),
+            datadir: PathBuf::from(own.values.text("datadir")),
+            service: self.instance.service.to_string(),
+        })
+    }
+
+    /// A clone drops the data at once, so these notes must be on disk before it begins.
+    async fn note_copy(
+        &mut self,
+        copy: CopyNote,
+        result: Option<RejoinResult>,
+    ) -> Result<(), StoreError> {
+        self.journal.note(|notes| notes.begin_copy(copy, result));
+        self.journal.flush().await
+    }
+
+    pub(super) async fn begin_swap(
+        &mut self,
+        facts: &Facts,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let (Some(copying), Some(copy)) = (&self.copying, &facts.notes.unverified_copy) else {
+            return Ok(());
+        };
+        let primary = copying.from.clone();
+        let job = self.copy_job(&facts.own, &primary, copy.aside).await?;
+        self.journal.note(|notes| notes.is_on_trial = true);
+        self.journal.flush().await?;
+        self.copier.forget();
+        self.copier
+            .begin(primary, access, |_, access| job.swap(access));
+        if let Some(copying) = &mut self.copying {
+            copying.stage = CopyStage::Replacing;
+        }
+        Ok(())
+    }
+}
+
+/// Runs work on files beside the thread that fences.
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let ended = tokio::task::spawn_blocking(work).await;
+    ended.map_err(std::io::Error::other)?
+}
+
+/// A path that no file has yet. Promise 11: a later tail must not replace an earlier one.
+fn unused(path: PathBuf) -> PathBuf {
+    let numbered = (2..1_000).map(|number| path.with_extension(format!("{number}.binlog")));
+    std::iter::once(path.clone())
+        .chain(numbered)
+        .find(|it| !it.exists())
+        .unwrap_or(path.clone())
+}

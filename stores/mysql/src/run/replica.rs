@@ -1,0 +1,115 @@
+//! The steps that make an instance a replica and keep it replicating.
+
+use std::time::Duration;
+
+use tenure_agent::driver::history::RejoinResult;
+use tenure_agent::driver::net::ConnectionError;
+use tenure_client::store::{StoreError, WriteAccess};
+use tenure_core::{Endpoint, Epoch};
+use tokio::time::Instant;
+
+use crate::Mysql;
+use crate::facts::Facts;
+use crate::facts::events::Event;
+use crate::facts::status::Status;
+use crate::sql::{self};
+
+/// A statement at a replica counts as blocked after this time. Clients of a replica have no writes to lose.
+pub(super) const REPLICA_HELD_UP_AFTER: Duration = Duration::from_millis(400);
+
+impl Mysql {
+    /// Notes that the instance is a replica, which fences no predecessor.
+    pub(super) fn become_replica(&mut self, own: &Status, discards_relay_log: bool) {
+        self.deposing.forget();
+        self.journal
+            .note(|notes| notes.become_replica(own, discards_relay_log));
+    }
+
+    pub(super) async fn attach(
+        &mut self,
+        facts: &Facts,
+        epoch: Epoch,
+        primary: &Endpoint,
+        compared: &RejoinResult,
+        access: &WriteAccess,
+    ) -> Result<(), ConnectionError> {
+        let own = &facts.own;
+        let applies = own.replica().is_some_and(|it| it.applies);
+        self.journal
+            .note(|notes| notes.rejoin.note(compared.clone(), facts.was_primary()));
+        self.become_replica(own, !applies);
+        self.forget_other_source(epoch, primary);
+        self.pause = None;
+        self.supervisor.quiesced_until = None;
+        self.checks.has_wrong_heartbeat = false;
+        let change = sql::attach(
+            own,
+            primary,
+            &facts.settings.account,
+            &self.settings.replication_password,
+            self.settings.tls.as_ref(),
+        );
+        self.connections
+            .send_despite_locks(&change, REPLICA_HELD_UP_AFTER, false, access)
+            .await?;
+        if let Some(Ok(theirs)) = &facts.primary {
+            self.note_source(own, primary, &theirs.status);
+            self.earlier.attached_at = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    pub(super) async fn start_applier(
+        &mut self,
+        own: &Status,
+        account: Option<&str>,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        if own
+            .replica()
+            .is_some_and(|it| it.discards_at_start(own.dialect))
+        {
+            self.become_replica(own, true);
+        }
+        if let Some(user) = account {
+            self.run_unlogged(own, vec![self.account_creation(user)], access)
+                .await?;
+        }
+        self.change(
+            "restarting the replication SQL thread",
+            &sql::start_applier(own.dialect),
+            access,
+        )
+        .await
+    }
+
+    pub(super) async fn disable_events(
+        &mut self,
+        own: &Status,
+        events: &[Event],
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
+        let described = |event| {
+            (
+                "disabling a scheduled event".to_owned(),
+                sql::disable_event(event),
+            )
+        };
+        self.run_unlogged(own, events.iter().map(described).collect(), access)
+            .await
+    }
+
+    /// The next observation retries a failure.
+    pub(super) async fn end_old_clients(&mut self, access: &WriteAccess) -> Result<(), StoreError> {
+        let now = Instant::now();
+        let ended = self.connections.end_applications(access).await;
+        ended.map_err(|error| self.connections.about("ending old connections", error))?;
+        if let Some(old) = &mut self.old_clients {
+            old.due.retain(|due| now < *due);
+        }
+        tracing::info!(
+            "disconnected the former primary's clients, so that they reconnect to the new primary"
+        );
+        Ok(())
+    }
+}
