@@ -59,7 +59,7 @@ struct LoopState {
     /// The sentences on recent steps, each with its end.
     notices: BTreeMap<String, Instant>,
     /// The precondition at which the latest request has ended. The leader makes such an instance idle and asks again only
-    /// much later, so a request to be idle does not clear this.
+    /// much later, so a request to be idle does not clear this. Nor does a plan that waits before it gets to that step.
     unmet: Option<String>,
     /// By problem: why its step has failed or was not tried.
     problems: BTreeMap<String, Problem>,
@@ -259,9 +259,6 @@ async fn reach<S: Store>(
 ) -> Result<(Proof, S::Facts), StoreError> {
     let began = Instant::now();
     let mut stepped = began;
-    if *goal != Goal::Idle {
-        state.unmet = None;
-    }
     loop {
         let facts = store.read(Purpose::Goal(goal, attempt.aspect)).await?;
         if goal.relies_on_data(attempt.aspect) && state.is_unreported(store.run_number(&facts)) {
@@ -275,7 +272,11 @@ async fn reach<S: Store>(
         attempt.waited = began.elapsed();
         attempt.since_step = stepped.elapsed();
         attempt.open_intent = state.intents.open().cloned();
-        let planned = match S::plan(&facts, goal, attempt) {
+        let next = S::plan(&facts, goal, attempt);
+        if *goal != Goal::Idle && !matches!(next, Next::NotYet(_) | Next::Wait(_)) {
+            state.unmet = None;
+        }
+        let planned = match next {
             Next::Take(planned) => planned,
             Next::Reached(proof) => return Ok((proof, facts)),
             Next::NotYet(what) => return Err(StoreError::UnderWay { what }),
@@ -478,7 +479,10 @@ impl LoopState {
         let unmet = self
             .unmet
             .clone()
-            .filter(|it| !seen.note.as_str().contains(it));
+            .filter(|it| !seen.note.as_str().contains(it))
+            .map(|it| {
+                format!("{it} (Tenure checks again by itself, which can take over a minute)")
+            });
         warn(seen, unmet);
         self.problems.retain(|_, it| it.at.elapsed() < PROBLEM_FOR);
         for problem in self.problems.values() {

@@ -25,6 +25,7 @@ struct World {
     kind: Option<StepKind>,
     needs: Vec<Precondition>,
     repairs: Vec<Repair<u32>>,
+    is_waiting: bool,
     is_stopped: bool,
     ignores_fences: bool,
     is_writable: bool,
@@ -103,6 +104,9 @@ impl Store for Counter {
     fn plan(facts: &World, _: &Goal, attempt: &Attempt<u32>) -> Next<u32> {
         if facts.blocked_at == Some(facts.value) {
             return Next::Blocked("stuck".to_owned());
+        }
+        if facts.is_waiting {
+            return Next::NotYet("waiting".to_owned());
         }
         let kind = match facts.value {
             REACHED if attempt.open_intent == Some(reset()) => return Next::CloseIntent,
@@ -496,6 +500,13 @@ async fn an_unmet_precondition_stays_in_the_report_while_the_instance_is_idle() 
         .carry_out(follow.clone(), None)
         .await
         .unwrap_err();
+    // The primary shuts a replica out before the leader makes it idle.
+    store.world().is_waiting = true;
+    reconciler
+        .carry_out(follow.clone(), None)
+        .await
+        .unwrap_err();
+    store.world().is_waiting = false;
     store.world().value = REACHED;
     reach_goal(&mut reconciler).await.unwrap();
     tokio::time::advance(PROBLEM_FOR * 10).await;
