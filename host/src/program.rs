@@ -13,12 +13,38 @@ use tokio::time::timeout;
 /// the output open forever.
 const DRAIN: Duration = Duration::from_millis(50);
 
-/// Kills a process group when it is dropped. Otherwise a script's children would outlive its time limit.
-struct Group(Option<Pid>);
+/// The process group of a program. It is killed when this value is dropped or this process dies. Otherwise a script's
+/// children would outlive its time limit.
+#[derive(Debug)]
+pub struct ProcessGroup {
+    id: Option<Pid>,
+    watchdog: Option<Child>,
+}
 
-impl Drop for Group {
+impl ProcessGroup {
+    /// Starts a program in a new process group.
+    ///
+    /// # Errors
+    /// When the program cannot be started. A retry is safe.
+    pub fn spawn(command: &mut Command) -> io::Result<(Child, Self)> {
+        let child = command.process_group(0).kill_on_drop(true).spawn()?;
+        let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        let watchdog = id.and_then(watchdog);
+        Ok((child, Self { id, watchdog }))
+    }
+
+    /// Lets the remaining processes go on.
+    async fn release(mut self) {
+        self.id = None;
+        if let Some(watchdog) = &mut self.watchdog {
+            let _gone = watchdog.kill().await;
+        }
+    }
+}
+
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        if let Some(group) = self.0 {
+        if let Some(group) = self.id {
             let _gone = kill_process_group(group, Signal::KILL);
         }
     }
@@ -48,9 +74,7 @@ fn watchdog(group: Pid) -> Option<Child> {
 /// # Errors
 /// The system's error, if the program cannot be started or awaited.
 pub async fn run(command: &mut Command, input: &[u8], bytes_max: usize) -> io::Result<Output> {
-    let mut child = command.process_group(0).kill_on_drop(true).spawn()?;
-    let mut group = Group(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
-    let watchdog = group.0.and_then(watchdog);
+    let (mut child, group) = ProcessGroup::spawn(command)?;
     let (to, out, err) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let write = async {
@@ -74,10 +98,7 @@ pub async fn run(command: &mut Command, input: &[u8], bytes_max: usize) -> io::R
         }
     };
     // The program may have started a server, which must go on running.
-    group.0 = None;
-    if let Some(mut watchdog) = watchdog {
-        let _gone = watchdog.kill().await;
-    }
+    group.release().await;
     Ok(Output {
         status,
         stdout,

@@ -181,6 +181,30 @@ async fn a_second_try_keeps_the_data_that_the_first_has_replaced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
+async fn a_backup_that_cannot_be_unpacked_leaves_neither_files_nor_processes() {
+    let mut deployment = Deployment::with_primary_elsewhere().await;
+    let lock = deployment.directory.path().join("lock");
+    let script = format!("exec 9>{}\nflock 9\nsleep 600 &\nyes\n", lock.display());
+    let backup = deployment.program("backup", &script);
+    deployment.told_how(format!("backup = {backup}\n")).await;
+    deployment.whole().await;
+    let _load = deployment.busy().await;
+    deployment.comes_too_late().await;
+    deployment.names(LATE, "mbstream failed").await;
+    let copy = deployment.stores[&LATE]
+        .files
+        .data()
+        .with_extension("tenure-copy");
+    eventually("the backup and its child are gone", || async {
+        let mut flock = std::process::Command::new("flock");
+        let locking = flock.arg("--nonblock").arg(&lock).arg("true").status();
+        (!copy.exists() && locking.expect("flock runs").success()).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn a_backup_that_arrives_during_maintenance_replaces_nothing_before_its_end() {
     let mut deployment = Deployment::with_primary_elsewhere().await;
     let load = deployment.busy().await;

@@ -8,7 +8,6 @@
 //! the instance and swaps the directories.
 
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -19,7 +18,8 @@ use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::program::{CommandSpec, run};
 use tenure_client::store::{StoreError, WriteAccess};
 use tenure_core::Endpoint;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tenure_host::program::ProcessGroup;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -38,6 +38,9 @@ const OUTPUT_MAX: usize = 1024 * 1024;
 /// How much of a program's error output an error repeats.
 const COMPLAINT_BYTES_MAX: usize = 300;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How long a backup's stream may be silent once it has begun. `ssh` to a machine that has lost power waits for hours, but a
+/// working backup may also wait for a lock.
+const SILENCE_MAX: Duration = Duration::from_secs(600);
 /// How long a server may take to load a plug-in.
 const PLUGIN_WITHIN: Duration = Duration::from_secs(5);
 
@@ -209,11 +212,27 @@ impl Job {
         }
         fs::create_dir_all(&copy)
             .map_err(|error| StoreError::file("cannot create directory", &copy, error))?;
+        let fetched = self.fetch(&copy, progress, access).await;
+        // Half a backup may have filled the disk on which the instance still runs.
+        if fetched.is_err()
+            && let Err(error) = remove(&copy, access)
+        {
+            tracing::warn!("{error}");
+        }
+        fetched
+    }
 
+    /// Receives a backup into an empty directory, and prepares it for a start.
+    async fn fetch(
+        &self,
+        copy: &Path,
+        progress: &StepProgress,
+        access: &WriteAccess,
+    ) -> Result<(), StoreError> {
         let options = Options::write(&self.settings, &self.primary, access)?;
         let received = timeout(
             self.settings.reclone_within,
-            self.receive(&copy, &options, progress),
+            self.receive(copy, &options, progress),
         )
         .await;
         drop(options);
@@ -269,63 +288,44 @@ impl Job {
         let unpack = ["mbstream", "-x", "-C", &copy.display().to_string()].map(str::to_owned);
         let mut source = self.spawn(&backup, Stdio::null())?;
         let mut sink = self.spawn(&unpack, Stdio::piped())?;
-        // A program blocks on a full pipe if its output is not read.
-        let complaints = [complaint(&mut source), complaint(&mut sink)];
-        self.pour(&mut source, &mut sink, progress)
-            .await
-            .map_err(|error| failed(&backup, &error.to_string()))?;
-        let sent = source
-            .wait()
-            .await
-            .map_err(|error| failed(&backup, &error.to_string()))?;
-        let unpacked = sink
-            .wait()
-            .await
-            .map_err(|error| failed(&unpack, &error.to_string()))?;
-        let ended = [(sent, &backup[..]), (unpacked, &unpack[..])];
-        for ((status, argv), complaint) in ended.into_iter().zip(complaints) {
-            if !status.success() {
-                return Err(failed(argv, &complaint.await.unwrap_or_default()));
+        let (Some(from), Some(to)) = (source.child.stdout.take(), sink.child.stdin.take()) else {
+            return Err(failed(&backup, "its output cannot be read"));
+        };
+        match pour(from, to, progress).await? {
+            StreamEnd::Complete => {
+                source.finish().await?;
+                sink.finish().await
+            }
+            // The backup now fails too, but only `mbstream` knows the cause, such as a full disk.
+            StreamEnd::Refused => {
+                sink.finish().await?;
+                Err(failed(&unpack, "it ended before the backup did"))
             }
         }
-        Ok(())
     }
 
-    fn spawn(&self, argv: &[String], stdin: Stdio) -> Result<Child, StoreError> {
+    fn spawn<'a>(&self, argv: &'a [String], stdin: Stdio) -> Result<Running<'a>, StoreError> {
         let (program, arguments) = argv
             .split_first()
             .ok_or_else(|| failed(argv, "the command is empty"))?;
-        Command::new(program)
+        let mut command = Command::new(program);
+        command
             .args(arguments)
             .env("TENURE_SERVICE", &self.service)
             .env("TENURE_PRIMARY", self.primary.as_str())
             .stdin(stdin)
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(|error| failed(argv, &error.to_string()))
-    }
-
-    async fn pour(
-        &self,
-        source: &mut Child,
-        sink: &mut Child,
-        progress: &StepProgress,
-    ) -> io::Result<()> {
-        let (Some(mut from), Some(mut to)) = (source.stdout.take(), sink.stdin.take()) else {
-            return Err(io::Error::other("its output cannot be read"));
-        };
-        let mut chunk = vec![0; CHUNK];
-        loop {
-            let count = from.read(&mut chunk).await?;
-            if count == 0 {
-                return to.shutdown().await;
-            }
-            to.write_all(&chunk[..count]).await?;
-            let count = u64::try_from(count).unwrap_or(0);
-            progress.add(count);
-        }
+            .stderr(Stdio::piped());
+        let (mut child, group) =
+            ProcessGroup::spawn(&mut command).map_err(|error| failed(argv, &error.to_string()))?;
+        // A program blocks on a full pipe if its output is not read.
+        let complaint = complaint(&mut child);
+        Ok(Running {
+            argv,
+            child,
+            complaint,
+            group,
+        })
     }
 
     /// Stops the instance by the operator's `stop`, or else by `SHUTDOWN`, and waits until it is gone.
@@ -365,6 +365,59 @@ impl Job {
     }
 }
 
+/// The program at one end of a backup's stream.
+struct Running<'a> {
+    argv: &'a [String],
+    child: Child,
+    complaint: JoinHandle<String>,
+    group: ProcessGroup,
+}
+
+impl Running<'_> {
+    /// Waits for the program's exit, which must be a success.
+    async fn finish(mut self) -> Result<(), StoreError> {
+        let status = self
+            .child
+            .wait()
+            .await
+            .map_err(|error| failed(self.argv, &error.to_string()))?;
+        // A process that the program has left behind would keep its error output open.
+        drop(self.group);
+        if status.success() {
+            return Ok(());
+        }
+        Err(failed(self.argv, &self.complaint.await.unwrap_or_default()))
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum StreamEnd {
+    Complete,
+    /// The receiver has closed its input.
+    Refused,
+}
+
+/// Passes a stream on, counts its bytes, and closes both ends.
+async fn pour(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    progress: &StepProgress,
+) -> Result<StreamEnd, StoreError> {
+    let mut chunk = vec![0; CHUNK];
+    // An operator's program may make the whole backup before it prints the first byte.
+    let mut count = from.read(&mut chunk).await?;
+    while count > 0 {
+        if to.write_all(&chunk[..count]).await.is_err() {
+            return Ok(StreamEnd::Refused);
+        }
+        progress.add(u64::try_from(count).unwrap_or(0));
+        count = timeout(SILENCE_MAX, from.read(&mut chunk))
+            .await
+            .map_err(|_| StoreError::timed_out("waiting for more of the backup", SILENCE_MAX))??;
+    }
+    Ok(StreamEnd::Complete)
+}
+
 /// A setting with which the server would not start on a copy.
 fn misplaced(datadir: &Path, places: &Row) -> Option<&'static str> {
     let logs = datadir.join(places.text("logs"));
@@ -384,6 +437,20 @@ fn failed(argv: &[String], why: &str) -> StoreError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_may_begin_late_but_not_fall_silent() {
+        let (mut backup, from) = tokio::io::duplex(CHUNK);
+        let progress = StepProgress::default();
+        let mut pouring = std::pin::pin!(pour(from, tokio::io::sink(), &progress));
+        assert!(timeout(SILENCE_MAX * 2, &mut pouring).await.is_err());
+        backup.write_all(b"begun").await.unwrap();
+        let ended = timeout(SILENCE_MAX * 2, pouring).await;
+        assert!(
+            matches!(ended, Ok(Err(StoreError::TimedOut { .. }))),
+            "{ended:?}"
+        );
+    }
 
     #[test]
     fn a_copy_needs_all_files_of_innodb_in_the_data_directory() {
