@@ -200,6 +200,8 @@ pub(crate) struct Facts {
     pub(crate) free_space: Option<u64>,
     /// How long a failed save of Redis has kept the agent from asking for another one.
     pub(crate) save_avoided_for: Duration,
+    /// Whether several full resyncs have failed in a row, and the pause before the next is not over.
+    pub(crate) is_resync_paused: bool,
     pub(crate) notes: Notes,
     pub(crate) settings: PlanSettings,
     pub(crate) is_managed: bool,

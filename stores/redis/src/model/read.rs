@@ -154,6 +154,7 @@ impl Instance {
             comparing: self.agent.comparing(),
             free_space: None,
             save_avoided_for: Duration::ZERO,
+            is_resync_paused: false,
             notes: self.notes.clone(),
             settings: PlanSettings {
                 endpoint: endpoint(at),

@@ -16,8 +16,9 @@ use crate::facts::tail::SaveOutcome;
 use crate::facts::{Facts, Primary};
 
 /// Redis shows a failed save until the next one works, and without save points it never tries by itself. So the agent
-/// risks one attempt after this time. Otherwise a repaired disk would go unnoticed.
-const SAVE_AVOIDED_FOR: Duration = Duration::from_secs(60);
+/// risks one attempt after this time. Otherwise a repaired disk would go unnoticed, while writes may be waiting for this
+/// replica. With save points, Redis itself tries again at the same interval.
+const SAVE_AVOIDED_FOR: Duration = Duration::from_secs(5);
 
 /// The releases of Redis that have changed the format of the RDB file, the latest last. No earlier release loads it.
 const RDB_FORMATS: [StoreVersion; 3] = [

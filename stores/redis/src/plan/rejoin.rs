@@ -126,6 +126,12 @@ fn before_attach(
              to the replica, or discard the replica's data by running REPLICAOF {host} {port} on it"
         ));
     }
+    // Each full resync costs the primary a fork and all its data. A new primary may need this replica at once.
+    if facts.is_resync_paused && facts.notes.follows(epoch, primary) {
+        return Next::NotYet(format!(
+            "waiting a few seconds before the next full resynchronization from {primary}, because the latest ones failed"
+        ));
+    }
     let own = &facts.own.replication.track;
 
     let attach =
@@ -180,10 +186,12 @@ impl Target<'_> {
     }
 }
 
-/// The kind of an attach that destroys nothing. If an operator has stopped a replica's replication, attaching it again is
-/// no part of a change of role.
+/// The kind of an attach that destroys no write. It is no part of a change of role if it would undo an operator's work: a
+/// stop of the replication, or a restart, which may have loaded a backup.
 fn harmless_kind(facts: &Facts) -> StepKind {
-    if facts.own.replication.upstream.is_none() && !facts.was_primary() {
+    let is_detached = facts.own.replication.upstream.is_none() && !facts.was_primary();
+    let may_be_restored = facts.notes.is_restarted && !facts.own.is_empty();
+    if is_detached || may_be_restored {
         return StepKind::Routine;
     }
     StepKind::Role

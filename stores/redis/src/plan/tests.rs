@@ -76,6 +76,7 @@ fn facts() -> Facts {
         comparing: LongStepState::Idle,
         free_space: Some(1_000),
         save_avoided_for: Duration::ZERO,
+        is_resync_paused: false,
         notes: Notes {
             role: Some(Role::Primary {
                 epoch: Epoch(1),
@@ -322,7 +323,7 @@ fn a_save_is_not_tried_without_room_or_a_working_disk() {
         // Only all data need a save. The backlog decides whether it is those or the tail.
         ("SaveTail", |it| { it.own.replication.track.offset = 110; it.own.persistence.has_save_failed = true; }),
         (NO_SAVE, |it| { it.own.replication.track.offset = 110; it.own.persistence.has_save_failed = true; it.own.replication.backlog_from = Some(102); }),
-        ("SaveTail", |it| { without_history(it); it.own.persistence.has_save_failed = true; it.save_avoided_for = Duration::from_secs(60); }),
+        ("SaveTail", |it| { without_history(it); it.own.persistence.has_save_failed = true; it.save_avoided_for = Duration::from_secs(5); }),
     ]);
 }
 
@@ -344,6 +345,37 @@ fn a_full_resync_needs_a_primary_that_can_save_and_a_replica_that_can_load() {
         ("needs version 7.2", |it| { saved(it, 1); theirs(it).version = "7.2.4".to_owned(); }),
         ("Attach", |it| theirs(it).lacks_working_save = true),
         ("new:1 would have to save", |it| { newer(it, "7.0.15"); theirs(it).lacks_working_save = true; }),
+        ("Attach", |it| { newer(it, "7.0.15"); theirs(it).lacks_working_save = true; it.save_avoided_for = Duration::from_secs(5); }),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn failed_resyncs_delay_no_attach_to_a_new_primary() {
+    fn failed_in(facts: &mut Facts, epoch: Epoch) {
+        facts.is_resync_paused = true;
+        facts.notes.followed = Some(Followed { epoch, primary: endpoint("new"), run: "p".to_owned() });
+    }
+    check(&replica(), &first(), &[
+        ("the latest ones failed", |it| failed_in(it, Epoch(2))),
+        ("Attach", |it| failed_in(it, Epoch(1))),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn in_maintenance_a_restarted_instance_keeps_the_data_that_it_has_loaded() {
+    fn restart(facts: &mut Facts) {
+        facts.notes.note_new_run("first");
+        facts.notes.note_new_run("second");
+        follow(facts, "connect", CLOSED);
+    }
+    check(&replica(), &first(), &[("Attach", restart)]);
+    check_in(Maintenance::On, &replica(), &first(), &[
+        ("Withheld", restart),
+        ("Withheld", |it| { it.notes.note_link(); restart(it); }),
+        ("Attach", |it| { restart(it); it.notes.note_link(); }),
+        ("Attach", |it| { restart(it); without_history(it); it.own.keys = 0; }),
     ]);
 }
 

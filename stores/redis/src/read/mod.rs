@@ -78,6 +78,7 @@ impl Redis {
             comparing: self.comparing.state(),
             free_space: None,
             save_avoided_for: Duration::ZERO,
+            is_resync_paused: self.resync.is_paused(Instant::now()),
             notes: self.journal.notes().clone(),
             settings: PlanSettings {
                 endpoint: self.settings.endpoint.clone(),
@@ -322,6 +323,7 @@ impl Redis {
         });
         if own.is_linked() && self.supervisor.managed {
             self.journal.note(Notes::note_link);
+            self.resync.note_link();
         }
         if !self.supervisor.managed {
             self.note_former().await;

@@ -50,6 +50,10 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 /// This many full resyncs within [`REPEATS_WITHIN`] get a remark.
 const REPEATS: usize = 3;
 const REPEATS_WITHIN: Duration = Duration::from_secs(600);
+/// After that many without a link, the agent pauses this long before the next one, and twice as long each further time.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+/// Writes may be waiting for this replica, so a repair must not go unnoticed for long.
+const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 
 /// The recent full resyncs of a replica.
 #[derive(Debug, Default)]
@@ -60,6 +64,8 @@ pub(crate) struct Resync {
     began: Vec<Instant>,
     seen_at: Option<Instant>,
     is_running: bool,
+    /// How many have begun since the link was last up.
+    since_link: usize,
 }
 
 impl Resync {
@@ -67,6 +73,22 @@ impl Resync {
     pub(crate) fn begin(&mut self) {
         self.question.is_due(Duration::ZERO);
         self.is_running = false;
+    }
+
+    pub(crate) fn note_link(&mut self) {
+        self.since_link = 0;
+    }
+
+    /// Whether it is too early for another full resync.
+    pub(crate) fn is_paused(&self, now: Instant) -> bool {
+        self.seen_at.is_some_and(|at| now - at < self.pause())
+    }
+
+    fn pause(&self) -> Duration {
+        if self.since_link < REPEATS {
+            return Duration::ZERO;
+        }
+        (REPEATS..self.since_link).fold(FIRST_PAUSE, |pause, _| (pause * 2).min(LONGEST_PAUSE))
     }
 
     pub(crate) fn is_question_due(&mut self) -> bool {
@@ -93,16 +115,21 @@ impl Resync {
     pub(crate) fn see(&mut self, is_running: bool) -> Option<String> {
         let now = Instant::now();
         if is_running {
-            self.began.extend((!self.is_running).then_some(now));
+            if !self.is_running {
+                self.began.push(now);
+                self.since_link += 1;
+            }
             self.is_running = true;
             self.seen_at = Some(now);
         }
         self.began.retain(|at| now - *at < REPEATS_WITHIN);
-        let is_recent = self.seen_at.is_some_and(|at| now - at < COUNTS_FOR);
+        let is_recent = self
+            .seen_at
+            .is_some_and(|at| now - at < self.pause() + COUNTS_FOR);
         (is_recent && self.began.len() >= REPEATS).then(|| {
             format!(
-                "this replica has begun {} full resynchronizations in a row. Often the primary's \
-             client-output-buffer-limit for replicas is too low; see the Redis logs of both",
+                "this replica has begun {} full resynchronizations in a row. Often its disk is full, or the primary's \
+                 client-output-buffer-limit for replicas is too low; see the Redis logs of both",
                 self.began.len()
             )
         })
@@ -112,6 +139,22 @@ impl Resync {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_pause_between_failed_resyncs_grows_until_the_link_is_up() {
+        let mut resync = Resync::default();
+        for seconds in [0, 0, 1, 2, 4, 8, 8] {
+            resync.begin();
+            resync.see(true);
+            resync.see(true);
+            let seen_at = resync.seen_at.unwrap();
+            let free_after =
+                (0..60).find(|it| !resync.is_paused(seen_at + Duration::from_secs(*it)));
+            assert_eq!(free_after, Some(seconds));
+        }
+        resync.note_link();
+        assert!(!resync.is_paused(Instant::now()));
+    }
 
     #[test]
     fn a_wait_with_short_breaks_ends_after_a_minute() {
