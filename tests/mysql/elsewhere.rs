@@ -184,21 +184,26 @@ async fn a_second_try_keeps_the_data_that_the_first_has_replaced() {
 async fn a_backup_that_cannot_be_unpacked_leaves_neither_files_nor_processes() {
     let mut deployment = Deployment::with_primary_elsewhere().await;
     let lock = deployment.directory.path().join("lock");
-    let script = format!("exec 9>{}\nflock 9\nsleep 600 &\nyes\n", lock.display());
+    let copy = deployment.stores[&LATE]
+        .files
+        .data()
+        .with_extension("tenure-copy");
+    let half = copy.join("half");
+    let script = format!(
+        "exec 9>{}\nflock 9\ntouch {}\nsleep 600 &\nyes\n",
+        lock.display(),
+        half.display()
+    );
     let backup = deployment.program("backup", &script);
     deployment.told_how(format!("backup = {backup}\n")).await;
     deployment.whole().await;
     let _load = deployment.busy().await;
     deployment.comes_too_late().await;
     deployment.names(LATE, "mbstream failed").await;
-    let copy = deployment.stores[&LATE]
-        .files
-        .data()
-        .with_extension("tenure-copy");
     eventually("the backup and its child are gone", || async {
         let mut flock = std::process::Command::new("flock");
         let locking = flock.arg("--nonblock").arg(&lock).arg("true").status();
-        (!copy.exists() && locking.expect("flock runs").success()).then_some(())
+        (copy.exists() && !half.exists() && locking.expect("flock runs").success()).then_some(())
     })
     .await;
 }

@@ -7,7 +7,6 @@
 //! `mariadb-backup` copies into a directory beside the old data. When that copy is complete, a second step stops
 //! the instance and swaps the directories.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -24,7 +23,8 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::swap::{Options, remove, remove_log_index, replace, set_logs_aside};
+use super::on_disk;
+use super::swap::{Options, make_empty, remove, remove_log_index, replace, set_logs_aside};
 use crate::connection::Connector;
 use crate::facts::Aside;
 use crate::facts::dialect::Dialect;
@@ -206,16 +206,19 @@ impl Job {
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
         let copy = beside(&self.datadir, NEW);
-        remove(&copy, access)?;
+        let empty_copy = || {
+            let (copy, access) = (copy.clone(), access.clone());
+            on_disk(move || make_empty(&copy, &access))
+        };
+        empty_copy().await?;
         for aside in self.aside.emptied() {
-            remove(&beside(&self.datadir, aside.ending()), access)?;
+            let (old, access) = (beside(&self.datadir, aside.ending()), access.clone());
+            on_disk(move || remove(&old, &access)).await?;
         }
-        fs::create_dir_all(&copy)
-            .map_err(|error| StoreError::file("cannot create directory", &copy, error))?;
         let fetched = self.fetch(&copy, progress, access).await;
         // Half a backup may have filled the disk on which the instance still runs.
         if fetched.is_err()
-            && let Err(error) = remove(&copy, access)
+            && let Err(error) = empty_copy().await
         {
             tracing::warn!("{error}");
         }

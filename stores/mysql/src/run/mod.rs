@@ -493,3 +493,11 @@ impl Mysql {
             .map(Some)
     }
 }
+
+/// Runs work on files beside the thread that fences.
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let ended = tokio::task::spawn_blocking(work).await;
+    ended.map_err(std::io::Error::other)?
+}

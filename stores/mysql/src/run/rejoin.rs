@@ -28,7 +28,7 @@ use crate::read::room::binary_logs;
 use crate::read::tables::Tables;
 use crate::sql::{self};
 
-use super::{swap, tail};
+use super::{on_disk, swap, tail};
 
 /// How long one step waits until transactions or logs are saved.
 const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -281,14 +281,6 @@ impl Mysql {
         }
         Ok(())
     }
-}
-
-/// Runs work on files beside the thread that fences.
-async fn on_disk<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, StoreError> {
-    let ended = tokio::task::spawn_blocking(work).await;
-    ended.map_err(std::io::Error::other)?
 }
 
 /// A path that no file has yet. Promise 11: a later tail must not replace an earlier one.

@@ -70,6 +70,28 @@ pub(crate) fn remove(directory: &Path, _: &WriteAccess) -> Result<(), StoreError
     }
 }
 
+/// Leaves an empty directory for a backup. An existing one stays, because it shows a restarted agent that no swap has
+/// happened.
+pub(crate) fn make_empty(directory: &Path, _: &WriteAccess) -> Result<(), StoreError> {
+    let empty = || -> io::Result<()> {
+        // What a link points to is not the agent's to delete.
+        if directory.is_symlink() {
+            fs::remove_file(directory)?;
+        }
+        fs::create_dir_all(directory)?;
+        for entry in fs::read_dir(directory)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                fs::remove_dir_all(entry.path())?;
+            } else {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    };
+    empty().map_err(|error| StoreError::file("cannot make an empty directory at", directory, error))
+}
+
 /// Puts the old data back if an agent has ended between the two renames of [`replace`].
 pub(crate) fn undo_half_a_swap(
     datadir: &Path,
