@@ -56,9 +56,6 @@ pub(crate) struct Fork {
 pub(crate) struct Notes {
     /// The run id of the process that was observed last.
     pub(crate) run: Option<String>,
-    /// Whether that process has replaced an earlier one, and has been neither linked nor promoted since.
-    #[serde(default)]
-    pub(crate) is_restarted: bool,
     pub(crate) role: Option<Role>,
     pub(crate) followed: Option<Followed>,
     /// Without its offset, which changes with every write.
@@ -84,7 +81,6 @@ impl Notes {
 
     /// Notes that Redis has another process than the one that was observed last.
     pub(crate) fn note_new_run(&mut self, run: &str) {
-        self.is_restarted = self.run.is_some();
         self.run = Some(run.to_owned());
         self.fork = None;
         // The new process numbers its connections from the start.
@@ -107,7 +103,6 @@ impl Notes {
     /// Notes that the link is up, so that the instance has nothing of its own any more.
     pub(crate) fn note_link(&mut self) {
         self.role = Some(Role::Replica);
-        self.is_restarted = false;
         self.fork = None;
     }
 

@@ -186,12 +186,13 @@ impl Target<'_> {
     }
 }
 
-/// The kind of an attach that destroys no write. It is no part of a change of role if it would undo an operator's work: a
-/// stop of the replication, or a restart, which may have loaded a backup.
+/// The kind of an attach that destroys nothing. If an operator has stopped a replica's replication, attaching it again is
+/// no part of a change of role.
+///
+/// A replica that was only restarted is attached in maintenance too. Otherwise each reboot would leave a member that never
+/// links, and such a member blocks a failover.
 fn harmless_kind(facts: &Facts) -> StepKind {
-    let is_detached = facts.own.replication.upstream.is_none() && !facts.was_primary();
-    let may_be_restored = facts.notes.is_restarted && !facts.own.is_empty();
-    if is_detached || may_be_restored {
+    if facts.own.replication.upstream.is_none() && !facts.was_primary() {
         return StepKind::Routine;
     }
     StepKind::Role

@@ -364,18 +364,9 @@ fn failed_resyncs_delay_no_attach_to_a_new_primary() {
 
 #[test]
 #[rustfmt::skip]
-fn in_maintenance_a_restarted_instance_keeps_the_data_that_it_has_loaded() {
-    fn restart(facts: &mut Facts) {
-        facts.notes.note_new_run("first");
-        facts.notes.note_new_run("second");
-        follow(facts, "connect", CLOSED);
-    }
-    check(&replica(), &first(), &[("Attach", restart)]);
+fn a_replica_that_is_rebooted_in_maintenance_is_attached_again() {
     check_in(Maintenance::On, &replica(), &first(), &[
-        ("Withheld", restart),
-        ("Withheld", |it| { it.notes.note_link(); restart(it); }),
-        ("Attach", |it| { restart(it); it.notes.note_link(); }),
-        ("Attach", |it| { restart(it); without_history(it); it.own.keys = 0; }),
+        ("Attach", |it| { it.notes.note_new_run("first"); it.notes.note_link(); it.notes.note_new_run("second"); follow(it, "connect", CLOSED); }),
     ]);
 }
 
