@@ -52,6 +52,8 @@ pub(super) struct Outputs<S> {
     /// The outputs that wait for that state: at most one heartbeat, one request for each instance, and
     /// [`AgentOutput::Left`].
     buffered: Vec<AgentOutput>,
+    /// The process for which the latest request of each primary was made. It may restart while that request is buffered.
+    requested_runs: BTreeMap<ServiceName, u64>,
     asks: JoinSet<()>,
     /// The leases that stores have received.
     leases: BTreeMap<ServiceName, Validity>,
@@ -74,6 +76,7 @@ impl<S: StateSaver> Outputs<S> {
             number: 0,
             behind: false,
             buffered: Vec::new(),
+            requested_runs: BTreeMap::new(),
             asks: JoinSet::new(),
             leases: BTreeMap::new(),
             lapsed: Vec::new(),
@@ -108,6 +111,14 @@ impl<S: StateSaver> Outputs<S> {
     pub(super) fn sort(&mut self, out: Vec<AgentOutput>) -> Vec<AgentOutput> {
         let mut ready = self.released();
         for output in out {
+            if let AgentOutput::Request {
+                service, request, ..
+            } = &output
+                && request.is_void_after_restart()
+            {
+                let run = self.kept.services.get(service).map_or(0, |it| it.run);
+                self.requested_runs.insert(service.clone(), run);
+            }
             if let AgentOutput::Persist(kept) = output {
                 self.keep(kept);
             } else if self.behind {
@@ -242,9 +253,11 @@ impl<S: StateSaver> Outputs<S> {
             let new = || Validity::new(goal.epoch, kept.leased_until);
             lease.or_insert_with(new).clone()
         });
-        // A restarted instance may have lost the data that it was chosen for. So a promotion is for one
-        // process only.
-        let run = request.promotion().map_or(0, |_| kept.run);
+        let run = if request.is_void_after_restart() {
+            self.requested_runs.remove(service).unwrap_or(kept.run)
+        } else {
+            0
+        };
         if let Some(slot) = self.targets.slots.get(service) {
             slot.put(Order {
                 id,

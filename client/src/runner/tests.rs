@@ -110,13 +110,8 @@ fn spawn_instance(reconciler: Reconciler) -> (Arc<Slot>, Reports, JoinSet<()>) {
     (slot, reports, tasks)
 }
 
-/// Gives the task of an instance an order to promote the process `run`, with a lease that ends at `until`.
-async fn promote(store: &Obedient, until: Moment, run: u64) -> Result<Proof, RequestError> {
-    let (slot, mut reports, _tasks) = spawn_instance(Reconciler::new(store.clone()));
-    timeout(BOUND, reports.recv())
-        .await
-        .expect("the first observation arrives");
-    let goal = Goal::Primary(PrimaryGoal {
+fn primary_goal() -> Goal {
+    Goal::Primary(PrimaryGoal {
         epoch: Epoch(1),
         acks: AckSettings {
             write_acks: 0,
@@ -124,7 +119,16 @@ async fn promote(store: &Obedient, until: Moment, run: u64) -> Result<Proof, Req
         },
         members: BTreeMap::new(),
         pause: None,
-    });
+    })
+}
+
+/// Gives the task of an instance an order to promote the process `run`, with a lease that ends at `until`.
+async fn promote(store: &Obedient, until: Moment, run: u64) -> Result<Proof, RequestError> {
+    let (slot, mut reports, _tasks) = spawn_instance(Reconciler::new(store.clone()));
+    timeout(BOUND, reports.recv())
+        .await
+        .expect("the first observation arrives");
+    let goal = primary_goal();
     slot.put(Order {
         id: 1,
         request: StoreRequest::Reach {
@@ -171,6 +175,38 @@ async fn an_order_does_not_start_after_the_process_restarted() {
         .await
         .expect("an order for the current process starts");
     assert!(store.0.borrow().lease.is_some());
+}
+
+#[tokio::test]
+async fn a_request_for_members_that_waits_across_a_restart_stays_bound_to_the_old_process() {
+    let slot = Arc::new(Slot::default());
+    let targets = Targets {
+        slots: [(service(), slot.clone())].into(),
+        saver: Unsaved,
+        asker: Arc::new(PledgeSender::new()),
+        answer: mpsc::channel(1).0,
+        books: BTreeMap::new(),
+        left: watch::Sender::new(false),
+    };
+    let observed = |run| {
+        let mut kept = PersistentState::default();
+        kept.services.entry(service()).or_default().run = run;
+        AgentOutput::Persist(kept)
+    };
+    let request = AgentOutput::Request {
+        service: service(),
+        id: 1,
+        request: StoreRequest::Reach {
+            goal: primary_goal(),
+            aspect: Aspect::Members,
+        },
+    };
+    let mut outputs = Outputs::new(targets, PersistentState::default());
+    for ready in outputs.sort(vec![observed(1), request, observed(2)]) {
+        outputs.carry_out(ready);
+    }
+    let order = timeout(BOUND, slot.take()).await.expect("an order arrives");
+    assert_eq!(order.run, 1);
 }
 
 /// A journal that could not be read.

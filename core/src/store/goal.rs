@@ -144,6 +144,15 @@ impl StoreRequest {
         (aspect == Aspect::Role).then_some(goal)
     }
 
+    /// Whether the request is only for the process that the agent knew when it made the request.
+    ///
+    /// Promise 3: a restarted primary may have lost writes. It must not be promoted, and must not admit its replicas, which
+    /// would then replace their data with its own.
+    #[must_use]
+    pub fn is_void_after_restart(&self) -> bool {
+        self.of_primary().is_some()
+    }
+
     /// Whether the request lets writes in, so that it must not begin without a lease.
     #[must_use]
     pub fn needs_lease(&self) -> bool {

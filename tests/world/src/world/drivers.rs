@@ -42,6 +42,8 @@ pub struct Order {
     session: u64,
     id: u64,
     request: StoreRequest,
+    /// The process that the agent had observed last.
+    run: u64,
 }
 
 /// How far a request has come.
@@ -208,6 +210,7 @@ impl<M: Model> Driver<M> {
                     return Progress::Unanswered;
                 }
                 Next::Reached(proof) => {
+                    world.check_same_process(order);
                     self.model.fulfilled(at, &order.request, Some(&facts));
                     return Progress::Ended(Ok(proof));
                 }
@@ -325,6 +328,10 @@ impl<M: Model> Driver<M> {
 impl<M: Model> AnyDriver for Driver<M> {
     fn begin(&mut self, world: &mut World, order: &Order) -> Progress {
         self.instance(order.at).running = None;
+        let is_restarted = order.run != 0 && order.run != world.store_at(order.at).shown;
+        if is_restarted && order.request.is_void_after_restart() {
+            return Progress::Ended(Err(refused("restarted since the request was made")));
+        }
         match &order.request {
             StoreRequest::Fence(kind) => self.fence(world, order, *kind),
             StoreRequest::Probe(primary) => Progress::Ended(Ok(Proof {
@@ -444,6 +451,17 @@ impl World {
         }
     }
 
+    /// Promise 3: a primary's request is fulfilled only by the process for which the agent has made it.
+    fn check_same_process(&mut self, order: &Order) {
+        let is_restarted = order.run != 0 && order.run != self.store_at(order.at).run;
+        if let Some((_, aspect)) = order.request.of_primary().filter(|_| is_restarted) {
+            let node = order.at.node;
+            self.broken(&format!(
+                "n{node} has restarted, and obeys an earlier request for a primary's {aspect:?}"
+            ));
+        }
+    }
+
     fn note_unfenced(&mut self, at: At) {
         let epoch = self.store_at(at).epoch;
         self.prober.unfenced.insert((at.node, at.service, epoch));
@@ -503,6 +521,7 @@ impl World {
                 .fences
                 .insert((node, service), Fence::Running(id));
         }
+        let run = self.store_of(node, service).map_or(0, |it| it.shown);
         let it = self.node_mut(node);
         it.latest[service] = id;
         it.latest_by[service] = it.session;
@@ -511,6 +530,7 @@ impl World {
             session: it.session,
             id,
             request,
+            run,
         };
         self.at(begins, Event::Begin(Rc::new(order)));
     }
