@@ -258,7 +258,9 @@ impl CopiesState {
             let Some(source) = source.map(|it| it.endpoint.clone()) else {
                 continue;
             };
-            if let Some(name) = catalog.name(transfer.item) {
+            if let Some(name) = catalog.name(transfer.item)
+                && !self.orders.must_wait(transfer.to, OrderKind::Fetch, &name)
+            {
                 self.attempts.started(transfer);
                 self.orders.fetch(ctx.now, name, transfer, source);
                 self.news.insert(transfer.to);

@@ -110,6 +110,23 @@ impl Orders {
         self.count(node, OrderKind::Drop)
     }
 
+    /// Whether an order of this kind must wait for the end of one that it would undo.
+    ///
+    /// A node repeats its result for as long as it has an order. If it deleted a copy while the result of the fetch is still
+    /// being committed, that old result could later make the catalog count a copy that is gone.
+    pub(super) fn must_wait(&self, node: NodeId, kind: OrderKind, item: &ItemName) -> bool {
+        let opposite = match kind {
+            OrderKind::Fetch => OrderKind::Drop,
+            OrderKind::Drop => OrderKind::Fetch,
+            OrderKind::Verify => return false,
+        };
+        let key = OrderKey {
+            kind: opposite,
+            item: item.clone(),
+        };
+        self.0.get(&node).is_some_and(|it| it.contains_key(&key))
+    }
+
     pub(super) fn fetch(&mut self, now: Moment, name: ItemName, of: &Transfer, from: Endpoint) {
         let order = CopyOrder {
             kind: OrderKind::Fetch,
@@ -168,6 +185,9 @@ impl Orders {
         kind: OrderKind,
         order: CopyOrder,
     ) -> bool {
+        if self.must_wait(to, kind, &order.item) {
+            return false;
+        }
         let item = order.item.clone();
         let of_node = self.0.entry(to).or_default();
         let key = OrderKey { kind, item };

@@ -220,6 +220,7 @@ impl World {
     /// Replaces a storage node's orders. The storage node abandons orders that are no longer listed.
     pub(super) fn ordered(&mut self, node: u64, orders: Vec<CopyOrder>) {
         let keys: BTreeSet<OrderKey> = orders.iter().map(key).collect();
+        self.check_orders(node, &orders);
         let local_store = self.items.local_store(node);
         local_store.orders = orders;
         local_store.reports.retain(|key, _| keys.contains(key));

@@ -2,11 +2,22 @@
 
 use super::World;
 use tenure_core::{
-    NodeId,
+    CopyOrder, NodeId, OrderKind,
     copies::{CopyState, Item, Stage},
 };
 
 impl World {
+    /// Checks that no node is to fetch and to delete the same item. It would go on reporting the result of one order after
+    /// the other has made that untrue.
+    pub(super) fn check_orders(&mut self, node: u64, orders: &[CopyOrder]) {
+        let of_kind = |kind| orders.iter().filter(move |it| it.kind == kind);
+        for CopyOrder { item, .. } in of_kind(OrderKind::Fetch) {
+            if of_kind(OrderKind::Drop).any(|it| it.item == *item) {
+                self.broken(&format!("n{node} is to fetch and to delete {item}"));
+            }
+        }
+    }
+
     /// Checks that every fresh copy in the catalog really exists, unless it was damaged unnoticed.
     /// An acknowledged version must not
     /// roll back, nor vanish while one of its disks remains.
