@@ -33,7 +33,10 @@ pub(super) fn on_failure(
         return Ok(Stage::Steady);
     };
     let cause = failed.cause;
-    if let Some(status) = assessment::may_go_on(view, observed) {
+    // A new epoch records a restart. It does not help a stuck primary, which would get one after the other.
+    if cause == Cause::Exited
+        && let Some(status) = assessment::may_go_on(view, observed)
+    {
         let other = restraint::check_after(view, observed, cause)
             .and_then(|()| choose_automatically(view, candidates::from_heartbeats(view, observed)));
         if is_blocked || !other.is_ok_and(|it| it.completeness.is_lossless()) {

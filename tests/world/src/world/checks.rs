@@ -50,13 +50,32 @@ pub struct Checks {
     pub primary_epochs: u64,
     /// How many leaders were elected. The term does not show that, because a restore makes it jump.
     pub elections: u64,
+    /// By service and node: when the node was promoted, within the last [`PROMOTIONS_WINDOW`].
+    promotions: BTreeMap<(usize, u64), Vec<Moment>>,
     /// An operator accepted that something may be lost.
     pub loss_allowed: bool,
     /// A clock has jumped, so checks that depend on clocks are off.
     pub clocks_broken: bool,
 }
 
+/// No sequence of faults or requests needs this many promotions of one node within the window.
+const PROMOTIONS_MAX: usize = 10;
+const PROMOTIONS_WINDOW: Millis = Millis(100);
+
 impl World {
+    /// Checks that the leader does not repeat a promotion that changes nothing. Each takes an epoch, and pushes an earlier
+    /// receipt out of the state.
+    pub(super) fn check_promotion_rate(&mut self, service: usize, node: u64) {
+        let now = self.now;
+        let recent = self.checks.promotions.entry((service, node)).or_default();
+        recent.retain(|at| now.since(*at) < PROMOTIONS_WINDOW);
+        recent.push(now);
+        assert!(
+            recent.len() < PROMOTIONS_MAX,
+            "n{node} was promoted {PROMOTIONS_MAX} times within {PROMOTIONS_WINDOW}"
+        );
+    }
+
     pub fn broken(&mut self, what: &str) {
         if self.checks.broken.len() < 10 {
             let at = self.now.0 / 1_000;

@@ -161,6 +161,8 @@ impl World {
         self.log.committed += 1;
         if let Outcome::Rejected(_) = &applied.outcome {
             self.count("rejected");
+        } else if let Command::Promote { service, to, .. } = &envelope.command {
+            self.check_promotion_rate(self.index(service), to.node.0);
         }
         self.note_entry(&envelope.command, &applied.outcome);
         self.tell_entry(&envelope.command, &applied.outcome);
