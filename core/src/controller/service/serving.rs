@@ -2,7 +2,7 @@
 //! (promise 10).
 
 use super::View;
-use crate::{Health, InstanceStatus, LossPolicy, NodeId, Note, PrimaryState, Writes};
+use crate::{Health, InstanceStatus, LossPolicy, NodeId, Note, Presence, PrimaryState, Writes};
 
 /// What the heartbeats say about the writes of the assigned primary, and the agent's note.
 pub(super) fn writes(view: &View<'_>, primary: NodeId) -> (Writes, Note) {
@@ -31,13 +31,12 @@ fn reported(view: &View<'_>, status: &InstanceStatus) -> Writes {
 
 /// Without its agent, only the replicas can show that a primary fails.
 fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
-    // An agent that cannot observe its replica reports no link, although there may be one.
-    let may_be_linked = |it: &InstanceStatus| it.linked || it.presence == crate::Presence::Unknown;
     let may_confirm = |node: &NodeId| view.status(*node).is_none_or(may_be_linked);
     let lacks_replicas = view.others().filter(may_confirm).count() < acks_needed(view);
     // The witnesses may be cut off from a primary whose writes the silent replicas confirm.
     let members = view.assignment.acknowledgers();
-    let silent = members.filter(|it| view.status(*it).is_none());
+    let is_unobserved = |it: &InstanceStatus| it.presence == Presence::Unknown;
+    let silent = members.filter(|it| view.status(*it).is_none_or(is_unobserved));
     let may_go_on = (1..=silent.count()).contains(&acks_needed(view));
     let is_gone =
         view.reaching_primary().is_empty() && !view.missing_primary().is_empty() && !may_go_on;
@@ -45,6 +44,18 @@ fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
     match is_gone || is_reported || (lacks_replicas && view.primary().is_some()) {
         true => Writes::Failing,
         false => Writes::Unknown,
+    }
+}
+
+/// Whether a replica may be receiving writes, even if it reports no link.
+fn may_be_linked(status: &InstanceStatus) -> bool {
+    match status.presence {
+        _ if status.linked => true,
+        // Its agent cannot observe it.
+        Presence::Unknown => true,
+        // A replica that fails to apply writes may still receive and acknowledge them.
+        Presence::Running => status.report.health == Health::Failing,
+        Presence::Exited => false,
     }
 }
 
