@@ -408,6 +408,7 @@ fn data_are_destroyed_only_with_proof() {
             theirs(it).status.semi.clients = 0;
         }, "Destroy … Rewind("),
         ("its set has shrunk", |it| it.notes.suspicion = Some(Suspicion::Shrunk), "Destroy … reset its GTID set"),
+        ("its set has shrunk, and its goal is old", |it| { it.notes.suspicion = Some(Suspicion::Shrunk); theirs(it).status.lineage = lineage(&["3"]); }, "NotYet … a later epoch"),
         ("the primary has purged", |it| { stop_receiver(it); link(it).receive_error = "purged".to_owned(); }, "Destroy … purged"),
         ("a broken link", |it| {
             link(it).receiving = "Connecting".to_owned();
