@@ -258,7 +258,7 @@ impl Store {
     }
 
     /// The latest test write in the data. Only Redis reports it.
-    fn test_write(&self) -> Option<TestWrite> {
+    pub fn test_write(&self) -> Option<TestWrite> {
         let span = self.spans.iter().rfind(|it| it.from < self.log.len())?;
         let number = ((self.log.len() - span.from) / TEST_WRITE_EVERY) as u64;
         (self.flavor == Flavor::Redis).then_some(TestWrite {

@@ -147,6 +147,8 @@ pub(crate) struct Primary {
     pub(crate) user: Option<String>,
     pub(crate) version: String,
     pub(crate) keys: u64,
+    /// The epoch of its latest test write. None if it has none.
+    pub(crate) written_in: Option<Epoch>,
     /// Whether a full resync makes it save its data to its disk, and its latest save has failed.
     pub(crate) lacks_working_save: bool,
 }
@@ -295,7 +297,8 @@ impl Facts {
     /// How many replicas a write needs once this pause has ended. None if the instance must refuse every write then.
     pub(crate) fn replicas_after(&self, pause: Pause) -> Option<u32> {
         let (_, acks) = self.notes.as_primary()?;
-        (pause == Pause::WaitingForReplicas).then_some(acks)
+        // An operator, or the agent of a successor, may have fenced the instance during the pause.
+        (pause == Pause::WaitingForReplicas && !self.own.is_fenced()).then_some(acks)
     }
 
     pub(crate) fn is_waiting_for_replicas(&self) -> bool {

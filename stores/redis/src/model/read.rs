@@ -81,6 +81,7 @@ impl RedisModel {
             user: server.accounts.contains_key(&account).then_some(account),
             version: VERSION.to_owned(),
             keys: keys(store_of(world, there), world.now),
+            written_in: store_of(world, there).test_write().map(|it| it.epoch),
             lacks_working_save: false,
         })
     }

@@ -142,8 +142,7 @@ fn before_attach(
             return attach(found.rejoin, "it has no extra writes");
         }
         (None, None) if facts.own.is_empty() => return attach(Rejoin::Behind, "it has no data"),
-        // It has its data from this primary. A later primary may have started empty, and then these data are the last copy.
-        (None, None) if !facts.was_primary() && facts.notes.follows(epoch, primary) => {
+        (None, None) if target.is_source_of_data(facts) => {
             return attach(Rejoin::Behind, "it was a replica before");
         }
         (None, found) => Fork {
@@ -172,6 +171,16 @@ struct Target<'a> {
 }
 
 impl Target<'_> {
+    /// Whether the instance has all its data from this very primary, so that they need no save.
+    ///
+    /// A later primary may have started empty, and then these data are the last copy. An agent that is cut off from the
+    /// servers keeps an old goal, so the same endpoint proves nothing: it must have the same process and the same epoch.
+    fn is_source_of_data(&self, facts: &Facts) -> bool {
+        !facts.was_primary()
+            && facts.notes.followed == Some(self.theirs.followed(self.epoch, self.primary))
+            && self.theirs.written_in == Some(self.epoch)
+    }
+
     fn attach(&self, facts: &Facts, kind: StepKind, compared: RejoinResult) -> Next<Step> {
         let step = Step::Attach {
             epoch: self.epoch,

@@ -69,6 +69,7 @@ fn facts() -> Facts {
             user: Some("u".to_owned()),
             version: "7.0.15".to_owned(),
             keys: 6,
+            written_in: Some(Epoch(2)),
             lacks_working_save: false,
         }),
         attachments: None,
@@ -254,11 +255,6 @@ fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
         ("it has no data", |it| { without_history(it); it.own.keys = 1; }),
         ("has loaded its data", |it| { without_history(it); it.own.keys = 0; it.own.persistence.loading = true; }),
         ("SaveTail", |it| { without_history(it); it.notes.role = Some(Role::Replica); }),
-        ("a replica before", |it| {
-            it.own.replication = at("x", 9, None);
-            it.notes.role = Some(Role::Replica);
-            it.notes.followed = Some(Followed { epoch: Epoch(2), primary: endpoint("new"), run: "p".to_owned() });
-        }),
         // Reading the tail has replaced the only id that the primary knows. Then the agent has restarted.
         ("SaveTail", |it| {
             it.own.replication = at("y", 110, Some(("x", 110)));
@@ -271,6 +267,31 @@ fn a_replica_is_attached_only_after_its_own_writes_are_safe() {
             it.settings.shared_user = Some("all".to_owned());
         }),
     ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn data_without_a_common_history_are_saved_unless_they_came_from_this_very_primary() {
+    fn has_followed(facts: &mut Facts) {
+        facts.own.replication = at("x", 9, None);
+        facts.notes.role = Some(Role::Replica);
+        facts.notes.followed = Some(Followed { epoch: Epoch(2), primary: endpoint("new"), run: "p".to_owned() });
+    }
+    check(&replica(), &first(), &[
+        ("a replica before", has_followed),
+        ("SaveTail", |it| { has_followed(it); theirs(it).run = "restarted".to_owned(); }),
+        ("SaveTail", |it| { has_followed(it); theirs(it).written_in = Some(Epoch(4)); }),
+        ("SaveTail", |it| { has_followed(it); theirs(it).written_in = None; }),
+    ]);
+}
+
+#[test]
+fn the_end_of_a_pause_keeps_a_fence_that_was_set_meanwhile() {
+    let mut facts = facts();
+    for (found, afterwards) in [("0", Some(1)), (FENCED, None)] {
+        set(&mut facts, "min-replicas-to-write", found);
+        assert_eq!(facts.replicas_after(Pause::WaitingForReplicas), afterwards);
+    }
 }
 
 #[test]

@@ -210,7 +210,8 @@ impl Redis {
             .and(commands::info("replication"))
             .and(commands::info("keyspace"))
             .and(commands::info("persistence"))
-            .and(commands::get_parameter("repl-diskless-sync"));
+            .and(commands::get_parameter("repl-diskless-sync"))
+            .and(commands::get_probe_key(&self.instance.service));
         let shared = self.settings.replication.username.clone();
         if shared.is_none() {
             query.push(commands::list_users());
@@ -222,7 +223,7 @@ impl Redis {
         let user = match shared {
             Some(user) => Some(user),
             None => answers
-                .texts::<Vec<_>>(5)?
+                .texts::<Vec<_>>(6)?
                 .contains(&account)
                 .then_some(account),
         };
@@ -231,6 +232,7 @@ impl Redis {
             run,
             version,
             keys: keys(&answers.text(2)?),
+            written_in: status::test_write(&answers, 5).map(|it| it.epoch),
             lacks_working_save: needs_disk && Persistence::read(&answers.text(3)?).has_save_failed,
             replication: answers.replication(1)?,
             user,

@@ -70,18 +70,15 @@ pub(crate) fn parse(answers: &Answers) -> Result<Status, AnswerError> {
         rejected: rejected(&answers.text(5)?),
         is_failing_over: is_failing_over(&answers.text(1)?),
         is_probed: answers.get(role + 1).is_ok_and(|it| *it == Value::Int(1)),
-        test_write: answers
-            .get(role + 1)
-            .ok()
-            .and_then(text)
-            .and_then(|it| test_write(&it)),
+        test_write: test_write(answers, role + 1),
         link: link.and_then(text).unwrap_or_default(),
         config,
     })
 }
 
-/// Reads the value of the probe's key.
-fn test_write(value: &str) -> Option<TestWrite> {
+/// Reads the value of the probe's key from the answer at this index.
+pub(super) fn test_write(answers: &Answers, index: usize) -> Option<TestWrite> {
+    let value = answers.get(index).ok().and_then(text)?;
     let (epoch, number) = value.split_once(':')?;
     Some(TestWrite {
         epoch: Epoch(epoch.parse().ok()?),
