@@ -1,6 +1,6 @@
 //! The model of a kind of store: it gives the store's real plan its facts, and applies the plan's steps to the world.
 //!
-//! The world's [`Store`] is the truth that the checks read: the log, who follows whom, and who takes
+//! The world's [`Store`](crate::store::Store) is the truth that the checks read: the log, who follows whom, and who takes
 //! writes. A model adds what only its kind of store has, such as settings, accounts and the driver's notes.
 
 use crate::world::World;
