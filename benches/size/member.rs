@@ -167,6 +167,7 @@ impl LightMember {
                     service,
                     id,
                     request,
+                    ..
                 } = output
                 {
                     self.store(&service)

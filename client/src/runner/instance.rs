@@ -231,7 +231,9 @@ impl Instance {
         if order.request.needs_lease() && !order.lease.as_ref().is_some_and(Validity::is_valid) {
             return Some("the lease expired before the action started");
         }
-        let is_restarted = order.run != 0 && order.run != self.context.seen.run;
+        let is_restarted = order
+            .only_run
+            .is_some_and(|run| run != self.context.seen.run);
         is_restarted.then_some("the instance was restarted since this action was issued")
     }
 

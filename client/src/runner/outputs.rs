@@ -3,7 +3,7 @@
 //! An output that depends on saved state waits until that state is saved. Otherwise a restarted agent could
 //! break a pledge. Only a fence never waits, because a disk that hangs must not keep a primary taking writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +28,9 @@ const ASKS_MAX: usize = 1_024;
 /// How long to wait for another agent's answer at most. A shorter pledge also shortens the wait.
 const ANSWER_MOST: Duration = Duration::from_secs(1);
 
+/// The most pledges that wait for their saves. Beyond that, the oldest one is refused.
+pub(super) const UNSAVED_PLEDGES_MAX: usize = 1_024;
+
 /// Where the outputs go.
 pub(super) struct Targets<S> {
     pub(super) slots: BTreeMap<ServiceName, Arc<Slot>>,
@@ -41,6 +44,13 @@ pub(super) struct Targets<S> {
     pub(super) left: watch::Sender<bool>,
 }
 
+/// A pledge that must not be given yet, because a restarted agent would not know of it.
+struct UnsavedPledge {
+    ask: u64,
+    /// The number of the first state that records it.
+    recorded_in: u64,
+}
+
 /// Carries out the outputs of the agent's state machine.
 pub(super) struct Outputs<S> {
     pub(super) targets: Targets<S>,
@@ -52,8 +62,9 @@ pub(super) struct Outputs<S> {
     /// The outputs that wait for that state: at most one heartbeat, one request for each instance, and
     /// [`AgentOutput::Left`].
     buffered: Vec<AgentOutput>,
-    /// The process for which the latest request of each primary was made. It may restart while that request is buffered.
-    requested_runs: BTreeMap<ServiceName, u64>,
+    /// Oldest first. Each waits only for its own save: every pledge changes the state, so a slow disk may never reach the
+    /// latest one.
+    unsaved_pledges: VecDeque<UnsavedPledge>,
     asks: JoinSet<()>,
     /// The leases that stores have received.
     leases: BTreeMap<ServiceName, Validity>,
@@ -76,7 +87,7 @@ impl<S: StateSaver> Outputs<S> {
             number: 0,
             behind: false,
             buffered: Vec::new(),
-            requested_runs: BTreeMap::new(),
+            unsaved_pledges: VecDeque::new(),
             asks: JoinSet::new(),
             leases: BTreeMap::new(),
             lapsed: Vec::new(),
@@ -111,16 +122,10 @@ impl<S: StateSaver> Outputs<S> {
     pub(super) fn sort(&mut self, out: Vec<AgentOutput>) -> Vec<AgentOutput> {
         let mut ready = self.released();
         for output in out {
-            if let AgentOutput::Request {
-                service, request, ..
-            } = &output
-                && request.is_void_after_restart()
-            {
-                let run = self.kept.services.get(service).map_or(0, |it| it.run);
-                self.requested_runs.insert(service.clone(), run);
-            }
             if let AgentOutput::Persist(kept) = output {
                 self.keep(kept);
+                // If the disk has caught up meanwhile, what waited must go first. Otherwise an old request would replace a new one.
+                ready.extend(self.released());
             } else if self.behind {
                 ready.extend(self.blocker(output));
             } else {
@@ -135,10 +140,17 @@ impl<S: StateSaver> Outputs<S> {
         if self.behind && self.targets.saver.is_kept(self.number, Duration::ZERO) {
             self.behind = false;
         }
-        if self.behind {
-            return Vec::new();
+        let mut ready = Vec::new();
+        while let Some(&UnsavedPledge { ask, recorded_in }) = self.unsaved_pledges.front()
+            && self.targets.saver.is_kept(recorded_in, Duration::ZERO)
+        {
+            self.unsaved_pledges.pop_front();
+            ready.push(AgentOutput::AnswerPledge { ask, pledged: true });
         }
-        std::mem::take(&mut self.buffered)
+        if !self.behind {
+            ready.append(&mut self.buffered);
+        }
+        ready
     }
 
     /// Saves the state. No output waits for a save that only makes leases longer. If that save is lost, a
@@ -161,7 +173,7 @@ impl<S: StateSaver> Outputs<S> {
         self.behind = !self.targets.saver.is_kept(self.number, within);
     }
 
-    /// Keeps an output back until the state is saved. Returns the output if it may be carried out now.
+    /// Keeps an output back until the state is saved. Returns what may be carried out now.
     fn blocker(&mut self, output: AgentOutput) -> Option<AgentOutput> {
         match output {
             AgentOutput::Request {
@@ -178,12 +190,9 @@ impl<S: StateSaver> Outputs<S> {
             AgentOutput::Heartbeat(_) => self
                 .buffered
                 .retain(|buffered| !matches!(buffered, AgentOutput::Heartbeat(_))),
-            // The agent refuses the pledge, because a restarted agent would not know of it.
-            AgentOutput::AnswerPledge { ask, .. } => {
-                let pledged = false;
-                return Some(AgentOutput::AnswerPledge { ask, pledged });
-            }
-            AgentOutput::AskPledge { .. }
+            AgentOutput::AnswerPledge { ask, pledged: true } => return self.postpone_pledge(ask),
+            AgentOutput::AnswerPledge { pledged: false, .. }
+            | AgentOutput::AskPledge { .. }
             | AgentOutput::Persist(_)
             | AgentOutput::Orders { .. } => {
                 return Some(output);
@@ -194,6 +203,26 @@ impl<S: StateSaver> Outputs<S> {
         None
     }
 
+    /// Lets a pledge wait for its save. A late pledge is safe, because the primary counts from the time when it asked. A
+    /// refusal would stop that primary. Returns a refusal only if saves fail, or too many pledges wait.
+    fn postpone_pledge(&mut self, ask: u64) -> Option<AgentOutput> {
+        let refuse = |ask| AgentOutput::AnswerPledge {
+            ask,
+            pledged: false,
+        };
+        if self.targets.saver.error().is_some() {
+            return Some(refuse(ask));
+        }
+        self.unsaved_pledges.push_back(UnsavedPledge {
+            ask,
+            recorded_in: self.number,
+        });
+        if self.unsaved_pledges.len() <= UNSAVED_PLEDGES_MAX {
+            return None;
+        }
+        self.unsaved_pledges.pop_front().map(|it| refuse(it.ask))
+    }
+
     /// Carries out an output. Heartbeats and answers to other agents are the runner's part.
     pub(super) fn carry_out(&mut self, output: AgentOutput) {
         match output {
@@ -201,7 +230,8 @@ impl<S: StateSaver> Outputs<S> {
                 service,
                 id,
                 request,
-            } => self.order(&service, id, request),
+                only_run,
+            } => self.order(&service, id, request, only_run),
             AgentOutput::AskPledge {
                 request,
                 node,
@@ -243,7 +273,13 @@ impl<S: StateSaver> Outputs<S> {
         });
     }
 
-    fn order(&mut self, service: &ServiceName, id: u64, request: StoreRequest) {
+    fn order(
+        &mut self,
+        service: &ServiceName,
+        id: u64,
+        request: StoreRequest,
+        only_run: Option<u64>,
+    ) {
         let kept = self.kept.services.get(service).copied().unwrap_or_default();
         if request.is_fence() {
             self.leases.remove(service).inspect(Validity::revoke);
@@ -253,18 +289,13 @@ impl<S: StateSaver> Outputs<S> {
             let new = || Validity::new(goal.epoch, kept.leased_until);
             lease.or_insert_with(new).clone()
         });
-        let run = if request.is_void_after_restart() {
-            self.requested_runs.remove(service).unwrap_or(kept.run)
-        } else {
-            0
-        };
         if let Some(slot) = self.targets.slots.get(service) {
             slot.put(Order {
                 id,
                 request,
                 epoch: kept.epoch,
                 lease,
-                run,
+                only_run,
             });
         }
     }

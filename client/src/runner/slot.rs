@@ -17,8 +17,8 @@ pub(super) struct Order {
     pub(super) epoch: Epoch,
     /// The lease, if the instance should be primary and has one.
     pub(super) lease: Option<Validity>,
-    /// The process that the order is for. 0 means any process.
-    pub(super) run: u64,
+    /// The process that the order is for. None means any process.
+    pub(super) only_run: Option<u64>,
 }
 
 impl Order {

@@ -137,7 +137,7 @@ async fn promote(store: &Obedient, until: Moment, run: u64) -> Result<Proof, Req
         },
         epoch: Epoch(1),
         lease: Some(Validity::new(Epoch(1), until)),
-        run,
+        only_run: Some(run),
     });
     let concluded = async {
         loop {
@@ -177,36 +177,120 @@ async fn an_order_does_not_start_after_the_process_restarted() {
     assert!(store.0.borrow().lease.is_some());
 }
 
-#[tokio::test]
-async fn a_request_for_members_that_waits_across_a_restart_stays_bound_to_the_old_process() {
-    let slot = Arc::new(Slot::default());
+/// A disk that completes only as many saves as the test allows.
+#[derive(Default)]
+struct SlowDisk {
+    handed: u64,
+    saved: u64,
+    /// The number of a save that completes as soon as it is handed over.
+    catches_up_at: Option<u64>,
+    error: Option<String>,
+}
+
+impl StateSaver for SlowDisk {
+    fn keep(&mut self, _: PersistentState) -> u64 {
+        self.handed += 1;
+        if self.catches_up_at == Some(self.handed) {
+            self.saved = self.handed;
+        }
+        self.handed
+    }
+
+    fn is_kept(&self, number: u64, _: Duration) -> bool {
+        number <= self.saved
+    }
+
+    async fn progress(&mut self) {}
+
+    fn error(&self) -> Option<String> {
+        self.error.clone()
+    }
+}
+
+fn on_slow_disk() -> Outputs<SlowDisk> {
     let targets = Targets {
-        slots: [(service(), slot.clone())].into(),
-        saver: Unsaved,
+        slots: BTreeMap::new(),
+        saver: SlowDisk::default(),
         asker: Arc::new(PledgeSender::new()),
         answer: mpsc::channel(1).0,
         books: BTreeMap::new(),
         left: watch::Sender::new(false),
     };
-    let observed = |run| {
-        let mut kept = PersistentState::default();
-        kept.services.entry(service()).or_default().run = run;
-        AgentOutput::Persist(kept)
-    };
-    let request = AgentOutput::Request {
-        service: service(),
-        id: 1,
-        request: StoreRequest::Reach {
-            goal: primary_goal(),
-            aspect: Aspect::Members,
-        },
-    };
-    let mut outputs = Outputs::new(targets, PersistentState::default());
-    for ready in outputs.sort(vec![observed(1), request, observed(2)]) {
-        outputs.carry_out(ready);
+    Outputs::new(targets, PersistentState::default())
+}
+
+fn pledge(ask: u64) -> AgentOutput {
+    AgentOutput::AnswerPledge { ask, pledged: true }
+}
+
+fn refusal(ask: u64) -> AgentOutput {
+    AgentOutput::AnswerPledge {
+        ask,
+        pledged: false,
     }
-    let order = timeout(BOUND, slot.take()).await.expect("an order arrives");
-    assert_eq!(order.run, 1);
+}
+
+/// A state for whose save the later outputs must wait.
+fn new_state(number: u64) -> AgentOutput {
+    let mut kept = PersistentState::default();
+    kept.services.entry(service()).or_default().pledged_until = Moment(number);
+    AgentOutput::Persist(kept)
+}
+
+/// What the state machine puts out when it gives a pledge.
+fn pledging(ask: u64) -> Vec<AgentOutput> {
+    vec![new_state(ask), pledge(ask)]
+}
+
+#[test]
+fn a_pledge_waits_for_its_own_save_and_for_no_later_one() {
+    let mut outputs = on_slow_disk();
+    assert_eq!(outputs.sort(pledging(1)), []);
+    assert_eq!(outputs.sort(pledging(2)), []);
+    assert_eq!(outputs.sort(vec![refusal(3)]), [refusal(3)]);
+    outputs.targets.saver.saved = 1;
+    assert_eq!(outputs.released(), [pledge(1)]);
+    outputs.targets.saver.saved = 2;
+    assert_eq!(outputs.released(), [pledge(2)]);
+}
+
+#[test]
+fn a_promotion_that_waited_for_the_disk_never_follows_a_later_fence() {
+    let request = |id, request| AgentOutput::Request {
+        service: service(),
+        id,
+        request,
+        only_run: None,
+    };
+    let promotion = request(
+        1,
+        StoreRequest::Reach {
+            goal: primary_goal(),
+            aspect: Aspect::Role,
+        },
+    );
+    let fence = request(2, StoreRequest::Fence(FenceKind::Switchover));
+    let mut outputs = on_slow_disk();
+    outputs.targets.saver.catches_up_at = Some(2);
+    assert_eq!(outputs.sort(vec![new_state(1), promotion]), []);
+    let mut ready = outputs.sort(vec![new_state(2), fence.clone()]);
+    ready.extend(outputs.released());
+    assert_eq!(ready.last(), Some(&fence));
+}
+
+#[test]
+fn a_pledge_that_cannot_be_saved_is_refused() {
+    let mut outputs = on_slow_disk();
+    outputs.targets.saver.error = Some("the disk is full".to_owned());
+    assert_eq!(outputs.sort(pledging(1)), [refusal(1)]);
+}
+
+#[test]
+fn a_disk_that_hangs_keeps_only_the_latest_pledges_waiting() {
+    let mut outputs = on_slow_disk();
+    let asks = 1..=outputs::UNSAVED_PLEDGES_MAX as u64 + 2;
+    let answers = Vec::from_iter(asks.flat_map(|ask| outputs.sort(pledging(ask))));
+    assert_eq!(answers, [refusal(1), refusal(2)]);
 }
 
 /// A journal that could not be read.

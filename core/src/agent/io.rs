@@ -73,6 +73,8 @@ pub enum AgentOutput {
         id: u64,
         /// What is asked.
         request: StoreRequest,
+        /// The only run of the store's process in which the request may begin. None if any will do.
+        only_run: Option<u64>,
     },
     /// Give a storage node its orders. They replace all earlier ones. Late orders are harmless,
     /// because the log has decided each of them.

@@ -351,10 +351,13 @@ impl Agent {
             let id = self.next_id;
             self.next_id = self.next_id.saturating_add(1);
             instance.sent(now, id, request.clone());
+            let run = instance.seen.run;
+            let only_run = (run != 0 && request.is_void_after_restart()).then_some(run);
             done.push(AgentOutput::Request {
                 service: service.clone(),
                 id,
                 request,
+                only_run,
             });
         }
     }

@@ -148,8 +148,7 @@ impl StoreRequest {
     ///
     /// Promise 3: a restarted primary may have lost writes. It must not be promoted, and must not admit its replicas, which
     /// would then replace their data with its own.
-    #[must_use]
-    pub fn is_void_after_restart(&self) -> bool {
+    pub(crate) fn is_void_after_restart(&self) -> bool {
         self.of_primary().is_some()
     }
 

@@ -157,6 +157,7 @@ fn checking_one_instance_gives_the_same_result_as_checking_all() {
                 service,
                 id,
                 request,
+                ..
             } = output
             {
                 reporters.of(&service).begin(now, request);

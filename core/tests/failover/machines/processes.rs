@@ -6,6 +6,7 @@ use super::member::{
 };
 use tenure_core::{
     DesiredRole, Directive, Health, InstanceRole, Millis, Position, Presence, PrimaryState,
+    agent::AgentOutput,
     store::{Observation, Observed},
 };
 
@@ -27,6 +28,24 @@ fn an_exit_is_reported_at_once() {
     assert_eq!(status.presence, Presence::Exited);
     assert!(matches!(status.primary_state, PrimaryState::Idle(_)));
     assert_eq!(bench.believes(), None);
+}
+
+#[test]
+fn a_promotion_is_only_for_the_observed_process_and_a_fence_is_for_any() {
+    let runs = |out: Vec<AgentOutput>| {
+        let run = |output| {
+            let AgentOutput::Request { only_run, .. } = output else {
+                return None;
+            };
+            Some(only_run)
+        };
+        Vec::from_iter(out.into_iter().filter_map(run))
+    };
+    let mut bench = Bench::new();
+    let answers = bench.beats();
+    assert_eq!(runs(bench.granted(answers, primary(1))), [Some(1)]);
+    let answers = bench.beats();
+    assert_eq!(runs(bench.granted(answers, standby(2))), [None]);
 }
 
 /// A restarted primary may have lost writes. If the policy allows no loss, it must not serve again.

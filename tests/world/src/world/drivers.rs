@@ -42,7 +42,8 @@ pub struct Order {
     session: u64,
     id: u64,
     request: StoreRequest,
-    /// The process that the agent had observed last.
+    only_run: Option<u64>,
+    /// The process that the agent had observed last. Only the checks use this, because they must not trust `only_run`.
     run: u64,
 }
 
@@ -328,8 +329,8 @@ impl<M: Model> Driver<M> {
 impl<M: Model> AnyDriver for Driver<M> {
     fn begin(&mut self, world: &mut World, order: &Order) -> Progress {
         self.instance(order.at).running = None;
-        let is_restarted = order.run != 0 && order.run != world.store_at(order.at).shown;
-        if is_restarted && order.request.is_void_after_restart() {
+        let shown = world.store_at(order.at).shown;
+        if order.only_run.is_some_and(|run| run != shown) {
             return Progress::Ended(Err(refused("restarted since the request was made")));
         }
         match &order.request {
@@ -513,6 +514,7 @@ impl World {
         service: &ServiceName,
         id: u64,
         request: StoreRequest,
+        only_run: Option<u64>,
     ) {
         let service = self.index(service);
         let begins = self.lasts(400, self.net.weather.slow_driver);
@@ -530,6 +532,7 @@ impl World {
             session: it.session,
             id,
             request,
+            only_run,
             run,
         };
         self.at(begins, Event::Begin(Rc::new(order)));

@@ -265,7 +265,8 @@ impl World {
                 service,
                 id: number,
                 request,
-            } => self.order(id, &service, number, request),
+                only_run,
+            } => self.order(id, &service, number, request, only_run),
             AgentOutput::AskPledge {
                 request,
                 node,
