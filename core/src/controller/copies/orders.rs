@@ -240,3 +240,23 @@ impl Ordered {
         over
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_never_to_fetch_and_to_delete_the_same_item() {
+        use OrderKind::{Drop, Fetch};
+        for (first, second) in [(Fetch, Drop), (Drop, Fetch)] {
+            let mut orders = Orders::default();
+            let mut give = |node, kind| {
+                let order = bare(kind, ItemName::new("repository").unwrap(), 1);
+                orders.give(Moment(0), NodeId(node), ItemId(0), kind, order)
+            };
+            assert!(give(1, first));
+            assert!(!give(1, second), "{second:?} after {first:?}");
+            assert!(give(2, second), "another node is not affected");
+        }
+    }
+}

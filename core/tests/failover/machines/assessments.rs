@@ -5,6 +5,7 @@ use super::scene::{Scene, exited, following, strict, with};
 use crate::failover::world::Setup;
 use tenure_core::{
     Cause, DesiredRole, FenceProof, Health, InstanceStatus, LossPolicy, Millis, Presence, ServerId,
+    Severity,
     controller::{Blocker, ControllerInput},
     decision::Activity,
 };
@@ -200,6 +201,49 @@ fn a_restarted_primary_goes_on_in_a_new_epoch_only_if_no_replica_does_better() {
             scene.answer(0);
             assert_eq!(scene.account().fence, FenceProof::Exited);
         }
+    }
+}
+
+/// The new epoch would leave it stuck, so that the next heartbeat would ask for another one.
+#[test]
+fn a_restarted_primary_gets_no_further_epoch_for_being_stuck() {
+    let mut scene = Scene::steady(&Setup::new(1, LossPolicy::Available));
+    scene.pause();
+    scene.run(30_000);
+    let mut restarted = with(idle(), Presence::Exited, Health::Healthy);
+    restarted.data_intact = false;
+    restarted.report.position = position(100);
+    restarted.stalled = Millis(30_000);
+    for _ in 0..3 {
+        scene.says(1, restarted.clone());
+        scene.settle();
+    }
+    let service = crate::failover::world::service();
+    let assignment = scene.bench.state.state.assignment(&service).unwrap();
+    assert_eq!(assignment.epoch, tenure_core::Epoch(2));
+}
+
+#[test]
+fn a_primary_without_its_agent_is_critical_only_if_no_replica_can_confirm_its_writes() {
+    for (presence, health, is_critical) in [
+        (Presence::Unknown, Health::Unknown, false),
+        (Presence::Running, Health::Failing, false),
+        (Presence::Exited, Health::Failing, true),
+    ] {
+        let mut scene = Scene::steady(&strict());
+        scene.pause();
+        let mut replica = with(following(), presence, health);
+        replica.linked = false;
+        replica.sees_primary = Some(true);
+        scene.statuses = [(2, replica.clone()), (3, replica)].into();
+        scene.run(2_000);
+        let (bench, service) = (&scene.bench, crate::failover::world::service());
+        let findings = bench
+            .controller
+            .findings(bench.now, bench.wall, &bench.state.state, &service)
+            .unwrap();
+        let found = findings.iter().any(|it| it.severity == Severity::Critical);
+        assert_eq!(found, is_critical, "{presence:?}: {findings:?}");
     }
 }
 

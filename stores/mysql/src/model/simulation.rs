@@ -42,3 +42,13 @@ fn random_faults_break_no_promise_with_the_real_plan() {
 fn further_seeds_break_nothing_and_take_the_usual_steps() {
     check(further_seeds(), Some(MYSQL));
 }
+
+/// A change of the world or of the plan can take a seed away from its fault, so this does not replace a long run.
+#[test]
+#[ignore = "takes several seconds"]
+fn seeds_that_once_found_a_fault_pass() {
+    let seeds = [
+        24_862, // A primary that served was said to fail.
+    ];
+    check(Box::new(seeds.into_iter()), Some(MYSQL));
+}
