@@ -35,6 +35,9 @@ const EMPTY_COMMITS_MAX: u64 = 256;
 impl Choice<'_> {
     /// Saves the transactions that only this instance has, and removes the difference.
     pub(super) fn with_own_transactions(&self, found: Option<Comparison>) -> Next<Step> {
+        if let Some(wait) = self.with_outdated_goal() {
+            return wait;
+        }
         let facts = self.facts;
         let own = &self.facts.own;
         if facts
@@ -103,6 +106,19 @@ impl Choice<'_> {
         )
     }
 
+    /// An agent that is cut off from the servers keeps an old goal, and a later primary at the same endpoint may have
+    /// started empty. This instance would then have the last copy of the data, which neither the agent nor an operator
+    /// should replace. None if the goal is current.
+    fn with_outdated_goal(&self) -> Option<Next<Step>> {
+        let primary = self.primary;
+        (self.theirs.status.lineage.epoch() > Some(self.epoch.0)).then(|| {
+            Next::NotYet(format!(
+                "waiting to hear from the servers, because {primary} is the primary of a later epoch than {}",
+                self.epoch
+            ))
+        })
+    }
+
     /// Removes a difference that changes only the agent's own tables. The primary's transactions overwrite those.
     fn without_a_copy(&self, found: &Comparison) -> Next<Step> {
         let own = &self.facts.own;
@@ -148,6 +164,9 @@ impl Choice<'_> {
 
     /// Copies all data to an instance that has no transactions of its own.
     pub(super) fn copy(&self, why: &str) -> Next<Step> {
+        if let Some(wait) = self.with_outdated_goal() {
+            return wait;
+        }
         if self.facts.settings.may_resync {
             self.copying(
                 why,
@@ -202,6 +221,9 @@ impl Choice<'_> {
     }
 
     pub(super) fn with_suspicion(&self, suspicion: &Suspicion) -> Next<Step> {
+        if let Some(wait) = self.with_outdated_goal() {
+            return wait;
+        }
         let facts = self.facts;
         let primary = self.primary;
         let never_waited = facts.notes.primary_role().is_some_and(|it| it.acks == 0);

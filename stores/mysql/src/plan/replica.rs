@@ -161,14 +161,6 @@ impl Choice<'_> {
             return self.copy("an earlier copy of all data was interrupted");
         }
         if let Some(suspicion) = &facts.notes.suspicion {
-            // This copy saves nothing first. An agent that is cut off from the servers keeps an old goal, and a later primary
-            // at the same endpoint may have started empty.
-            if theirs.status.lineage.epoch() > Some(self.epoch.0) {
-                return Next::NotYet(format!(
-                    "waiting to hear from the servers, because {primary} is the primary of a later epoch than {}",
-                    self.epoch
-                ));
-            }
             return self.with_suspicion(suspicion);
         }
         // MySQL's clone sets the position by itself.

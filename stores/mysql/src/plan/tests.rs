@@ -177,10 +177,10 @@ fn errant(facts: &mut Facts, changes: u64, is_complete: bool) {
 }
 
 /// Lets the primary begin epoch 2 after these transactions.
-fn begin_second_epoch(facts: &mut Facts, after: &Gtids) {
+fn begin_epoch(facts: &mut Facts, epoch: &str, after: &Gtids) {
     let began = after.count().to_string();
     let second = Row::of(&[
-        ("epoch", "2"),
+        ("epoch", epoch),
         ("began", &began),
         ("gtids", &after.to_string()),
     ]);
@@ -201,7 +201,7 @@ fn harmless(facts: &mut Facts, own: &str) {
 /// A MariaDB that has applied `0-3-5` of a former primary, and received `0-3-8`. The present primary began after `fork`.
 fn with_mariadb_relay_log(facts: &mut Facts, fork: &str) {
     let read = |text| Gtids::read(Dialect::MariaDb, text).unwrap();
-    begin_second_epoch(facts, &read(fork));
+    begin_epoch(facts, "2", &read(fork));
     stop_receiver(facts);
     link(facts).host = "old".to_owned();
     link(facts).received = read("0-3-8");
@@ -264,7 +264,7 @@ fn check(base: fn() -> Facts, goal: &Wanted, cases: &[Case]) {
 fn follow() -> Wanted {
     Wanted {
         goal: Goal::Replica {
-            epoch: Epoch(1),
+            epoch: Epoch(2),
             primary: endpoint("primary"),
         },
         aspect: Aspect::Role,
@@ -387,9 +387,9 @@ fn data_are_destroyed_only_with_proof() {
             it.notes.role = Some(Role::Primary(PrimaryRole { acks: 0, ..PRIMARY_ROLE }));
         }, "Blocked … Save what you need"),
         ("it changed nothing", |it| errant(it, 0, true), "Step(CommitEmpty"),
-        ("the primary has used its GTIDs again", |it| begin_second_epoch(it, &gtids("A:1-7")), "Step(SaveTail"),
+        ("the primary has used its GTIDs again", |it| begin_epoch(it, "2", &gtids("A:1-7")), "Step(SaveTail"),
         ("no empty transaction can stand for those", |it| {
-            begin_second_epoch(it, &gtids("A:1-7"));
+            begin_epoch(it, "2", &gtids("A:1-7"));
             harmless(it, "A:8-10");
         }, "Destroy … Rewind("),
         ("it has nothing in common, and changed nothing", |it| {
@@ -409,6 +409,12 @@ fn data_are_destroyed_only_with_proof() {
         }, "Destroy … Rewind("),
         ("its set has shrunk", |it| it.notes.suspicion = Some(Suspicion::Shrunk), "Destroy … reset its GTID set"),
         ("its set has shrunk, and its goal is old", |it| { it.notes.suspicion = Some(Suspicion::Shrunk); theirs(it).status.lineage = lineage(&["3"]); }, "NotYet … a later epoch"),
+        ("the primary has purged, and the goal is old", |it| {
+            stop_receiver(it);
+            link(it).receive_error = "purged".to_owned();
+            begin_epoch(it, "3", &gtids("A:1-10"));
+        }, "NotYet … a later epoch"),
+        ("it changed data, and its goal is old", |it| { errant(it, 1, true); begin_epoch(it, "3", &gtids("A:1-10")); }, "NotYet … a later epoch"),
         ("the primary has purged", |it| { stop_receiver(it); link(it).receive_error = "purged".to_owned(); }, "Destroy … purged"),
         ("a broken link", |it| {
             link(it).receiving = "Connecting".to_owned();
