@@ -5,13 +5,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tenure_agent::driver::InstanceAt;
-use tenure_client::store::{Observed, Proof, Reconciler};
+use tenure_client::store::{Observation, Observed, Proof, Reconciler};
 use tenure_core::{Endpoint, Health, Presence, Rejoin, ServiceName};
 
 use super::server::Server;
 use super::setup::{
     FENCE, Group, IDLE, PLAIN, POSITION, driver, following, following_at, lead, pausing,
-    permission, permission_at, position, promote, resuming, see_linked, sees, write_secret,
+    permission, permission_at, position, promote, resuming, see, see_linked, sees, write_secret,
 };
 
 const SECRET: &str = "a secret";
@@ -87,6 +87,22 @@ async fn the_rights_in_the_documentation_are_enough() {
     };
     assert!(note.as_str().contains("1 change ("), "{note}");
     see_linked(&mut drivers[0]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs redis-server"]
+async fn a_missing_right_to_read_the_test_write_is_reported_but_bars_no_promotion() {
+    let mut group = Group::of(vec![Server::start(), Server::start()], PLAIN).await;
+    for (rule, is_reported) in [("-get", true), ("+get", false)] {
+        let change = ["ACL", "SETUSER", "default", rule];
+        assert!(group.servers[1].client().ask(&change).is("OK"));
+        let is_noticed = |seen: &Observation| seen.note.as_str().contains("+get") == is_reported;
+        let seen = see(&mut group.drivers[1], rule, is_noticed).await;
+        assert!(
+            seen.health.serves() && seen.facts.unfit.is_none(),
+            "{seen:?}"
+        );
+    }
 }
 
 /// A certificate of `issuer` for 127.0.0.1, and its key. It expires in two and a half days.

@@ -7,6 +7,7 @@ use tenure_agent::driver::health::{ConnectionLimit, Every, LimitAction, MARK};
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::settings::TlsCheck;
 use tenure_client::store::warn;
+use tenure_core::ServiceName;
 use tenure_core::store::Observation;
 use tokio::time::Instant;
 
@@ -34,6 +35,8 @@ pub(crate) struct Checks {
     pub(crate) attachments: Every,
     pub(super) bypass: Bypass,
     missing_commands: Vec<String>,
+    /// Whether Redis has denied the latest attempt to read the test write.
+    is_get_denied: bool,
     /// How long the instance was busy, until the agent has asked with what.
     pub(super) was_busy: Option<Duration>,
     /// Why the instance recently did not answer, and when it answered again.
@@ -62,6 +65,11 @@ impl Checks {
                  setting `renamed`, or remove its rename-command"
             );
             warn(seen, Some(said));
+        }
+        if self.is_get_denied {
+            let said = "the agent cannot read its test write, so it cannot date a loss and may save data without need. \
+                        Grant its user +get and ~tenure:probe:*";
+            warn(seen, Some(said.to_owned()));
         }
         if seen.health.serves() {
             warn(seen, self.tls.said());
@@ -182,7 +190,12 @@ fn slowest(slowlog: &Answers) -> Option<String> {
 }
 
 /// Marks the instance, or looks for another agent's mark. Tries the agent's login and rights on a new connection.
-pub(crate) async fn check_readiness(connections: &mut Connections, supervisor: &mut Supervisor) {
+pub(crate) async fn check_readiness(
+    checks: &mut Checks,
+    connections: &mut Connections,
+    supervisor: &mut Supervisor,
+    service: &ServiceName,
+) {
     let is_managed = supervisor.managed;
     let readiness = &mut supervisor.readiness;
     if !readiness.begin() {
@@ -204,7 +217,8 @@ pub(crate) async fn check_readiness(connections: &mut Connections, supervisor: &
     let query = commands::try_rights()
         .and(commands::list_user_rules())
         .and(commands::list_users())
-        .and(commands::get_parameter("protected-mode"));
+        .and(commands::get_parameter("protected-mode"))
+        .and(commands::get_probe_key(service));
     let answers = match connections
         .connector
         .query_once(&query, connections.within)
@@ -219,6 +233,10 @@ pub(crate) async fn check_readiness(connections: &mut Connections, supervisor: &
         format!("the agent would be unable to change this instance's role ({said}). See docs/guides/redis.md for the \
              permissions that it needs")
     });
+    // A failover works without this right, so its absence must not make the instance unfit.
+    checks.is_get_denied = answers
+        .refusal(RIGHTS_TRIED + 3)
+        .is_some_and(|it| it.code == "NOPERM");
     let users = answers
         .texts(RIGHTS_TRIED)
         .or_else(|_| answers.texts(RIGHTS_TRIED + 1));

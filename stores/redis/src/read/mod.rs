@@ -352,7 +352,13 @@ impl Redis {
         self.checks
             .check_tls(&mut self.connections, &self.settings)
             .await;
-        checks::check_readiness(&mut self.connections, &mut self.supervisor).await;
+        checks::check_readiness(
+            &mut self.checks,
+            &mut self.connections,
+            &mut self.supervisor,
+            &self.instance.service,
+        )
+        .await;
     }
 
     async fn read_chores(&mut self, facts: &Facts) -> Chores {
