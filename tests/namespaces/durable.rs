@@ -41,14 +41,16 @@ enum Fault {
     FreezeReplicaAgent,
 }
 
+/// The first fault is the only one that is sure to lose writes of plain clients. With the others, the primary may be fenced
+/// before a client on a busy machine gets its turn.
 const ALL: [Fault; 9] = [
+    Fault::CutReplicasThenKillPrimary,
     Fault::CutPrimary,
     Fault::KillPrimary,
     Fault::Switchover,
     Fault::FreezePrimaryNode,
     Fault::KillPrimaryNode,
     Fault::CutPrimaryWithoutAgent,
-    Fault::CutReplicasThenKillPrimary,
     Fault::KillReplicaNode,
     Fault::FreezeReplicaAgent,
 ];
@@ -205,8 +207,11 @@ async fn inflict(trial: &mut Trial, way: Way, fault: Fault, primary: usize, clie
         }
         Fault::CutReplicasThenKillPrimary => {
             trial.network.silence(&links.0, &links.1).expect("cut");
-            // For this long the primary takes writes that no replica gets.
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            // Meanwhile the primary takes writes that no replica gets. A durable proxy answers none of them.
+            match way {
+                Way::DurableProxy => tokio::time::sleep(Duration::from_millis(50)).await,
+                Way::PlainProxy | Way::Sentinel => clients.answered(primary).await,
+            }
             trial.store(victim).kill().expect("killed");
         }
         Fault::FreezeReplicaAgent => node.agent.freeze().expect("frozen"),
