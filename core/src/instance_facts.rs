@@ -94,6 +94,8 @@ pub struct Unmanaged {
     #[n(1)] pub attached: u32,
     /// Whether the instance receives writes from a primary.
     #[n(2)] pub follows: bool,
+    /// The latest epoch that the data record, if the store keeps its epochs there and Tenure has managed these data before.
+    #[n(3)] pub recorded_epoch: Option<Epoch>,
 }
 
 /// What a durable proxy must do before it passes a primary's reply on.

@@ -250,6 +250,7 @@ impl Blocker {
             Self::FirstIsUnhealthy { .. }
             | Self::FirstIsEmpty { .. }
             | Self::FirstFollows { .. }
+            | Self::FirstHasEpochs { .. }
             | Self::FirstHasNonMembers { .. } => Code::UnsafeFirstPrimary,
             Self::Busy { .. } | Self::FailoverOvertaken | Self::NotCommitted { .. } => {
                 Code::PrimaryChanging

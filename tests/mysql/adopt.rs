@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write as _;
 
+use tenure_client::FailoverOptions;
+use testkit::deployment::config::node_name;
 use testkit::failover::moment::Moment;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::link;
@@ -184,6 +186,46 @@ pub async fn a_set_of_replicas_that_serves_is_adopted_and_its_writers_notice_not
     deployment.all_alike().await;
 
     // The adopted service must now behave like any other service.
+    let load = deployment.busy().await;
+    deployment.survives_a_kill(&load).await;
+    deployment.finish(load).await;
+}
+
+/// `--release` leaves the schema `tenure` behind, and a dump carries it too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn data_with_the_epochs_of_an_earlier_cluster_are_adopted_once_those_are_dropped() {
+    let mut deployment = Deployment::made_by_hand(Dialect::MariaDb).await;
+    let left_behind = [
+        "CREATE DATABASE tenure",
+        "CREATE TABLE tenure.epochs (epoch BIGINT UNSIGNED PRIMARY KEY, began BIGINT UNSIGNED, gtids TEXT)",
+        "CREATE TABLE tenure.progress (id TINYINT PRIMARY KEY, epoch BIGINT UNSIGNED, written BIGINT UNSIGNED)",
+        "INSERT INTO tenure.epochs VALUES (1, 0, ''), (7, 1, '0-1-1')",
+    ];
+    deployment.tell(PRIMARY, &left_behind).await;
+    let (load, before) = (Load::at(deployment.address(PRIMARY)), Moment::now());
+    deployment.handed_over().await;
+    let is_refused = async || {
+        let first = FailoverOptions::default().with_to(Some((&node_name(PRIMARY)).into()));
+        let started = deployment
+            .client
+            .admin()
+            .failover(&deployment.service, first)
+            .await;
+        let refusal = started.expect_err("the service does not start").to_string();
+        refusal.contains("record epoch 7").then_some(())
+    };
+    deployment
+        .until("the refusal names the epoch", is_refused)
+        .await;
+
+    deployment.tell(PRIMARY, &["DROP DATABASE tenure"]).await;
+    deployment.choose_first().await;
+    deployment.whole().await;
+    load.acknowledged(100).await;
+    assert_eq!(load.unknown_since(before), 0, "no commit fails");
+    assert_eq!(load.refused_since(before), 0, "none is refused");
+    deployment.nothing_lost(load).await;
     let load = deployment.busy().await;
     deployment.survives_a_kill(&load).await;
     deployment.finish(load).await;

@@ -95,6 +95,8 @@ pub enum Blocker {
     FirstIsEmpty { node: NodeName, other: NodeName },
     /// The instance named as first primary still follows another, which may take writes.
     FirstFollows { node: NodeName },
+    /// The data of the first primary, or of a replica, record epochs up to `epoch` from an earlier cluster or service.
+    FirstHasEpochs { node: NodeName, epoch: Epoch },
     /// The instance named as first primary has `attached` replicas, and agents report only `heard` of them.
     FirstHasNonMembers { node: NodeName, attached: u32, heard: u32 },
     /// A switchover needs a primary that serves.
@@ -174,6 +176,7 @@ impl Blocker {
             | Self::NotRunning { .. }
             | Self::FirstIsEmpty { .. }
             | Self::FirstFollows { .. }
+            | Self::FirstHasEpochs { .. }
             | Self::FirstHasNonMembers { .. }
             | Self::FirstIsUnhealthy { .. }
             | Self::NotServing { .. } => BlockerKind::NotThatOne,

@@ -212,6 +212,9 @@ impl Blocker {
             Self::FirstIsEmpty { node, other } => format!(
                 "{node} is empty, but {other} has data. As a replica of {node}, {other} would lose that data."
             ),
+            Self::FirstHasEpochs { node, epoch } => format!(
+                "The data of {node} record epoch {epoch} of an earlier cluster or service, which Tenure would confuse with its own."
+            ),
             Self::FirstFollows { node } => format!(
                 "{node} is still a replica of another instance, whose latest writes it may not have."
             ),
@@ -361,6 +364,9 @@ fn advice(blocker: &Blocker) -> Option<String> {
         Blocker::NotRunning { .. } => "Start both, and try again.".to_owned(),
         Blocker::FirstIsEmpty { other, .. } => {
             format!("Start on {other} instead, or add --accept-loss to discard its data.")
+        }
+        Blocker::FirstHasEpochs { .. } => {
+            "If no other cluster manages them, drop the schema `tenure` on the primary.".to_owned()
         }
         Blocker::FirstFollows { .. } => {
             "Start on its primary instead, or add --accept-loss to give those writes up.".to_owned()

@@ -236,6 +236,9 @@ pub mod instance_facts {
         /// The instance receives writes from a primary.
         #[prost(bool, tag = "3")]
         pub follows: bool,
+        /// The latest epoch that the data record, if Tenure has managed them before.
+        #[prost(uint64, optional, tag = "4")]
+        pub recorded_epoch: ::core::option::Option<u64>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Agent {

@@ -68,6 +68,7 @@ pub fn report() -> Report {
                 has_data: true,
                 attached: 2,
                 follows: false,
+                recorded_epoch: Some(Epoch(77)),
             }),
             warning: Some(note("no backups")),
             destroyed: Some(note("a full copy")),

@@ -379,6 +379,7 @@ fn a_first_primary_must_be_healthy_and_not_the_empty_one() {
         has_data: true,
         attached: 0,
         follows: false,
+        recorded_epoch: None,
     });
     world.run(Millis(500));
     let mut start = |on| {
@@ -388,4 +389,29 @@ fn a_first_primary_must_be_healthy_and_not_the_empty_one() {
     assert!(matches!(start(1), Err(Blocker::FirstIsUnhealthy { .. })));
     assert!(matches!(start(2), Err(Blocker::FirstIsEmpty { .. })));
     assert!(start(3).is_ok());
+}
+
+#[test]
+fn a_first_primary_waits_until_it_and_its_replicas_have_no_epochs_of_an_earlier_service() {
+    let mut world = World::new(&Setup::new(312, LossPolicy::Never).unassigned());
+    for has_epochs in [Some(1), Some(2), None] {
+        for node in [1, 2] {
+            world.store_mut(node).facts.unmanaged = Some(Unmanaged {
+                has_data: true,
+                attached: 0,
+                follows: node == 2,
+                recorded_epoch: (has_epochs == Some(node)).then_some(tenure_core::Epoch(1)),
+            });
+        }
+        world.run(Millis(500));
+        let ask = world.failover(Some(1), true, false);
+        let answer = world.answer(ask, Millis(1_000));
+        match has_epochs {
+            Some(_) => assert!(
+                matches!(answer, Err(Blocker::FirstHasEpochs { .. })),
+                "{answer:?}"
+            ),
+            None => assert!(answer.is_ok(), "{answer:?}"),
+        }
+    }
 }

@@ -122,6 +122,7 @@ pub(super) fn reports() -> Vec<Report> {
                         has_data: true,
                         attached: 2,
                         follows: false,
+                        recorded_epoch: Some(Epoch(7)),
                     }),
                     warning: Some(note("no backups")),
                     destroyed: Some(note("a full copy")),

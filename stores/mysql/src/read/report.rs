@@ -7,7 +7,7 @@ use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::StartFacts;
 use tenure_client::store::{StoreError, warn};
 use tenure_core::store::{Observation, Observed, Withheld};
-use tenure_core::{Attributes, Health, InstanceFacts, Millis, Note, Presence, Unmanaged};
+use tenure_core::{Attributes, Epoch, Health, InstanceFacts, Millis, Note, Presence, Unmanaged};
 use tokio::time::Instant;
 
 use super::checks::{self, Checks};
@@ -370,6 +370,7 @@ impl Mysql {
                 u32::try_from(it.concat().len()).unwrap_or(u32::MAX)
             }),
             follows: primary.is_some(),
+            recorded_epoch: own.lineage.epoch().map(Epoch),
         };
         let mut theirs = None;
         if let Some(primary) = primary {

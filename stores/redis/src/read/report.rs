@@ -206,6 +206,7 @@ fn instance_facts(facts: &Facts) -> InstanceFacts {
             has_data: own.keys > 0 || own.persistence.loading,
             attached: u32::try_from(own.replication.attached.len()).unwrap_or(u32::MAX),
             follows: own.is_linked(),
+            recorded_epoch: None,
         }),
         ..InstanceFacts::default()
     }
