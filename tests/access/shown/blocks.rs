@@ -31,7 +31,8 @@ impl Shown {
 
     /// Whether the block shows these outputs of its commands.
     pub fn matches(&self, outputs: &[String]) -> bool {
-        let mut printed = words(&outputs.join("\n"));
+        let printed = outputs.iter().flat_map(|it| without_progress(it));
+        let mut printed = words(&Vec::from_iter(printed).join("\n"));
         let lines = self
             .text
             .lines()
@@ -52,10 +53,17 @@ impl Shown {
         let mut text = String::new();
         for (command, output) in self.commands().zip(outputs) {
             text += &format!("$ {command}\n");
-            text.extend(output.trim_end().lines().map(wrapped));
+            text.extend(without_progress(output.trim_end()).map(wrapped));
         }
         text
     }
+}
+
+/// The lines of an output, except progress bars. A command prints those only if the machine happens to be slow.
+fn without_progress(output: &str) -> impl Iterator<Item = &str> {
+    output
+        .lines()
+        .filter(|line| !(line.starts_with('[') && line.contains(" %  ")))
 }
 
 /// The words of a text, with a `0` for each number, id, key and unit of time.
@@ -205,4 +213,13 @@ fn other_numbers_are_the_same_output_but_other_words_are_not() {
     assert!(!shown("$ a\nOK: db-2 is the leader, after 90 ms.\n").matches(&printed));
     assert!(!shown("$ a\nOK: db-2 is the primary.\n").matches(&printed));
     assert!(!shown("$ a\n...\ndb-2 is the leader\n").matches(&printed));
+}
+
+#[test]
+fn a_progress_bar_is_no_part_of_the_output() {
+    let output = "[####] 100 %  of 46.8 KiB sent\n[no-primary] cache has no primary";
+    assert_eq!(
+        Vec::from_iter(without_progress(output)),
+        ["[no-primary] cache has no primary"]
+    );
 }
