@@ -111,7 +111,10 @@ impl Choice<'_> {
     /// should replace. None if the goal is current.
     fn with_outdated_goal(&self) -> Option<Next<Step>> {
         let primary = self.primary;
-        (self.theirs.status.lineage.epoch() > Some(self.epoch.0)).then(|| {
+        // An epoch that this instance records too is no news: a dump may have brought it from another cluster, and the goal
+        // would never catch up with it. An instance without any epoch has no history to lose.
+        let known = self.facts.own.lineage.epoch()?.max(self.epoch.0);
+        (self.theirs.status.lineage.epoch() > Some(known)).then(|| {
             Next::NotYet(format!(
                 "waiting to hear from the servers, because {primary} is the primary of a later epoch than {}",
                 self.epoch

@@ -415,6 +415,11 @@ fn data_are_destroyed_only_with_proof() {
             begin_epoch(it, "3", &gtids("A:1-10"));
         }, "NotYet … a later epoch"),
         ("it changed data, and its goal is old", |it| { errant(it, 1, true); begin_epoch(it, "3", &gtids("A:1-10")); }, "NotYet … a later epoch"),
+        ("both have an epoch of another cluster", |it| {
+            errant(it, 1, true);
+            it.own.lineage = lineage(&["7", "1"]);
+            theirs(it).status.lineage = lineage(&["7", "1"]);
+        }, "Destroy … Copy("),
         ("the primary has purged", |it| { stop_receiver(it); link(it).receive_error = "purged".to_owned(); }, "Destroy … purged"),
         ("a broken link", |it| {
             link(it).receiving = "Connecting".to_owned();
