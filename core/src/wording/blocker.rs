@@ -366,7 +366,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
             format!("Start on {other} instead, or add --accept-loss to discard its data.")
         }
         Blocker::FirstHasEpochs { .. } => {
-            "If no other cluster manages them, drop the schema `tenure` on the primary.".to_owned()
+            "If no other cluster manages them, drop the schema `tenure` on the primary only, and let the replicas catch up.".to_owned()
         }
         Blocker::FirstFollows { .. } => {
             "Start on its primary instead, or add --accept-loss to give those writes up.".to_owned()

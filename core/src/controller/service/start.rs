@@ -299,7 +299,7 @@ fn first_primary(
         return Err(Blocker::FirstIsEmpty { node, other });
     }
     check_adoption(view, to, accept_loss)?;
-    check_recorded_epochs(view, to)?;
+    check_recorded_epochs(view, to, accept_loss)?;
     let promotion = Promotion {
         to: known.member,
         in_sync: [to].into(),
@@ -349,12 +349,12 @@ fn check_adoption(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), 
 
 /// Holds the first promotion while the data record an epoch that this service has yet to reach. Positions name their
 /// history by the latest recorded epoch, so instances that diverge later would seem to share one history.
-fn check_recorded_epochs(view: &View<'_>, to: NodeId) -> Result<(), Blocker> {
+fn check_recorded_epochs(view: &View<'_>, to: NodeId, accept_loss: bool) -> Result<(), Blocker> {
     let first = view.ctx.state.epoch_after(view.assignment);
     for node in std::iter::once(to).chain(view.nodes()) {
         // A replica that has yet to receive the removal of those records would count as diverged, and be copied.
         if let Some(found) = view.facts(node).and_then(|it| it.unmanaged)
-            && (node == to || found.follows)
+            && (node == to || !accept_loss)
             && let Some(epoch) = found.recorded_epoch.filter(|it| *it >= first)
         {
             let node = view.ctx.name_of(node);

@@ -399,12 +399,12 @@ fn a_first_primary_waits_until_it_and_its_replicas_have_no_epochs_of_an_earlier_
             world.store_mut(node).facts.unmanaged = Some(Unmanaged {
                 has_data: true,
                 attached: 0,
-                follows: node == 2,
+                follows: false,
                 recorded_epoch: (has_epochs == Some(node)).then_some(tenure_core::Epoch(1)),
             });
         }
         world.run(Millis(500));
-        let ask = world.failover(Some(1), true, false);
+        let ask = world.failover(Some(1), has_epochs == Some(1), false);
         let answer = world.answer(ask, Millis(1_000));
         match has_epochs {
             Some(_) => assert!(
