@@ -47,7 +47,7 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Assessment {
         return Assessment::Watching(Blocker::NotReported { service, node });
     };
     exited(view, observed, known, status)
-        .or_else(|| stuck(view, primary, status))
+        .or_else(|| stuck(view, observed, primary, status))
         .or_else(|| Some(idle(view, observed.idle_since?, known, status)))
         .unwrap_or(Assessment::Fine)
 }
@@ -113,8 +113,21 @@ fn exited(
 
 /// The primary's write makes no progress. If a linked replica still advances, the primary works and only
 /// the probe's own write is stuck.
-fn stuck(view: &View<'_>, primary: Member, status: &InstanceStatus) -> Option<Assessment> {
+fn stuck(
+    view: &View<'_>,
+    observed: &Observed,
+    primary: Member,
+    status: &InstanceStatus,
+) -> Option<Assessment> {
     let time_limit = view.stuck_after();
+    // A stall from before the promotion does not count. Otherwise two instances that were stuck would replace each other
+    // before either has tried a write.
+    if observed
+        .promoted_at
+        .is_some_and(|at| view.now.since(at) < time_limit)
+    {
+        return None;
+    }
     let advances = |node| {
         let moved_at = view.heard(node).and_then(|known| known.moved_at(view.name));
         view.is_linked(node) && moved_at.is_some_and(|at| view.now.since(at) < time_limit)

@@ -318,7 +318,7 @@ impl ServiceState {
                 self.unconfirmed = Some(change.committed(epoch, ctx.now));
                 self.stage = Stage::Steady;
                 self.blocked = None;
-                self.observed.on_new_primary();
+                self.observed.on_new_primary(ctx.now);
                 self.membership.on_new_primary();
             }
             Outcome::Done(_) | Outcome::Answered { .. } => {}

@@ -19,6 +19,8 @@ pub(super) struct Observed {
     trail: VecDeque<(u64, Moment)>,
     /// Since when the primary has been heard but has taken no writes.
     pub idle_since: Option<Moment>,
+    /// When this leader promoted the primary. None if an earlier leader did.
+    pub promoted_at: Option<Moment>,
     /// Restarted members that may lack writes which they had acknowledged. The value is the latest grant
     /// number when the leader first heard the member follow again.
     pub restarted: BTreeMap<NodeId, Option<u64>>,
@@ -132,7 +134,8 @@ impl Observed {
         self.idle_since = (idle && view.may_grant()).then(|| self.idle_since.unwrap_or(view.now));
     }
 
-    pub fn on_new_primary(&mut self) {
+    pub fn on_new_primary(&mut self, now: Moment) {
+        self.promoted_at = Some(now);
         self.last = None;
         self.idle_since = None;
         self.restarted.clear();

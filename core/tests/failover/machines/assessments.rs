@@ -217,6 +217,7 @@ fn a_restarted_primary_gets_no_further_epoch_for_being_stuck() {
     for _ in 0..3 {
         scene.says(1, restarted.clone());
         scene.settle();
+        scene.run(30_000);
     }
     let service = crate::failover::world::service();
     let assignment = scene.bench.state.state.assignment(&service).unwrap();
