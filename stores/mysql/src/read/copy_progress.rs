@@ -54,10 +54,16 @@ impl Copying {
 
 /// The total size and the time left, as the end of a sentence. Empty if there is no estimate.
 fn estimate(bytes: u64, about: u64, elapsed: Duration) -> String {
+    if about == 0 || bytes == 0 {
+        return String::new();
+    }
     let left = about.saturating_sub(bytes);
     // The estimate counts only InnoDB's files, so a copy can outgrow it.
-    if left == 0 || bytes == 0 {
-        return String::new();
+    if left == 0 {
+        return format!(
+            ", past the estimate of about {}; the time left is unknown",
+            size(about)
+        );
     }
     let per_byte = elapsed.as_secs_f64() / bytes as f64;
     let seconds = (left as f64 * per_byte).ceil();
@@ -77,6 +83,10 @@ mod tests {
         let elapsed = Duration::from_secs(2);
         assert_eq!(estimate(10, 40, elapsed), ", of about 40 B; about 6 s left");
         assert_eq!(estimate(0, 40, elapsed), "");
-        assert_eq!(estimate(50, 40, elapsed), "");
+        assert_eq!(estimate(50, 0, elapsed), "");
+        assert_eq!(
+            estimate(50, 40, elapsed),
+            ", past the estimate of about 40 B; the time left is unknown"
+        );
     }
 }
