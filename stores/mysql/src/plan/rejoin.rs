@@ -40,11 +40,7 @@ impl Choice<'_> {
         }
         let facts = self.facts;
         let own = &self.facts.own;
-        if facts
-            .schemas
-            .as_ref()
-            .is_some_and(|all| all.iter().all(|it| it == SCHEMA))
-        {
+        if self.has_no_data() {
             return reset(self.epoch);
         }
         let key = TailKey::of(own, found.as_ref());
@@ -111,15 +107,25 @@ impl Choice<'_> {
     /// should replace. None if the goal is current.
     fn with_outdated_goal(&self) -> Option<Next<Step>> {
         let primary = self.primary;
-        // An epoch that this instance records too is no news: a dump may have brought it from another cluster, and the goal
-        // would never catch up with it. An instance without any epoch has no history to lose.
-        let known = self.facts.own.lineage.epoch()?.max(self.epoch.0);
+        // A dump may have brought the primary an epoch of another cluster, which the goal would never catch up with. So an
+        // instance does not wait if it records that epoch too, or if it has nothing to lose.
+        let known = match self.facts.own.lineage.epoch() {
+            Some(recorded) => recorded.max(self.epoch.0),
+            None if self.has_no_data() => return None,
+            None => self.epoch.0,
+        };
         (self.theirs.status.lineage.epoch() > Some(known)).then(|| {
             Next::NotYet(format!(
                 "waiting to hear from the servers, because {primary} is the primary of a later epoch than {}",
                 self.epoch
             ))
         })
+    }
+
+    /// Whether the instance is known to have no schema except the agent's own.
+    fn has_no_data(&self) -> bool {
+        let schemas = self.facts.schemas.as_ref();
+        schemas.is_some_and(|all| all.iter().all(|it| it == SCHEMA))
     }
 
     /// Removes a difference that changes only the agent's own tables. The primary's transactions overwrite those.

@@ -408,6 +408,19 @@ fn data_are_destroyed_only_with_proof() {
             theirs(it).status.semi.clients = 0;
         }, "Destroy … Rewind("),
         ("its set has shrunk", |it| it.notes.suspicion = Some(Suspicion::Shrunk), "Destroy … reset its GTID set"),
+        ("the primary has purged", |it| { stop_receiver(it); link(it).receive_error = "purged".to_owned(); }, "Destroy … purged"),
+        ("a broken link", |it| {
+            link(it).receiving = "Connecting".to_owned();
+            link(it).receive_error = "lost".to_owned();
+        }, "Step(RestartReceiver"),
+    ];
+    check(replica, &follow(), cases);
+}
+
+#[test]
+fn an_outdated_goal_destroys_no_data() {
+    #[rustfmt::skip]
+    let cases: &[Case] = &[
         ("its set has shrunk, and its goal is old", |it| { it.notes.suspicion = Some(Suspicion::Shrunk); theirs(it).status.lineage = lineage(&["3"]); }, "NotYet … a later epoch"),
         ("the primary has purged, and the goal is old", |it| {
             stop_receiver(it);
@@ -415,16 +428,23 @@ fn data_are_destroyed_only_with_proof() {
             begin_epoch(it, "3", &gtids("A:1-10"));
         }, "NotYet … a later epoch"),
         ("it changed data, and its goal is old", |it| { errant(it, 1, true); begin_epoch(it, "3", &gtids("A:1-10")); }, "NotYet … a later epoch"),
+        ("its epochs were dropped, and its goal is old", |it| {
+            it.notes.suspicion = Some(Suspicion::Shrunk);
+            it.own.lineage = lineage(&[]);
+            it.schemas = Some(vec!["app".to_owned()]);
+            theirs(it).status.lineage = lineage(&["3"]);
+        }, "NotYet … a later epoch"),
+        ("it is empty, and the primary has an epoch of another cluster", |it| {
+            it.notes.suspicion = Some(Suspicion::Shrunk);
+            it.own.lineage = lineage(&[]);
+            it.schemas = Some(Vec::new());
+            theirs(it).status.lineage = lineage(&["7", "1"]);
+        }, "Destroy … Copy("),
         ("both have an epoch of another cluster", |it| {
             errant(it, 1, true);
             it.own.lineage = lineage(&["7", "1"]);
             theirs(it).status.lineage = lineage(&["7", "1"]);
         }, "Destroy … Copy("),
-        ("the primary has purged", |it| { stop_receiver(it); link(it).receive_error = "purged".to_owned(); }, "Destroy … purged"),
-        ("a broken link", |it| {
-            link(it).receiving = "Connecting".to_owned();
-            link(it).receive_error = "lost".to_owned();
-        }, "Step(RestartReceiver"),
     ];
     check(replica, &follow(), cases);
 }
@@ -654,6 +674,10 @@ fn an_interrupted_clone_is_made_again() {
             it.settings.copy_method = CopyMethod::Program;
             it.notes.unverified_copy = Some(it.copy_note(&it.own, Default::default()));
         }, again),
+        ("it still has data, and its goal is old", |it| {
+            it.schemas = Some(vec!["app".to_owned()]);
+            theirs(it).status.lineage = lineage(&["3"]);
+        }, "NotYet … a later epoch"),
         ("the pause is not over", |it| it.copy.failure = Some(StoreError::Blocked("why".to_owned())), "NotYet … try again (why)"),
         ("the primary is away", |it| { it.own.replication = replica().own.replication; it.primary = None; }, "NotYet"),
     ];
