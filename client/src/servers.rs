@@ -297,10 +297,19 @@ impl Servers {
             .cloned()
     }
 
+    /// A place in the list at which to begin a search. Each caller gets the next one, which spreads the load.
+    pub(crate) fn take_turn(&self) -> usize {
+        self.next.fetch_add(1, Ordering::Relaxed)
+    }
+
     /// The next server in turn. Skips avoided servers and the last asked one, if another one is left.
     pub(crate) fn next(&self, last: Option<&Arc<Server>>) -> Arc<Server> {
+        self.next_from(self.take_turn(), last)
+    }
+
+    /// Like [`Servers::next`], for a caller that counts its own turns. `start` may exceed the number of servers.
+    pub(crate) fn next_from(&self, start: usize, last: Option<&Arc<Server>>) -> Arc<Server> {
         let all = self.all();
-        let start = self.next.fetch_add(1, Ordering::Relaxed);
         let turn = |step: usize| &all[start.wrapping_add(step) % all.len()];
         let fresh = |server: &&Arc<Server>| !is_same(last, server);
         let mut order = (0..all.len()).map(turn);
@@ -309,20 +318,20 @@ impl Servers {
         good.or_else(other).unwrap_or_else(|| turn(0)).clone()
     }
 
-    /// Like [`Servers::next`], but also skips the server `beside` if possible.
+    /// Like [`Servers::next_from`], but also skips the server `beside` if possible.
     pub(crate) fn next_beside(
         &self,
+        start: usize,
         last: Option<&Arc<Server>>,
         beside: Option<&Arc<Server>>,
     ) -> Arc<Server> {
         let all = self.all();
-        let start = self.next.fetch_add(1, Ordering::Relaxed);
         let order = (0..all.len()).map(|step| &all[start.wrapping_add(step) % all.len()]);
         let good = |server: &&Arc<Server>| !is_same(beside, server) && !server.is_avoided();
         let fresh = |server: &&Arc<Server>| !is_same(last, server);
         let other = order.clone().filter(good).find(fresh);
         let found = other.or_else(|| order.clone().find(good)).cloned();
-        found.unwrap_or_else(|| self.next(last))
+        found.unwrap_or_else(|| self.next_from(start, last))
     }
 
     /// Whether the list contains another server that is not avoided.

@@ -175,6 +175,24 @@ async fn the_watch_leaves_silent_and_outdated_servers() {
 }
 
 #[tokio::test]
+async fn a_broken_watch_finds_the_only_server_left_even_if_it_is_the_previous_one() {
+    for distance in 0..3 {
+        let cluster = Cluster::start(3).await;
+        cluster.lock().watches.extend([
+            vec![part(6, vec![], true, true), Watched::Break],
+            vec![progress(7, 0), Watched::Hang],
+        ]);
+        let mut watch = watch(&cluster).await;
+        assert_eq!(revision(&next(&mut watch).await.unwrap()), 6);
+        let (previous, _) = cluster.lock().watched[0];
+        let survivor = (previous + distance) % 3;
+        cluster.lock().without_watches = (0..3).filter(|at| *at != survivor).collect();
+        assert!(is_interrupted(&next(&mut watch).await.unwrap()));
+        assert_eq!(revision(&next(&mut watch).await.unwrap()), 7);
+    }
+}
+
+#[tokio::test]
 async fn a_cancelled_wait_loses_no_event() {
     let cluster = Cluster::start(1).await;
     let script = (2..40).map(|at| changes(at, vec![pin(at, at)]));

@@ -37,7 +37,9 @@ impl Lost {
 
 /// How to choose the next server for a watch.
 pub(super) struct Choice {
-    /// The previous server.
+    /// The place in the list of servers at which the search begins.
+    pub(super) turn: usize,
+    /// The server that the watch has just left.
     pub(super) last: Option<Arc<Server>>,
     pub(super) slot: Option<PairSlot>,
     pub(super) over: Option<Connections>,
@@ -47,8 +49,8 @@ impl Choice {
     fn server(&self, shared: &Shared) -> Arc<Server> {
         let last = self.last.as_ref();
         match &self.slot {
-            Some(slot) => slot.choose(shared, last),
-            None => shared.servers.next(last),
+            Some(slot) => slot.choose(shared, self.turn, last),
+            None => shared.servers.next_from(self.turn, last),
         }
     }
 }

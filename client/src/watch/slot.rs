@@ -25,10 +25,15 @@ impl PairSlot {
     }
 
     /// Chooses the next server for this watch.
-    pub(super) fn choose(&self, shared: &Shared, last: Option<&Arc<Server>>) -> Arc<Server> {
+    pub(super) fn choose(
+        &self,
+        shared: &Shared,
+        turn: usize,
+        last: Option<&Arc<Server>>,
+    ) -> Arc<Server> {
         let mut servers = self.servers.lock();
         let other = servers[1 - self.own].clone();
-        let server = shared.servers.next_beside(last, other.as_ref());
+        let server = shared.servers.next_beside(turn, last, other.as_ref());
         servers[self.own] = Some(server.clone());
         server
     }

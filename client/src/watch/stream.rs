@@ -34,8 +34,10 @@ pub struct Watch {
     services: Vec<String>,
     cursor: Cursor,
     stage: Stage,
-    /// The last watched server.
+    /// The watched server, until the first attempt to replace it.
     last: Option<Arc<Server>>,
+    /// The place in the list of servers at which the latest attempt began its search.
+    turn: usize,
     /// The watch's slot, if it is one of a pair.
     slot: Option<PairSlot>,
     /// Open connections that the watch uses instead of a new one.
@@ -72,6 +74,7 @@ impl Watch {
             cursor: Cursor::default(),
             stage: Stage::Closed,
             last: None,
+            turn: 0,
             slot,
             over: None,
             heard: now,
@@ -167,9 +170,16 @@ impl Watch {
             None => Duration::ZERO,
             Some(pauses) => self.shared.backoff.pause(pauses),
         };
+        // If retries used the client's shared turns, another request could take the one healthy server's turn each time.
+        self.turn = match self.attempts {
+            0 => self.shared.servers.take_turn(),
+            _ => self.turn.wrapping_add(1),
+        };
         self.attempts = self.attempts.saturating_add(1);
         let choice = Choice {
-            last: self.last.clone(),
+            turn: self.turn,
+            // Only one attempt skips that server, because it may be the only one that comes back.
+            last: self.last.take(),
             slot: self.slot.clone(),
             over: self.over.clone(),
         };

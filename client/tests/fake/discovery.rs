@@ -113,6 +113,9 @@ impl Discovery for Server {
             let refused = refusal::because(Reason::Invalid, "services[0] is forbidden");
             return Err(refusal::status(Code::InvalidArgument, refused));
         }
+        if inner.without_watches.contains(&self.at) {
+            return Err(Status::unavailable("the server is down"));
+        }
         let script = inner
             .watches
             .pop_front()

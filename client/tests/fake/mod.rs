@@ -75,6 +75,8 @@ pub struct Inner {
     pub watches: VecDeque<Vec<Watched>>,
     /// Which server each watch reached, and after which revision it resumed.
     pub watched: Vec<(usize, Option<u64>)>,
+    /// The servers at which no watch can be opened.
+    pub without_watches: Vec<usize>,
     /// Which server each session reached, and how it began.
     pub hellos: Vec<(usize, v1::Hello)>,
     /// Which server each heartbeat reached.
