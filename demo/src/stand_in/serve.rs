@@ -82,7 +82,7 @@ impl Connection {
             let answer = match words.as_slice() {
                 ["PING"] => Ok("+PONG".to_owned()),
                 ["SET", key, value] => self.set(key, value).await,
-                ["GET", key] => Ok(self.get(key)),
+                ["GET", key] => self.get(key),
                 ["WAIT", replicas, ms] => self.wait(replicas, ms).await,
                 ["PULL", replica, history, offset] => self.pull(replica, history, offset).await,
                 words => self.obey(words).await,
@@ -107,11 +107,16 @@ impl Connection {
         Ok("+OK".to_owned())
     }
 
-    fn get(&self, key: &str) -> String {
-        match self.shared.borrow().values.get(key) {
+    fn get(&self, key: &str) -> Result<String, String> {
+        let state = self.shared.borrow();
+        // A killed primary may be back, empty, before the proxy has a new route. The writer would report a loss.
+        if state.at.history.is_empty() {
+            return Err("LOADING this instance has no data yet".to_owned());
+        }
+        Ok(match state.values.get(key) {
             Some(value) => format!("${}\r\n{value}", value.len()),
             None => "$-1".to_owned(),
-        }
+        })
     }
 
     async fn wait(&mut self, replicas: &str, ms: &str) -> Result<String, String> {

@@ -84,3 +84,10 @@ async fn a_write_that_waits_during_a_fence_is_not_acknowledged() {
     let refused = client.answer(WITHIN).await.unwrap();
     assert!(matches!(refused, Answer::Refused(why) if why.contains("FENCED")));
 }
+
+#[tokio::test]
+async fn a_restarted_instance_answers_no_read() {
+    let mut client = StoreConnection::connect(&instance().await).await.unwrap();
+    let answer = said(&mut client, "GET k").await;
+    assert!(answer.starts_with("refused: LOADING"), "{answer}");
+}
