@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 /// The time from SIGTERM to SIGKILL.
 const STOP_BOUND: Duration = Duration::from_secs(5);
@@ -200,12 +200,20 @@ impl Process {
         self.signal("hang up", Signal::HUP)
     }
 
-    /// Sends SIGSTOP. The sockets of the process stay open.
+    /// Sends SIGSTOP, and returns once all threads have stopped. The sockets of the process stay open.
     ///
     /// # Errors
     /// The system refused the signal.
     pub fn freeze(&self) -> Result<(), ProcessError> {
-        self.signal("freeze", Signal::STOP)
+        self.signal("freeze", Signal::STOP)?;
+        let Some(child) = self.child.as_ref() else {
+            return Ok(());
+        };
+        // One thread receives the signal. Until that one gets a core, the others go on answering requests.
+        let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        rustix::io::retry_on_intr(|| waitid(WaitId::Pid(Pid::from_child(child)), stopped))
+            .map(drop)
+            .map_err(|source| self.signal_error("wait for", source.into()))
     }
 
     /// Resumes a frozen process (SIGCONT).
