@@ -78,7 +78,11 @@ fn plain_clients_of_sentinel_lose_answered_writes() {
 }
 
 fn loses_writes(way: Way) {
-    run(Wanted::short_grace(), async move |trial| {
+    // The loss needs a primary that takes writes after the cut. On a busy machine the default lease may run out while the
+    // agents restart, and a fenced primary loses nothing.
+    let mut wanted = Wanted::default();
+    wanted.automation.fast_lease = wanted.automation.replica_grace;
+    run(wanted, async move |trial| {
         let found = findings(trial, way, 1).await;
         assert!(
             found.iter().any(|it| matches!(it, Finding::Lost(_))),
@@ -92,9 +96,7 @@ async fn findings(mut trial: Trial, way: Way, by_default: u64) -> Vec<Finding> {
     if way == Way::Sentinel {
         sentinel::take_over(&mut trial).await;
     } else {
-        let table = proxy(PROXY, service.as_str(), "primary");
-        let table = format!("{table}durable = {}\n", way == Way::DurableProxy);
-        (0..NODES).for_each(|node| trial.restart_agent_with(node, &table));
+        add_proxies(&mut trial, way).await;
     }
     let clients = Clients::start(&trial.network.hosts[SERVERS..], way);
     let faults = number(FAULTS).unwrap_or(by_default);
@@ -133,6 +135,28 @@ async fn findings(mut trial: Trial, way: Way, by_default: u64) -> Vec<Finding> {
     );
     trial.stop();
     found
+}
+
+/// Restarts the agents with a proxy, the primary's last. If all restarted together, the replicas would detach for a moment,
+/// and the first fault could hit a primary that takes no writes.
+async fn add_proxies(trial: &mut Trial, way: Way) {
+    let table = proxy(PROXY, trial.service().as_str(), "primary");
+    let table = format!("{table}durable = {}\n", way == Way::DurableProxy);
+    let primary = guarded(trial, way).await;
+    for replica in (0..NODES).filter(|node| *node != primary) {
+        trial.restart_agent_with(replica, &table);
+        // The leader cannot say this, because it may still have the report of the previous agent.
+        let follows = async || {
+            let log = trial.nodes[replica].agent.log();
+            let (_, since_restart) = log.split_once("resuming this node's membership")?;
+            since_restart
+                .contains("made redis-server a replica")
+                .then_some(())
+        };
+        WAIT.eventually("the restarted agent follows", follows)
+            .await;
+    }
+    trial.restart_agent_with(primary, &table);
 }
 
 /// Waits until a replica could take over. Returns the primary's node.

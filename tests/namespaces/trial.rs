@@ -93,6 +93,13 @@ impl Trial {
         let network = Network::namespaces(SERVERS + NODES, None, dir).expect("a network");
         let (server_hosts, hosts) = network.hosts.split_at(SERVERS);
         let cluster = Cluster::start(Options::on(server_hosts).production_timing()).await?;
+        // Before the agents start, or a trial could begin while they still have the default lease.
+        if wanted.automation != Automation::default() {
+            let admin = cluster.admin();
+            admin
+                .change_automation(|settings| *settings = wanted.automation)
+                .await?;
+        }
         let mut stores = Vec::new();
         for at in 0..wanted.services {
             let name = format!("redis-{at}");
@@ -107,12 +114,6 @@ impl Trial {
         };
         for service in &trial.services {
             trial.settled(service).await;
-        }
-        if wanted.automation != Automation::default() {
-            let admin = trial.cluster.admin();
-            admin
-                .change_automation(|settings| *settings = wanted.automation)
-                .await?;
         }
         Ok(trial)
     }

@@ -18,8 +18,8 @@ pub const PROXY: &str = "127.0.0.1:6379";
 const PER_NODE: usize = 2;
 const PACE: Duration = Duration::from_millis(3);
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// More than two turns through the requests, for each client of a node.
-const ENOUGH: u64 = 40;
+/// Three turns through the requests, for each client of a node.
+const ENOUGH: u64 = 3 * PER_NODE as u64;
 
 const READ: &str = "local r = redis.call('HMGET', KEYS[1], 'version', 'value') return {tonumber(r[1]) or 0, tonumber(r[2]) or 0}";
 const SWAP: &str = "local v = tonumber(redis.call('HGET', KEYS[1], 'version')) or 0
@@ -34,7 +34,7 @@ struct Shared {
     round: AtomicU64,
     /// The source of values that never repeat.
     values: AtomicU64,
-    /// The number of answers, by node.
+    /// The number of answered increments, by node. Reads do not count, because a fenced store answers them too.
     answers: [AtomicU64; NODES],
     is_over: AtomicBool,
 }
@@ -81,7 +81,7 @@ impl Clients {
         }
     }
 
-    /// Waits until the clients of a node have got some more answers.
+    /// Waits until the clients of a node have got answers to some more writes.
     pub async fn answered(&self, node: usize) {
         let count = || self.0.answers[node].load(SeqCst);
         let enough = count() + ENOUGH;
@@ -197,7 +197,9 @@ impl Client {
             },
         ));
         if answer.is_some() {
-            self.shared.answers[self.node].fetch_add(1, SeqCst);
+            if request == Request::Increment {
+                self.shared.answers[self.node].fetch_add(1, SeqCst);
+            }
             self.connection = Some(connection);
         }
         answer
