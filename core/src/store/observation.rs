@@ -31,6 +31,9 @@ pub struct Observation {
     /// Identifies the process; 0 while unknown. If acknowledged writes survive a restart, it identifies
     /// the stored data instead. It must change whenever the instance may have lost acknowledged writes.
     pub run: u64,
+    /// The `run` of an earlier process, if the instance is proven to have every write that this run had when it ended, as
+    /// after an orderly stop. A driver reports it only until the instance is attached or promoted, and only with a position.
+    pub continues: Option<u64>,
     /// The health of the instance. After a change of `run`, a linked replica must be [`Health::Starting`] until it has
     /// received again what it lost.
     pub health: Health,
@@ -100,6 +103,7 @@ impl Observation {
         Self {
             presence: Presence::Unknown,
             run: 0,
+            continues: None,
             health: Health::Unknown,
             role: Observed::Nothing,
             position: Position::Unknown,
@@ -126,6 +130,7 @@ impl Observation {
         Self {
             presence: Presence::Unknown,
             run,
+            continues: None,
             health: Health::Degraded,
             role,
             position,

@@ -72,6 +72,12 @@ pub struct Store {
     pub run: u64,
     /// Counts only the restarts. `run` also grows when a replica discards writes that it has acknowledged.
     pub restarts: u64,
+    /// Whether the process has ended with all its data on disk, and its driver will be able to prove that.
+    pub is_saved: bool,
+    /// The run whose data this process has loaded completely, until it is attached or promoted.
+    continues: Option<u64>,
+    /// The latest run in which an agent could see that the store lacks none of the writes that it has acknowledged.
+    seen_complete: u64,
     /// How far each write moves the offset.
     pub bytes_per_write: u64,
     /// The replica has no login with which it could attach. A link or a copy that it has goes on.
@@ -153,6 +159,9 @@ impl Store {
             process: Process::Running,
             run: 1,
             restarts: 0,
+            is_saved: false,
+            continues: None,
+            seen_complete: 0,
             bytes_per_write: 1,
             lacks_login: false,
             overwritten: Vec::new(),
@@ -332,6 +341,11 @@ impl Store {
         }
         seen.position = self.position(now);
         self.shown_position = seen.position.clone();
+        seen.continues = self.continues.filter(|_| seen.position.history().is_some());
+        let has_role = self.recovery == Recovery::Complete && (self.linked || self.is_open());
+        if has_role || seen.continues == Some(self.seen_complete) {
+            self.seen_complete = self.run;
+        }
         seen.role = if self.writable && self.fenced {
             Observed::Fenced
         } else if self.writable {
@@ -361,8 +375,21 @@ impl Store {
         seen
     }
 
-    /// Restarts the process, which loses the last `lost` writes.
+    /// Whether the store has attached to the primary of this epoch.
+    pub fn follows_history_of(&self, epoch: Epoch) -> bool {
+        self.spans.iter().any(|it| it.epoch == epoch)
+    }
+
+    /// Whether an agent could see that this process has every write that the store has ever acknowledged.
+    pub fn is_provably_complete(&self) -> bool {
+        self.seen_complete == self.run
+            && (self.recovery == Recovery::Complete || self.continues.is_some())
+    }
+
+    /// Restarts the process, which loses the last `lost` writes unless they were saved.
     pub fn restart(&mut self, lost: usize) {
+        self.continues = std::mem::take(&mut self.is_saved).then_some(self.run);
+        let lost = if self.continues.is_some() { 0 } else { lost };
         self.process = Process::Running;
         self.run += 1;
         self.restarts += 1;
@@ -403,6 +430,7 @@ impl Store {
 
     /// Erases all data.
     pub fn wipe(&mut self) {
+        (self.is_saved, self.continues) = (false, None);
         self.log.clear();
         self.spans.clear();
         (self.history, self.parent, self.base) = (0, None, 0);
@@ -420,7 +448,7 @@ impl Store {
     }
 
     pub fn follow(&mut self, primary: NodeId) {
-        self.abandoned = None;
+        (self.abandoned, self.continues) = (None, None);
         (self.writable, self.fenced, self.permits) = (false, false, None);
         if self.follows.replace(primary) != Some(primary) {
             self.copying_since = None;
@@ -565,6 +593,7 @@ impl Store {
     /// Lets the store take writes, which wait for `acks` replicas. `next` names its history if it begins one.
     pub fn promote(&mut self, epoch: Epoch, acks: u32, next: u64) {
         self.acks_needed = acks as usize;
+        self.continues = None;
         let is_new = match self.flavor {
             Flavor::Plain => !self.writable,
             // A fence that detaches the replicas makes Redis a replica of nowhere.

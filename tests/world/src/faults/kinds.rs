@@ -203,6 +203,28 @@ pub const FAULTS: &[FaultKind] = &[
     (3, "second fault at an empty store", |world, node, _| {
         aimed::while_empty(world, node);
     }),
+    (5, "store restarted in order", |world, node, _| {
+        world.stop_store(node);
+        world.restart_store(node);
+    }),
+    (3, "all stores restarted in order", |world, _, _| {
+        in_quick_succession(world, World::stop_store);
+        in_quick_succession(world, World::restart_store);
+    }),
+    (2, "planned power-down", |world, _, _| {
+        in_quick_succession(world, |world, node| {
+            world.stop_store(node);
+            world.power_off(node);
+        });
+        agents_back(world);
+    }),
+    (2, "all agents restarted", |world, _, _| {
+        in_quick_succession(world, World::kill_agent);
+        in_quick_succession(world, start_agent);
+    }),
+    (3, "node cut from the other nodes", |world, node, _| {
+        world.cut_from_nodes(node);
+    }),
     (2, "fence vouched for", |world, _, _| {
         // The operator is right to vouch: the node is off.
         let node = world.primary();
@@ -218,6 +240,17 @@ pub const WALL_AHEAD_MAX: u64 = 7_200_000;
 
 fn any_node(world: &mut World) -> u64 {
     1 + world.dice.below(world.nodes.len() as u64)
+}
+
+/// Does the same to every node, beginning with any of them, and with short pauses in between.
+fn in_quick_succession(world: &mut World, act: fn(&mut World, u64)) {
+    let first = any_node(world);
+    let pause_max = world.dice.pick([1, 5, 100]).expect("not empty");
+    for node in (first..=world.nodes.len() as u64).chain(1..first) {
+        act(world, node);
+        let pause = Millis(world.dice.below(pause_max));
+        world.run(pause);
+    }
 }
 
 /// Injects the fault of a step.
@@ -340,7 +373,6 @@ pub fn heal(world: &mut World) {
     agents_back(world);
     world.admit_replicas();
     repair_stores(world);
-    world.reset_intents();
     world.wall_ahead = WALL_AHEAD_MAX;
     big::resume(world);
     storage_nodes_back(world);

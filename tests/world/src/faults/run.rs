@@ -18,8 +18,8 @@ use std::{
 };
 use tenure_core::{LossPolicy, Millis};
 
-/// The forecast is tried after one in this many steps. Each trial costs as much as several steps.
-const FORECAST_EVERY: u64 = 5;
+/// A copy of the world is left to settle after one in this many steps. Each trial costs as much as several steps.
+const SETTLED_EVERY: u64 = 5;
 
 /// A failed check of a run.
 #[derive(Debug, Clone)]
@@ -99,8 +99,8 @@ fn steps(world: &mut World, plan: &Plan, trace: &Trace, at: &mut u64) {
         }
         world.count(step.kind().1);
         world.run(step.span);
-        if (plan.seed + step.number).is_multiple_of(FORECAST_EVERY) {
-            world.check_forecast();
+        if (plan.seed + step.number).is_multiple_of(SETTLED_EVERY) {
+            world.check_settled();
         }
         if trace.as_ref().is_some_and(|steps| steps.contains(at)) {
             println!("==> {step}");
@@ -137,6 +137,11 @@ fn comes_to_rest(world: &mut World) {
         assert!(
             !any,
             "not recovered within {within}, although any loss is allowed"
+        );
+        assert!(
+            world.excuse().is_some(),
+            "it could serve, but is not recovered within {within}: {:?}",
+            world.blocked()
         );
         let lacks_proof =
             |world: &World| world.gap().is_some() || world.has_only_unfinished_copies();

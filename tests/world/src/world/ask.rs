@@ -184,7 +184,7 @@ impl World {
         })
     }
 
-    fn first_policy(&self) -> (Arc<Service>, PrimaryPolicy) {
+    pub(super) fn first_policy(&self) -> (Arc<Service>, PrimaryPolicy) {
         let known = self.state.services()[&self.services[0]].clone();
         let Policy::Primary(policy) = known.policy else {
             panic!("the first service has a primary");

@@ -65,8 +65,6 @@ pub trait AnyDriver {
     fn observe(&mut self, world: &mut World, at: At) -> Observation;
     fn agent_started(&mut self, at: At);
     fn tick(&mut self, world: &mut World);
-    /// Lets destructive acts be tried again, as the end of a maintenance does.
-    fn reset_intents(&mut self);
     fn boxed_clone(&self) -> Box<dyn AnyDriver>;
 }
 
@@ -397,12 +395,6 @@ impl<M: Model> AnyDriver for Driver<M> {
         self.model.tick(world);
     }
 
-    fn reset_intents(&mut self) {
-        for instance in self.instances.values_mut() {
-            instance.intents.reset();
-        }
-    }
-
     fn boxed_clone(&self) -> Box<dyn AnyDriver> {
         Box::new(self.clone())
     }
@@ -422,13 +414,6 @@ impl World {
         let result = work(&mut *driver, self);
         self.drivers[service] = Some(driver);
         result
-    }
-
-    /// An operator looks at every instance, so that an agent may try a copy again that faults have ended twice.
-    pub fn reset_intents(&mut self) {
-        for driver in self.drivers.iter_mut().flatten() {
-            driver.reset_intents();
-        }
     }
 
     fn fate(&mut self, at: At) -> Fate {

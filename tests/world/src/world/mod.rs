@@ -2,6 +2,7 @@
 //! elections, a network with delays and cuts, and clocks that drift.
 
 mod ask;
+mod availability;
 mod checks;
 mod data;
 mod drivers;

@@ -125,6 +125,11 @@ impl World {
     /// Cuts a node from everything else.
     pub fn isolate(&mut self, node: u64) {
         self.cut_from_servers(node);
+        self.cut_from_nodes(node);
+    }
+
+    /// Cuts a node from all other nodes.
+    pub fn cut_from_nodes(&mut self, node: u64) {
         for other in self.node_ids().filter(|other| *other != node) {
             self.net.cut_both(Place::Node(node), Place::Node(other));
         }

@@ -200,9 +200,8 @@ impl World {
         controller.findings(now, self.wall(), &self.state, &self.services[service])
     }
 
-    /// Lets a copy of this world settle. If the health then says that the first service would survive the loss of its
-    /// primary, that node is switched off.
-    pub fn check_forecast(&mut self) {
+    /// Lets a copy of this world settle without further faults, and checks there what takes time to show.
+    pub fn check_settled(&mut self) {
         let mut copy = self.clone();
         (copy.net.weather, copy.noting) = Default::default();
         // The forecast assumes that linked replicas receive the writes in flight.
@@ -210,6 +209,15 @@ impl World {
             copy.store_mut(node).lag = Millis(0);
         }
         copy.run(copy.settles_within());
+        if copy.works(0) == Some(false) {
+            self.check_availability(copy);
+        } else {
+            self.check_forecast(copy);
+        }
+    }
+
+    /// If the health says that the first service would survive the loss of its primary, that node is switched off.
+    fn check_forecast(&mut self, mut copy: Self) {
         let (primary, epoch) = (copy.primary(), copy.epoch());
         if !copy.is_said_to_survive() || copy.checks.clocks_broken {
             return;

@@ -47,6 +47,13 @@ impl World {
         self.at(self.now, look);
     }
 
+    /// Stops the first service's store in order, so that it saves its data.
+    pub fn stop_store(&mut self, node: u64) {
+        let store = self.store_mut(node);
+        store.is_saved |= store.process == Process::Running;
+        self.kill_store(node);
+    }
+
     /// A node's disks are replaced while it is off.
     pub fn wipe(&mut self, node: u64) {
         for store in self.node_mut(node).stores.iter_mut().flatten() {

@@ -1,0 +1,161 @@
+//! The oracle of promise 12: a service that can safely serve, does. It looks at the stores, the network and the log, and
+//! shares no code with the leader's decisions.
+
+use super::{Place, World};
+use crate::store::{Flavor, Process, common};
+use tenure_core::{Lifecycle, LossPolicy, Millis, NodeId, PinKind};
+
+/// The time for retries and for late answers to a survey.
+const RETRIES: Millis = Millis(4_000);
+
+/// Why a service may stay down. Each is a line under "Availability" in `docs/reference/limits.md`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Excuse {
+    /// The servers have no leader that hears a majority.
+    NoQuorum,
+    /// The servers were restored, and not every agent has answered their roll call.
+    RollCall,
+    /// An operator has paused automation, or has pinned the primary.
+    HeldByOperator,
+    /// The working instances are too few for `write_acks`, or do not all reach each other.
+    TooFewInstances,
+    /// An acknowledged write may be only on instances that are away, or that have crashed since.
+    NotProvable,
+    /// The replica with the most data must not become primary.
+    BestIsIneligible,
+    /// The primary's agent cannot log in, so it cannot tell whether writes work.
+    PrimaryUnobserved,
+}
+
+impl World {
+    /// Checks that the first service comes back in `copy`, which has settled and does not serve.
+    pub(super) fn check_availability(&mut self, mut copy: Self) {
+        if copy.checks.clocks_broken {
+            return;
+        }
+        let within = copy.serves_within();
+        let has_ended = |it: &World| it.works(0) != Some(false) || it.excuse().is_some();
+        if !copy.comes(within, has_ended) {
+            let (blocked, picture) = (copy.blocked(), copy.picture());
+            self.broken(&format!(
+                "it could serve, but does not within {within}: {blocked:?}\n{picture}"
+            ));
+        }
+        match copy.excuse() {
+            Some(excuse) => self.count(&format!("outage excused: {excuse:?}")),
+            None => self.count("outage ended by itself"),
+        }
+    }
+
+    /// The sum of the documented waits that may precede a failover, and the time for a copy after it.
+    fn serves_within(&self) -> Millis {
+        let automation = self.state.automation();
+        let waits = [
+            automation.agent_grace,
+            automation.stuck_after,
+            automation.switchover,
+            self.longest_lease,
+            self.first_policy().1.anti_flap_ms,
+            self.store(1).copy_time,
+        ];
+        waits.into_iter().fold(RETRIES, Millis::plus)
+    }
+
+    /// Why the first service need not serve now. None if it must.
+    pub fn excuse(&self) -> Option<Excuse> {
+        let Some(leader) = self.leader().filter(|it| self.has_quorum(*it)) else {
+            return Some(Excuse::NoQuorum);
+        };
+        if self.assignment().primary.is_none() || self.ghost.is_some() {
+            return Some(Excuse::RollCall);
+        }
+        let primary = self.primary();
+        let is_usable = |node: &u64| self.is_usable(*node, leader);
+        let others = self.node_ids().filter(|it| *it != primary);
+        let replicas: Vec<u64> = others.filter(is_usable).collect();
+        if is_usable(&primary) && self.can_keep_role(primary, &replicas) {
+            return None;
+        }
+        let pin = self.state.pins().get(&NodeId(primary));
+        if !self.state.pauses().is_empty() || pin.is_some_and(|it| it.kind == PinKind::Up) {
+            return Some(Excuse::HeldByOperator);
+        }
+        let store = self.store(primary);
+        if store.process == Process::Running && store.unseen.is_some() {
+            return Some(Excuse::PrimaryUnobserved);
+        }
+        self.excuse_for_no_failover(&replicas)
+    }
+
+    /// Whether a store works, and its agent can carry out what the leader decides.
+    fn is_usable(&self, node: u64, leader: u64) -> bool {
+        let (it, store) = (self.node(node), self.store(node));
+        let has_fault = store.is_mute || store.is_broken || store.jammed || store.barred;
+        it.agent.is_some()
+            && !it.leaving
+            && self.runs(node)
+            && self.net.talk(Place::Node(node), Place::Server(leader))
+            && store.process == Process::Running
+            && store.unseen.is_none()
+            && !has_fault
+    }
+
+    /// How many replicas a write needs.
+    fn acks_needed(&self) -> usize {
+        let (_, policy) = self.first_policy();
+        match policy.loss {
+            LossPolicy::Never => policy.write_acks as usize,
+            LossPolicy::Bounded(_) | LossPolicy::Available => 0,
+        }
+    }
+
+    fn can_keep_role(&self, primary: u64, replicas: &[u64]) -> bool {
+        let store = self.store(primary);
+        let reached = replicas
+            .iter()
+            .filter(|it| self.net.talk(Place::Node(primary), Place::Node(**it)));
+        // Only a replica can show that somebody has restored a backup during a restart.
+        let is_checked = store.is_open() || !replicas.is_empty();
+        store.is_provably_complete()
+            && !store.is_stateless
+            && is_checked
+            && reached.count() >= self.acks_needed()
+    }
+
+    fn excuse_for_no_failover(&self, replicas: &[u64]) -> Option<Excuse> {
+        let talk = |a: u64, b: u64| self.net.talk(Place::Node(a), Place::Node(b));
+        let are_connected = replicas
+            .iter()
+            .all(|a| replicas.iter().all(|b| talk(*a, *b)));
+        if replicas.len() <= self.acks_needed() || !are_connected {
+            return Some(Excuse::TooFewInstances);
+        }
+        let (assignment, (_, policy)) = (self.assignment(), self.first_policy());
+        let (witnesses, missing): (Vec<NodeId>, Vec<NodeId>) = assignment
+            .acknowledgers()
+            .partition(|it| replicas.contains(&it.0) && self.can_testify(it.0));
+        let has_recent_writes = policy.stateless || missing.len() < policy.write_acks as usize;
+        if !has_recent_writes || !witnesses.iter().any(|it| assignment.in_sync.contains(it)) {
+            return Some(Excuse::NotProvable);
+        }
+        let has_most = |node: &&NodeId| {
+            let mut others = witnesses.iter().map(|it| self.store(it.0));
+            others.all(|other| common(self.store(node.0), other) == other.log.len())
+        };
+        let is_eligible = |node: &NodeId| {
+            let pin = self.state.pins().get(node);
+            self.state.nodes()[node].lifecycle == Lifecycle::Active
+                && pin.is_none_or(|it| it.kind != PinKind::Down)
+        };
+        let has_successor = witnesses.iter().filter(has_most).any(is_eligible);
+        (!has_successor).then_some(Excuse::BestIsIneligible)
+    }
+
+    /// Whether a replica has all that it has acknowledged, and can say how much of the primary's writes that is.
+    fn can_testify(&self, node: u64) -> bool {
+        let store = self.store(node);
+        let is_comparable = store.follows_history_of(self.assignment().epoch)
+            && (store.flavor != Flavor::Redis || store.offset_at(store.log.len()) > 0);
+        store.is_stateless || (store.is_provably_complete() && is_comparable)
+    }
+}
