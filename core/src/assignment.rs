@@ -1,6 +1,6 @@
 //! Assignments: which instance is the primary of a service.
 
-use crate::{Epoch, Loss, Member, MembershipRecord, NodeId, Note, Revision, ServiceName};
+use crate::{Epoch, Loss, Member, MembershipRecord, Millis, NodeId, Note, Revision, ServiceName};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -31,6 +31,10 @@ pub struct Assignment {
     /// assignment names no primary, although one may serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(8)] pub recovering: Option<Box<MembershipRecord>>,
+    /// No leader grants the primary a longer lease than this, so a new leader need not wait any longer for a primary that
+    /// was lost with the old one. None unless an outage objective has shortened the lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[n(9)] pub lease_limit: Option<Millis>,
 }
 
 impl Assignment {
@@ -47,6 +51,7 @@ impl Assignment {
             reason: Note::default(),
             modified: at,
             recovering: None,
+            lease_limit: None,
         }
     }
 

@@ -286,6 +286,16 @@ pub enum Command {
         /// The other instances that may acknowledge.
         #[n(4)] syncing: BTreeSet<NodeId>,
     },
+    /// Records the longest lease that the primary may get. The leader keeps to a shorter limit from the moment when it
+    /// proposes it, and to the old limit until a longer one is committed.
+    #[n(37)] LimitLease {
+        /// The service whose primary has the lease.
+        #[n(0)] service: ServiceName,
+        /// The revision of the assignment that the leader read.
+        #[n(1)] expected: Revision,
+        /// The limit. None leaves only the cluster's settings.
+        #[n(2)] limit: Option<crate::Millis>,
+    },
     /// Adds the later steps to a receipt. Repeating it changes nothing.
     #[n(28)] CompleteReceipt {
         /// The service of the receipt.
@@ -366,6 +376,7 @@ impl Command {
             | Self::RemovePause { .. }
             | Self::Promote { .. }
             | Self::SetMembers { .. }
+            | Self::LimitLease { .. }
             | Self::CompleteReceipt { .. }
             | Self::NoteReturn { .. }
             | Self::NoteDelivered { .. }

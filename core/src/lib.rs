@@ -110,7 +110,7 @@ pub use server::{ServerRecord, ServerStatus};
 pub use service::Service;
 pub use session::{
     DesiredRole, Directive, Grant, Heartbeat, InstanceStatus, PledgeRequest, Pledger, Presence,
-    PrimaryState, Rejoin, Returned, Surveyed, Writes,
+    PrimaryState, RebuildAnswer, Rejoin, Returned, Surveyed, Writes,
 };
 pub use settings::Settings;
 pub use state::State;

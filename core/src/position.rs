@@ -210,6 +210,13 @@ impl Position {
         Some(other.offset()?.saturating_sub(self.shared_with(other)?))
     }
 
+    /// Whether this position has followed one of the histories of `other` beyond the offset of `other`.
+    pub(crate) fn goes_beyond(&self, other: &Self) -> bool {
+        let is_shared = |history| other.shares().any(|(it, _)| it == history);
+        self.shares()
+            .any(|(history, until)| is_shared(history) && Some(until) > other.offset())
+    }
+
     /// Each history of this position, with the offset up to which the data follow it.
     fn shares(&self) -> impl Iterator<Item = (&HistoryId, u64)> {
         let own = self.history().zip(self.offset());

@@ -31,11 +31,13 @@ pub enum Cause {
     #[n(7)] Drain,
     /// An operator asked for a failover.
     #[n(8)] Operator,
+    /// The primary could not replicate its writes, while its replicas reached each other.
+    #[n(9)] CutOff,
 }
 
 impl Cause {
     /// Every cause, in order.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::First,
         Self::Exited,
         Self::NodeLost,
@@ -45,6 +47,7 @@ impl Cause {
         Self::Switchover,
         Self::Drain,
         Self::Operator,
+        Self::CutOff,
     ];
 
     /// The name of the cause in `--json`, metrics, traces and hooks.
@@ -60,6 +63,7 @@ impl Cause {
             Self::Switchover => "switchover",
             Self::Drain => "drain",
             Self::Operator => "operator",
+            Self::CutOff => "cut_off",
         }
     }
 
@@ -71,6 +75,7 @@ impl Cause {
             | Self::NodeLost
             | Self::AgentLost
             | Self::Stuck
+            | Self::CutOff
             | Self::OneWayPartition => true,
             Self::First | Self::Switchover | Self::Drain | Self::Operator => false,
         }
@@ -120,6 +125,8 @@ pub enum Completeness {
     #[n(4)] Unknown,
     /// The service has no data.
     #[n(5)] Stateless,
+    /// The old primary has restarted with all its data, and is the new primary too.
+    #[n(6)] Kept,
 }
 
 impl Completeness {
@@ -127,7 +134,7 @@ impl Completeness {
     #[must_use]
     pub fn is_lossless(&self) -> bool {
         match self {
-            Self::First | Self::Equal | Self::Proven { .. } | Self::Stateless => true,
+            Self::First | Self::Equal | Self::Proven { .. } | Self::Stateless | Self::Kept => true,
             Self::Bounded { .. } | Self::Unknown => false,
         }
     }
@@ -248,6 +255,16 @@ pub struct Receipt {
 }
 
 impl Account {
+    /// Whether the change counts for the anti-flap window. A restart that has kept the role and all data does not.
+    pub(crate) fn is_failover(&self) -> bool {
+        self.cause.is_failover() && self.completeness != Completeness::Kept
+    }
+
+    /// Whether an operator has chosen the new primary's data, and has given up all others.
+    pub(crate) fn is_reseed(&self) -> bool {
+        self.cause == Cause::Operator && self.evidence.contains(&Evidence::Reseeded)
+    }
+
     /// Whether a program has handed its role over. Such a receipt needs no acknowledgement.
     pub(crate) fn is_resignation(&self) -> bool {
         self.evidence

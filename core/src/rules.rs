@@ -91,6 +91,7 @@ impl Rules<'_> {
             | Command::Adopt { .. }
             | Command::Promote { .. }
             | Command::SetMembers { .. }
+            | Command::LimitLease { .. }
             | Command::CompleteReceipt { .. }
             | Command::NoteDelivered { .. }
             | Command::NoteReturn { .. } => Err(Denied::LeaderOnly),

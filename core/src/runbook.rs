@@ -245,6 +245,9 @@ impl Blocker {
             | Self::NoOtherInstance { .. }
             | Self::Unfit { .. }
             | Self::AlreadyPrimary { .. }
+            | Self::NoSource { .. }
+            | Self::NotSpare { .. }
+            | Self::NotRebuilt { .. }
             | Self::NotRunning { .. }
             | Self::NotServing { .. } => Code::InvalidTarget,
             Self::FirstIsUnhealthy { .. }

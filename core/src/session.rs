@@ -63,12 +63,19 @@ pub struct InstanceStatus {
     /// Whether the instance still has every write that it acknowledged as replica. After a restart of its process, this
     /// is false until the instance is linked again.
     pub data_intact: bool,
+    /// After a restart: a position that covers every write which earlier processes of the instance have taken or
+    /// acknowledged. Empty if they have acknowledged nothing since the instance last became a member. Unknown after a crash.
+    pub before_restart: Position,
     /// As primary: how long a real write has made no progress. 0 while writes make progress.
     pub stalled: Millis,
     /// As primary: the result of the latest test write, if it is recent.
     pub writes: Writes,
     /// As replica, if the leader asks for it: whether the primary answers.
     pub sees_primary: Option<bool>,
+    /// The directive's [`successor`](Directive::successor), if it has answered this instance.
+    pub reaches: Option<Endpoint>,
+    /// The answer to the directive's order to [`rebuild`](Directive::rebuild).
+    pub rebuild: Option<RebuildAnswer>,
     /// The answer to the latest survey.
     pub surveyed: Option<Surveyed>,
     /// How a former primary rejoined as a replica.
@@ -85,6 +92,15 @@ impl InstanceStatus {
         let health = self.report.health;
         self.presence == Presence::Running || health.serves() || health == crate::Health::Starting
     }
+}
+
+/// A replica's answer to an order to replace its data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RebuildAnswer {
+    /// The number of the order.
+    pub order: u64,
+    /// Why the driver will not replace the data. None if it will.
+    pub refusal: Option<Note>,
 }
 
 /// Whether an instance's process exists.
@@ -245,6 +261,10 @@ pub struct Directive {
     pub survey: Option<u64>,
     /// As replica: check whether the primary answers.
     pub probe: bool,
+    /// While the primary lacks replicas: check whether the instance at this endpoint, which would replace it, answers.
+    pub successor: Option<Endpoint>,
+    /// Replace all data by a copy of the primary's, because an operator has ordered it. This is the number of the order.
+    pub rebuild: Option<u64>,
     /// As holder of copies: the complete list of orders. The holder cancels every order that is no longer in the
     /// list.
     pub orders: Vec<CopyOrder>,

@@ -32,7 +32,7 @@ export const rank = (level) => (RANKS.includes(level) ? RANKS.indexOf(level) : R
 export const worst = (findings) => RANKS.find((level) => findings.some((it) => it.severity === level)) ?? 'ok';
 export const healthLevel = (health) => ({ healthy: 'ok', starting: 'moving', failing: 'critical' })[health] ?? 'warning';
 
-export const isFailover = ({ cause }) => ['exited', 'node_lost', 'agent_lost', 'stuck', 'one_way_partition'].includes(cause);
+export const isFailover = ({ cause }) => ['exited', 'node_lost', 'agent_lost', 'stuck', 'one_way_partition', 'cut_off'].includes(cause);
 
 export const cause = ({ cause, from }) => ({
   first: 'The service had no primary yet',
@@ -41,6 +41,7 @@ export const cause = ({ cause, from }) => ({
   agent_lost: `The agent on ${from} stopped responding`,
   stuck: `${from} was running, but stopped taking writes`,
   one_way_partition: `${from} no longer received messages from Tenure's leader`,
+  cut_off: `${from} was cut off from its replicas`,
   switchover: 'An operator asked for a switchover',
   drain: `${from} was drained or stopped`,
   operator: 'An operator asked for a failover',
@@ -61,6 +62,7 @@ export const loss = (it) => (!it.completeness.lossless ? 'Acknowledged writes ma
 
 const covered = ({ completeness, from, to }) => ({
   first: 'Nothing was written before.',
+  kept: `${to} restarted with all its data.`,
   stateless: 'The service has no data.',
   equal: `${to} had every write of ${from} when it took over.`,
   proven: `${to} has every write that a replica had acknowledged. The replication positions of ${completeness.heard?.join(', ')} prove it.`,

@@ -68,6 +68,13 @@ impl Agent {
                     let (service, orders) = (directive.service.clone(), directive.orders.clone());
                     done.push(AgentOutput::Orders { service, orders });
                 }
+                // Only a lease proves that these are the present members.
+                if let Some(members) = &directive.membership_record
+                    && grant.lease > Millis(0)
+                {
+                    let earlier_runs = &mut instance.seen.earlier_runs;
+                    earlier_runs.directed(grant.member.node, members, grant.answers);
+                }
                 instance.direct(directive, allowed);
             }
         }
@@ -82,6 +89,7 @@ impl Agent {
             // An instance without a directive may keep its role. One that was told to stop has no lease left.
             instance.lease.until = instance.lease.until.min(lease_end);
             instance.answers.surveyed = None;
+            instance.seen.earlier_runs.enter_era();
         }
         self.forget_left_out(&[], done);
     }
@@ -138,6 +146,12 @@ impl Instance {
         if !directive.probe {
             self.answers.sees_primary = None;
         }
+        if self.answers.reaches != directive.successor {
+            self.answers.reaches = None;
+        }
+        self.answers
+            .rebuild
+            .take_if(|it| Some(it.order) != directive.rebuild);
         if directive.survey.is_none() {
             self.answers.surveyed = None;
         }

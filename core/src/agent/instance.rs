@@ -101,6 +101,7 @@ impl Instance {
             wrote_in: self.wrote_in,
             run: self.seen.run,
             data_intact: self.seen.data_intact,
+            complete_run: self.seen.earlier_runs.complete_run,
             leased_until: self.may_write_until(),
             pledged_until: self.pledge.until,
             surveyed: self.pledge.refuses,

@@ -110,7 +110,8 @@ pub enum AgentOutput {
 }
 
 /// The state that survives a restart of the agent. Its moments come from the clock of one boot. So after a reboot
-/// only its epochs, its membership records, its high-water mark and the length of its longest pledge are valid.
+/// only its epochs, its complete runs, its membership records, its high-water mark and the length of its longest pledge
+/// are valid.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PersistentState {
     /// The state of each service.
@@ -158,6 +159,9 @@ pub struct PersistentService {
     pub run: u64,
     /// Whether that process still has every write that the instance ever acknowledged.
     pub data_intact: bool,
+    /// The latest process that is known to have had every such write; 0 if there is none.
+    #[serde(default)]
+    pub complete_run: u64,
     /// Until when the instance may take writes.
     pub leased_until: Moment,
     /// Until when the instance refuses promotion, because it pledged to another primary.

@@ -12,6 +12,7 @@ mod instance;
 mod io;
 mod observation;
 mod pledges;
+mod restart;
 mod standing;
 
 pub use io::{AgentInput, AgentOutput, PersistentRules, PersistentService, PersistentState, Start};
@@ -90,6 +91,7 @@ impl Agent {
             let before_boot = start.before_boot.services.get(service);
             let booted = || PersistentService {
                 epoch: before_boot.map_or(Epoch(0), |it| it.epoch),
+                complete_run: before_boot.map_or(0, |it| it.complete_run),
                 ..PersistentService::default()
             };
             let known = kept.services.get(service).copied().unwrap_or_else(booted);

@@ -36,6 +36,8 @@ impl Instance {
         }
         if other {
             self.seen.data_intact = false;
+            // The answer is about the data of the process before.
+            self.answers.surveyed = None;
         }
         if other || self.report.seen.presence == Presence::Exited {
             self.let_go(next);
@@ -45,6 +47,7 @@ impl Instance {
         // Only a running instance probes, so its last answer would count as evidence for ever.
         if self.report.seen.presence != Presence::Running {
             self.answers.sees_primary = None;
+            self.answers.reaches = None;
         }
         let is_following = matches!(self.report.seen.role, Observed::Following { .. });
         let has_strayed = self.promoted_in().is_some() && is_following;
@@ -53,6 +56,11 @@ impl Instance {
         if self.is_linked() && self.report.seen.health != Health::Starting {
             self.seen.data_intact = true;
         }
+        // A primary that somebody has made a replica has another's data.
+        let is_complete = self.seen.data_intact && !has_strayed;
+        self.seen
+            .earlier_runs
+            .observed(&self.report.seen, is_complete, next);
         self.seen.at = now;
     }
 
@@ -118,6 +126,10 @@ impl Instance {
                 self.report.seen.presence
             },
             data_intact: self.seen.data_intact,
+            before_restart: self
+                .seen
+                .earlier_runs
+                .covered_by(&self.report.seen.position),
             primary_state: self.primary_state(now),
             permits: self.reported_permits(),
             linked: self.is_linked(),
@@ -140,6 +152,8 @@ impl Instance {
                 | Observed::Peer => self.report.seen.writes,
             },
             sees_primary: self.answers.sees_primary,
+            reaches: self.answers.reaches.clone(),
+            rebuild: self.answers.rebuild.clone(),
             surveyed,
             returned: self.answers.returned.clone(),
             storage_node: self.storage_node.clone(),

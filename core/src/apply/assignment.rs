@@ -82,6 +82,7 @@ fn set_primary(
         modified: change.revision,
         service: name.clone(),
         recovering: None,
+        lease_limit: None,
     };
     change.put(Record::Assignment(Arc::new(next)));
     Ok(Some(Created::Epoch(epoch)))

@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{
     Account, Assignment, Cause, Command, Completeness, Created, Detail, Epoch, FenceProof, Key,
-    LossPolicy, Member, NodeId, NodeRef, Note, Policy, Position, PrimaryPolicy, Receipt, Record,
-    Reject, RejectCode, Revision, ServiceName, Subject, Timestamp,
+    LossPolicy, Member, Millis, NodeId, NodeRef, Note, Policy, Position, PrimaryPolicy, Receipt,
+    Record, Reject, RejectCode, Revision, ServiceName, Subject, Timestamp,
     change::Change,
     limits::{CONSIDERED_MAX, EVIDENCE_MAX, IN_SYNC_MAX, RECEIPTS_PER_SERVICE_MAX},
 };
@@ -46,6 +46,11 @@ pub(super) fn run(change: &mut Change<'_>, stamp: Timestamp, command: &Command) 
             let members = Followers { in_sync, syncing };
             set_members(change, service, *epoch, *expected, members)
         }
+        Command::LimitLease {
+            service,
+            expected,
+            limit,
+        } => limit_lease(change, service, *expected, *limit),
         Command::CompleteReceipt {
             service,
             epoch,
@@ -101,9 +106,11 @@ fn promote(
     let needs_epoch =
         !account.completeness.is_lossless() || account.completeness == Completeness::Stateless;
     let goes_on = account.fence == FenceProof::Exited && needs_epoch;
-    if now.primary != Some(to) {
+    // A primary that has kept its data gets no new role, so it goes on in maintenance too.
+    let is_kept = account.completeness == Completeness::Kept;
+    if now.primary != Some(to) && !is_kept {
         may_be_primary(change, &node, &candidate)?;
-    } else if !goes_on {
+    } else if !goes_on && !is_kept {
         return Err(Reject::new(
             RejectCode::AlreadyPrimary,
             Subject::instance(name, &node.name),
@@ -125,6 +132,7 @@ fn promote(
         reason: reason.clone(),
         modified: change.revision,
         recovering: None,
+        lease_limit: None,
     };
     change.put(Record::Assignment(Arc::new(next)));
     change.put(Record::Receipt(Arc::new(Receipt {
@@ -134,7 +142,7 @@ fn promote(
         to,
         account: account.clone(),
         stamp,
-        acknowledged: account.is_resignation(),
+        acknowledged: account.is_resignation() || is_kept,
         returned: None,
         amended: false,
     })));
@@ -176,6 +184,10 @@ fn check_complete(
     let policy = primary_policy(change, &now.service)?;
     let receipt = change.state.receipt(&now.service, now.epoch);
     let chosen_at = receipt.map_or(&Position::Unknown, |it| it.chosen_at());
+    let loss = match account.is_reseed() {
+        true => LossPolicy::Available,
+        false => policy.loss,
+    };
     let (holds, otherwise) = match &account.completeness {
         Completeness::First => (now.primary.is_none(), Detail::NotFirst),
         Completeness::Equal if account.fence != FenceProof::Confirmed => (false, Detail::NotPaused),
@@ -191,12 +203,13 @@ fn check_complete(
             ),
             Detail::Surveyed(heard.len() as u64),
         ),
+        Completeness::Kept => (proof::has_kept_all(now, account, to), Detail::LacksMore),
         Completeness::Stateless => (policy.stateless, Detail::Surveyed(0)),
         Completeness::Bounded { lacks } => {
-            allow(policy.loss, Some(*lacks), now, to)?;
+            allow(loss, Some(*lacks), now, to)?;
             (proof::lacks_at_most(account, to, *lacks), Detail::LacksMore)
         }
-        Completeness::Unknown => return allow(policy.loss, None, now, to),
+        Completeness::Unknown => return allow(loss, None, now, to),
     };
     if holds {
         return Ok(());
@@ -282,6 +295,25 @@ fn set_members(
         };
         change.put(Record::Assignment(Arc::new(next)));
     }
+    Ok(None)
+}
+
+/// The assignment gets a new revision even for the same limit, so that no earlier proposal can take effect afterwards.
+fn limit_lease(
+    change: &mut Change<'_>,
+    name: &ServiceName,
+    expected: Revision,
+    lease_limit: Option<Millis>,
+) -> ApplyResult {
+    let now = assignment(change, name)?;
+    let subject = Subject::Assignment(name.clone());
+    unchanged(&subject, expected, now.modified)?;
+    let next = Assignment {
+        lease_limit,
+        modified: change.revision,
+        ..(*now).clone()
+    };
+    change.put(Record::Assignment(Arc::new(next)));
     Ok(None)
 }
 

@@ -28,6 +28,7 @@ pub(super) fn entry(state: &State, envelope: &Envelope) -> Option<HistoryEntry> 
 }
 
 /// The history event for a command. None for frequent commands, which would flood the history.
+#[expect(clippy::too_many_lines, reason = "a table with one row for each command")]
 #[rustfmt::skip]
 fn event(state: &State, command: &Command) -> Option<Event> {
     let named = |node: &NodeRef| match node {
@@ -97,6 +98,7 @@ fn event(state: &State, command: &Command) -> Option<Event> {
         | Command::BindServer { .. }
         | Command::SetInSync { .. }
         | Command::SetMembers { .. }
+        | Command::LimitLease { .. }
         | Command::CompleteReceipt { .. }
         | Command::NoteDelivered { .. }
         | Command::NoteReturn { .. } => return None,

@@ -254,6 +254,7 @@ fn run(change: &mut Change<'_>, envelope: &Envelope, command: &Command) -> Apply
         }
         Command::Promote { .. }
         | Command::SetMembers { .. }
+        | Command::LimitLease { .. }
         | Command::CompleteReceipt { .. }
         | Command::NoteReturn { .. }
         | Command::Acknowledge { .. } => failover::run(change, envelope.stamp, command),

@@ -3,7 +3,7 @@
 //! The planner has made the claim. A mistake there must not be repeated here, so this file calls neither the planner nor
 //! [`Position::compare`], and it reasons in another way: it searches for a path between two histories.
 
-use crate::{Account, Assignment, HistoryId, NodeId, Position};
+use crate::{Account, Assignment, FenceProof, HistoryId, NodeId, Position};
 use std::collections::BTreeSet;
 
 /// Whether the answers of `heard` prove that `to` has every acknowledged write.
@@ -55,6 +55,14 @@ pub(crate) fn has_every_acknowledged_write(
             .iter()
             .filter(is_replica)
             .any(|it| is_included(&it))
+}
+
+/// Whether `to` is the old primary itself, and has all that its process had when it exited.
+pub(super) fn has_kept_all(now: &Assignment, account: &Account, to: NodeId) -> bool {
+    now.primary.is_some_and(|it| it.node == to)
+        && account.fence == FenceProof::Exited
+        && account.old_primary.history().is_some()
+        && lacks_at_most(account, to, 0)
 }
 
 /// Whether `to` lacks at most `lacks` of the old primary's position.

@@ -19,6 +19,8 @@ pub(super) enum Proposal {
     Membership(ServiceName),
     /// A new era, or the result of a roll call. The replicated state shows the outcome.
     Recovery,
+    /// The longest lease of a primary. The replicated state shows the outcome.
+    LeaseLimit,
     /// The pin of a node that was away too long.
     Ineligible,
     /// Reports of instances.

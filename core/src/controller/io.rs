@@ -15,6 +15,9 @@ pub enum ControllerInput {
         /// The term in which it leads.
         term: u64,
     },
+    /// None of the servers that elected this leader has led, or has heard a leader, since this moment. It must follow
+    /// [`Self::Lead`] directly. Without it, the leases of earlier leaders count from the election.
+    LeaderlessSince(Moment),
     /// This server does not lead, or no longer leads.
     Follow,
     /// The servers that vote.
@@ -87,6 +90,26 @@ pub enum OperatorRequest {
         /// The operator's reason.
         reason: Note,
     },
+    /// Make an instance the primary with the data that it has, whatever the policy says about loss.
+    Reseed {
+        /// The service whose data are chosen.
+        service: ServiceName,
+        /// The node whose data count.
+        from: NodeRef,
+        /// Whether the operator vouches that the old primary takes no more writes.
+        fenced: bool,
+        /// The operator's reason.
+        reason: Note,
+    },
+    /// Replace the data of one replica by a copy of the primary's. The primary keeps its role and its epoch.
+    Rebuild {
+        /// The service of the replica.
+        service: ServiceName,
+        /// The node that the operator takes for the primary.
+        from: NodeRef,
+        /// The replica's node.
+        replica: NodeRef,
+    },
 }
 
 impl OperatorRequest {
@@ -94,7 +117,10 @@ impl OperatorRequest {
     #[must_use]
     pub fn service(&self) -> &ServiceName {
         match self {
-            Self::Switchover { service, .. } | Self::Failover { service, .. } => service,
+            Self::Switchover { service, .. }
+            | Self::Failover { service, .. }
+            | Self::Reseed { service, .. }
+            | Self::Rebuild { service, .. } => service,
         }
     }
 }

@@ -70,6 +70,7 @@ impl LeaderState {
         self.cluster.lease.count_stalls(ctx);
         match input {
             ControllerInput::Quorum(acked) => self.cluster.lease.quorum(acked),
+            ControllerInput::LeaderlessSince(at) => self.cluster.lease.note_leaderless(at),
             ControllerInput::RelayAlive(server) => self.cluster.lease.relay_alive(server, ctx.now),
             ControllerInput::Heartbeat { via, member, beat } => {
                 self.on_heartbeat(ctx, via, member, beat)
@@ -255,7 +256,7 @@ impl LeaderState {
 
     fn on_outcome(&mut self, ctx: Context<'_>, proposal: u64, outcome: Option<Outcome>) {
         match self.effects.settle(proposal) {
-            None | Some(Proposal::Recovery | Proposal::Ineligible) => {}
+            None | Some(Proposal::Recovery | Proposal::Ineligible | Proposal::LeaseLimit) => {}
             Some(Proposal::Promotion(service)) => {
                 if let Some(state) = self.services.get_mut(&service) {
                     state.on_promotion_outcome(ctx, &service, outcome, &mut self.effects);
@@ -321,6 +322,9 @@ impl LeaderState {
                 let state = state_of(&mut self.services, &view);
                 if stepped.binary_search(service).is_err() {
                     state.refresh(&view, member);
+                }
+                if let Some(limit) = state.lease_limit(&view, member) {
+                    grant.lease = grant.lease.min(limit);
                 }
                 grant.directives.extend(state.issue(&view, member));
             } else {

@@ -134,6 +134,7 @@ impl Controller {
             }
             ControllerInput::Follow => return self.stop_leading(out),
             other @ (ControllerInput::Quorum(_)
+            | ControllerInput::LeaderlessSince(_)
             | ControllerInput::RelayAlive(_)
             | ControllerInput::Heartbeat { .. }
             | ControllerInput::SessionEnded { .. }
@@ -161,7 +162,7 @@ impl Controller {
             for ask in leader
                 .services
                 .values()
-                .filter_map(ServiceState::open_request)
+                .flat_map(ServiceState::open_requests)
             {
                 let answer = Err(Blocker::NotLeading);
                 out.push(ControllerOutput::Answer { ask, answer });

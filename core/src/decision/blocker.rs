@@ -87,6 +87,12 @@ pub enum Blocker {
     Unfit { node: NodeName, why: PassedOver },
     /// The named node is the primary.
     AlreadyPrimary { node: NodeName },
+    /// A replica is rebuilt only from a primary that has its role, and the named node is none.
+    NoSource { service: ServiceName, node: NodeName },
+    /// Without this replica, too few would be left to acknowledge writes during its rebuild.
+    NotSpare { node: NodeName },
+    /// The replica's agent has not accepted the order to rebuild it. `why` quotes the agent, and is empty without an answer.
+    NotRebuilt { node: NodeName, why: Note },
     /// The node named as first primary is silent, or its instance does not run.
     NotRunning { node: NodeName },
     /// The instance named as first primary does not serve. `why` quotes its agent.
@@ -173,6 +179,9 @@ impl Blocker {
             | Self::NoInstance { .. }
             | Self::Unfit { .. }
             | Self::AlreadyPrimary { .. }
+            | Self::NoSource { .. }
+            | Self::NotSpare { .. }
+            | Self::NotRebuilt { .. }
             | Self::NotRunning { .. }
             | Self::FirstIsEmpty { .. }
             | Self::FirstFollows { .. }

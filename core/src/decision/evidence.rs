@@ -45,6 +45,10 @@ pub enum Evidence {
     #[n(13)] Covered { #[n(0)] node: NodeName, #[n(1)] within: Millis },
     /// The program has ended its role on purpose.
     #[n(14)] Resigned { #[n(0)] node: NodeName },
+    /// Too few replicas have received the primary's writes for `lasted`, and enough would reach its successor.
+    #[n(15)] CutOff { #[n(0)] node: NodeName, #[n(1)] lasted: Millis },
+    /// An operator has chosen the new primary's data, whatever the policy says about loss.
+    #[n(16)] Reseeded,
 }
 
 impl From<Unknown> for Evidence {

@@ -114,8 +114,11 @@ pub enum StoreRequest {
     /// Make the instance refuse writes at once. This must work in every state of the instance, and interrupts any other
     /// request.
     Fence(FenceKind),
-    /// Check whether the primary at this endpoint answers.
+    /// Check whether the instance at this endpoint answers. It is the primary, or the replica that would replace it.
     Probe(Endpoint),
+    /// Note that an operator has given up the instance's data. When it is next told to follow the primary of this epoch,
+    /// it copies all data from there.
+    Rebuild(Epoch),
 }
 
 impl StoreRequest {
@@ -133,7 +136,7 @@ impl StoreRequest {
                 goal: Goal::Primary(goal),
                 aspect,
             } => Some((goal, *aspect)),
-            Self::Reach { .. } | Self::Fence(_) | Self::Probe(_) => None,
+            Self::Reach { .. } | Self::Fence(_) | Self::Probe(_) | Self::Rebuild(_) => None,
         }
     }
 

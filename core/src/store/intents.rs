@@ -94,8 +94,13 @@ impl Intents {
 
     /// Forgets how often each act was done, and a lost journal, because an operator has looked at the instance.
     pub fn reset(&mut self) {
-        self.begun.clear();
+        self.forget_attempts();
         self.accept_loss();
+    }
+
+    /// Forgets how often each act was done, because an operator has asked for another attempt.
+    pub fn forget_attempts(&mut self) {
+        self.begun.clear();
     }
 
     /// Accepts that nothing is known of the time before a lost journal.

@@ -150,6 +150,7 @@ impl Reporter {
         let report = &mut self.report;
         match request {
             StoreRequest::Probe(_) => {}
+            StoreRequest::Rebuild(_) => report.proven.forget(),
             StoreRequest::Fence(kind) => {
                 report.proven.forget();
                 report.is_partly_fenced = kind == FenceKind::Switchover;
@@ -218,6 +219,7 @@ impl Reporter {
                     primary.acks = None;
                 }
             }
+            StoreRequest::Rebuild(_) => report.proven.forget(),
             StoreRequest::Probe(_)
             | StoreRequest::Reach {
                 aspect: Aspect::Position,

@@ -6,7 +6,7 @@ use super::{agreeing, counted, listed, quoted};
 use crate::decision::{
     Blocker, BlockerKind, Missing, PassedOver, ProofGap, SwitchoverStep, Unusable,
 };
-use crate::{LossPolicy, NodeName, RunbookCode, ServiceName, Subject, runbook};
+use crate::{NodeName, RunbookCode, ServiceName, Subject, runbook};
 use std::fmt::{self, Display, Formatter};
 
 const UNPROVEN: &str = "Tenure cannot prove that any candidate has every acknowledged write";
@@ -202,6 +202,20 @@ impl Blocker {
             }
             Self::Unfit { node, why } => format!("{node} cannot become primary, because it {why}."),
             Self::AlreadyPrimary { node } => format!("{node} is the primary already."),
+            Self::NoSource { service, node } => {
+                format!(
+                    "A replica can only be rebuilt from the working primary of {service}, and {node} is not that."
+                )
+            }
+            Self::NotSpare { node } => format!(
+                "Writes would stop while {node} is rebuilt, because too few other replicas are in sync."
+            ),
+            Self::NotRebuilt { node, why } => {
+                format!(
+                    "The agent of {node} has not confirmed that it will replace its data.{}",
+                    quoted(why)
+                )
+            }
             Self::NotRunning { node } => {
                 format!("The database on {node} is not running, or its agent is silent.")
             }
@@ -340,9 +354,7 @@ fn advice(blocker: &Blocker) -> Option<String> {
             "Start the agent on {node}. If you cannot, stop the old primary yourself, and then run `tenure failover \
              {service} --fenced`."
         ),
-        Blocker::NotProven {
-            service, gap, loss, ..
-        } => after_gap(service, gap, *loss),
+        Blocker::NotProven { service, gap, .. } => after_gap(service, gap),
         Blocker::MayHaveMore { service, best, .. } => format!(
             "The wait ends by itself. To go on at once and give up that data, run `tenure failover {service} --to \
              {best} --accept-loss`."
@@ -374,6 +386,11 @@ fn advice(blocker: &Blocker) -> Option<String> {
         Blocker::FirstHasNonMembers { heard, .. } => format!(
             "Start an agent for each replica, or set replicas={heard} for the service to let the rest go."
         ),
+        Blocker::NoSource { service, .. } => {
+            format!("Run `tenure explain {service}` to see the primary and its state.")
+        }
+        Blocker::NotSpare { .. } => "Bring another replica into sync first.".to_owned(),
+        Blocker::NotRebuilt { node, .. } => format!("Check the log of the agent on {node}."),
         Blocker::NotServing { service, .. } => {
             format!("To replace it, run `tenure failover {service}`.")
         }
@@ -426,17 +443,7 @@ pub(super) fn resume(scope: &Subject) -> String {
 }
 
 /// A loss is the advice only if no instance can complete the proof any more.
-fn after_gap(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String {
-    let fail_over = format!("run `tenure failover {service} --accept-loss`");
-    let allow = format!("run `tenure service set {service} loss=available`");
-    let accept = match loss {
-        // `failover` cannot name the restarted primary itself.
-        _ if matches!(gap, ProofGap::Restarted { .. }) => allow,
-        LossPolicy::Never => allow,
-        // The option never allows more than the policy does.
-        LossPolicy::Bounded(_) => format!("{fail_over}. If the loss exceeds loss_bound, {allow}"),
-        LossPolicy::Available => fail_over,
-    };
+fn after_gap(service: &ServiceName, gap: &ProofGap) -> String {
     if let ProofGap::AheadButUnfit { node, why, .. } = gap {
         return if *why == PassedOver::NotNamed {
             format!("Name {node} instead, and nothing is lost.")
@@ -450,11 +457,6 @@ fn after_gap(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String 
                 gone for good, follow the runbook."
             .to_owned();
     }
-    let afterwards = if loss == LossPolicy::Never {
-        " Afterwards, set loss=never again."
-    } else {
-        ""
-    };
     let first = if code == RunbookCode::CopiesRestarted {
         "Make sure that all instances are running."
     } else if matches!(gap, ProofGap::NoWriteAcks | ProofGap::OnlyPrimaryInSync) {
@@ -463,8 +465,8 @@ fn after_gap(service: &ServiceName, gap: &ProofGap, loss: LossPolicy) -> String 
         "Compare the data of the instances first, because any of them may have the latest writes."
     };
     format!(
-        "{first} To go on with the newest data that Tenure finds, and accept that writes may be lost, \
-         first back up each instance's data, then {accept}.{afterwards}"
+        "{first} To go on with the data of one instance, and accept that writes may be lost, first back up each \
+         instance's data. Then run `tenure service reseed {service} --from NODE`, which shows what you would give up."
     )
 }
 

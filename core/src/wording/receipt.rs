@@ -13,6 +13,14 @@ impl Display for Evidence {
             Self::Unknown(unknown) => unknown.fmt(f),
             Self::NoPrimaryYet => write!(f, "the service had no primary yet"),
             Self::OperatorAsked => write!(f, "an operator asked for it"),
+            Self::Reseeded => write!(
+                f,
+                "an operator chose the new primary's data, and gave up all others"
+            ),
+            Self::CutOff { node, lasted } => write!(
+                f,
+                "{node} could not replicate its writes for {lasted}, while its replicas could reach each other"
+            ),
             Self::WritesPaused { node } => write!(
                 f,
                 "{node} paused its writes, and had none that the new primary lacks"
@@ -112,7 +120,10 @@ impl Receipt {
             }
             _ if matches!(
                 account.completeness,
-                Completeness::First | Completeness::Equal | Completeness::Stateless
+                Completeness::First
+                    | Completeness::Equal
+                    | Completeness::Stateless
+                    | Completeness::Kept
             ) =>
             {
                 return None;
@@ -178,6 +189,7 @@ impl Cause {
             Self::AgentLost => "the primary's agent stopped responding",
             Self::Stuck => "the primary stopped taking writes",
             Self::OneWayPartition => "the primary's agent no longer received the leader's messages",
+            Self::CutOff => "the primary was cut off from its replicas",
             Self::Switchover => "an operator asked for a switchover",
             Self::Drain => "the primary's node is being drained or stopped",
             Self::Operator => "an operator asked for a failover",
@@ -194,6 +206,7 @@ impl Display for Cause {
             Self::AgentLost => "agent lost",
             Self::Stuck => "primary hung",
             Self::OneWayPartition => "one-way partition",
+            Self::CutOff => "cut off from replicas",
             Self::Switchover => "switchover",
             Self::Drain => "drain",
             Self::Operator => "manual failover",
@@ -220,6 +233,10 @@ impl Display for Completeness {
         match self {
             Self::First => write!(f, "There were no earlier writes to keep."),
             Self::Stateless => write!(f, "The service has no data to lose."),
+            Self::Kept => write!(
+                f,
+                "No write was lost, because the primary restarted with all its data."
+            ),
             Self::Equal => write!(f, "No write was lost."),
             Self::Proven { .. } => write!(f, "No write that a replica had acknowledged was lost."),
             Self::Bounded { lacks: 0 } => write!(

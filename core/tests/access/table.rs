@@ -57,6 +57,7 @@ fn commands() -> Vec<Command> {
             service: git(), to, succeeds: epoch, in_sync: in_sync(), syncing: none(), account, reason: none(),
         },
         Command::SetMembers { service: git(), epoch, expected, in_sync: in_sync(), syncing: none() },
+        Command::LimitLease { service: git(), expected, limit: None },
         Command::CompleteReceipt { service: git(), epoch, timeline: none() },
         Command::NoteReturn { service: git(), returned: Returned { epoch, rejoin: Rejoin::Behind, tail: none() } },
         Command::NoteDelivered { hook: "chat".parse().expect("a name"), upto: expected },

@@ -32,6 +32,7 @@ impl TryFrom<v1::Assignment> for Assignment {
             reason: field::note("reason", &wire.reason)?,
             modified: Revision(wire.modified),
             recovering: field::optional("recovering", wire.recovering)?.map(Box::new),
+            lease_limit: wire.lease_limit_ms.map(tenure_core::Millis),
         })
     }
 }
@@ -78,6 +79,7 @@ impl From<&Assignment> for v1::Assignment {
             reason: assignment.reason.as_str().to_owned(),
             modified: assignment.modified.0,
             recovering: assignment.recovering.as_deref().map(Into::into),
+            lease_limit_ms: assignment.lease_limit.map(|it| it.0),
         }
     }
 }

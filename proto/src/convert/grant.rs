@@ -81,6 +81,8 @@ impl TryFrom<v1::Directive> for Directive {
             quiesce: wire.quiesce_ms.map(Millis),
             survey: wire.survey,
             probe: wire.probe,
+            successor: field::optional_endpoint("successor", &wire.successor)?,
+            rebuild: wire.rebuild,
             orders: orders(wire.orders)?,
         })
     }
@@ -97,6 +99,8 @@ impl From<&Directive> for v1::Directive {
             quiesce_ms: directive.quiesce.map(|quiesce| quiesce.0),
             survey: directive.survey,
             probe: directive.probe,
+            successor: field::optional_endpoint_to_wire(directive.successor.as_ref()),
+            rebuild: directive.rebuild,
             orders: directive.orders.iter().map(Into::into).collect(),
         }
     }

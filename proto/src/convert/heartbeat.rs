@@ -4,8 +4,8 @@ use super::position::{position, position_to_wire};
 use super::{field, node::node_id};
 use crate::{ParseError, v1};
 use tenure_core::{
-    Epoch, Heartbeat, HighWaterMark, InstanceStatus, Millis, Presence, PrimaryState, Rejoin,
-    Returned, Revision, Surveyed, Timestamp, Writes,
+    Epoch, Heartbeat, HighWaterMark, InstanceStatus, Millis, Presence, PrimaryState, RebuildAnswer,
+    Rejoin, Returned, Revision, Surveyed, Timestamp, Writes,
     limits::{IN_SYNC_MAX, SERVICES_MAX},
 };
 
@@ -113,6 +113,9 @@ impl TryFrom<v1::InstanceStatus> for InstanceStatus {
                 v1::Writes::Failing => Writes::Failing,
             },
             sees_primary: wire.sees_primary,
+            before_restart: position("before_restart", wire.before_restart)?,
+            reaches: field::optional_endpoint("reaches", &wire.reaches)?,
+            rebuild: field::optional("rebuild", wire.rebuild)?,
             surveyed: field::optional("surveyed", wire.surveyed)?,
             returned: field::optional("returned", wire.returned)?,
             storage_node: field::optional("storage_node", wire.storage_node)?,
@@ -138,10 +141,34 @@ impl From<&InstanceStatus> for v1::InstanceStatus {
                 Writes::Failing => v1::Writes::Failing,
             }),
             sees_primary: status.sees_primary,
+            before_restart: position_to_wire(&status.before_restart),
+            reaches: field::optional_endpoint_to_wire(status.reaches.as_ref()),
+            rebuild: status.rebuild.as_ref().map(Into::into),
             surveyed: status.surveyed.as_ref().map(Into::into),
             returned: status.returned.as_ref().map(Into::into),
             storage_node: status.storage_node.as_ref().map(Into::into),
             membership_record: status.membership_record.as_ref().map(Into::into),
+        }
+    }
+}
+
+impl TryFrom<v1::RebuildAnswer> for RebuildAnswer {
+    type Error = ParseError;
+
+    fn try_from(wire: v1::RebuildAnswer) -> Result<Self, ParseError> {
+        let refusal = wire.refusal.map(|it| field::note("refusal", &it));
+        Ok(Self {
+            order: wire.order,
+            refusal: refusal.transpose()?,
+        })
+    }
+}
+
+impl From<&RebuildAnswer> for v1::RebuildAnswer {
+    fn from(answer: &RebuildAnswer) -> Self {
+        Self {
+            order: answer.order,
+            refusal: answer.refusal.as_ref().map(|it| it.as_str().to_owned()),
         }
     }
 }

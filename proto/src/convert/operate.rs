@@ -27,6 +27,9 @@ impl TryFrom<v1::FailoverRequest> for OperatorRequest {
     type Error = ParseError;
 
     fn try_from(wire: v1::FailoverRequest) -> Result<Self, ParseError> {
+        if wire.reseed || wire.only.is_some() {
+            return reseed(wire);
+        }
         Ok(Self::Failover {
             service: field::service_name("service", &wire.service)?,
             to: field::optional("to", wire.to)?,
@@ -35,6 +38,33 @@ impl TryFrom<v1::FailoverRequest> for OperatorRequest {
             reason: field::note("reason", &wire.reason)?,
         })
     }
+}
+
+fn reseed(wire: v1::FailoverRequest) -> Result<OperatorRequest, ParseError> {
+    if !wire.reseed {
+        return Err(ParseError::new("only", "is set, but reseed is not"));
+    }
+    if !wire.accept_loss {
+        return Err(ParseError::new(
+            "accept_loss",
+            "must be set, because a reseed gives up data",
+        ));
+    }
+    let service = field::service_name("service", &wire.service)?;
+    let from = field::message("to", wire.to)?;
+    Ok(match field::optional("only", wire.only)? {
+        Some(replica) => OperatorRequest::Rebuild {
+            service,
+            from,
+            replica,
+        },
+        None => OperatorRequest::Reseed {
+            service,
+            from,
+            fenced: wire.fenced,
+            reason: field::note("reason", &wire.reason)?,
+        },
+    })
 }
 
 impl TryFrom<v1::Blocker> for Blocker {

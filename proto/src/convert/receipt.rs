@@ -38,6 +38,7 @@ fn cause(field: &str, number: i32) -> Result<Cause, ParseError> {
         v1::Cause::Switchover => Cause::Switchover,
         v1::Cause::Drain => Cause::Drain,
         v1::Cause::Operator => Cause::Operator,
+        v1::Cause::CutOff => Cause::CutOff,
     })
 }
 
@@ -53,6 +54,7 @@ impl From<Cause> for v1::Cause {
             Cause::Switchover => Self::Switchover,
             Cause::Drain => Self::Drain,
             Cause::Operator => Self::Operator,
+            Cause::CutOff => Self::CutOff,
         }
     }
 }
@@ -97,6 +99,7 @@ impl TryFrom<v1::Completeness> for Completeness {
             Kind::First(_) => Self::First,
             Kind::Equal(_) => Self::Equal,
             Kind::Stateless(_) => Self::Stateless,
+            Kind::Kept(_) => Self::Kept,
             Kind::Proven(heard) => Self::Proven {
                 heard: nodes("proven.nodes", heard.nodes)?,
             },
@@ -113,6 +116,7 @@ impl From<&Completeness> for v1::Completeness {
             Completeness::First => Kind::First(true),
             Completeness::Equal => Kind::Equal(true),
             Completeness::Stateless => Kind::Stateless(true),
+            Completeness::Kept => Kind::Kept(true),
             Completeness::Proven { heard } => Kind::Proven(Heard {
                 nodes: nodes_to_wire(heard),
             }),

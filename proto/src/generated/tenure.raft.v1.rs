@@ -242,6 +242,9 @@ pub struct VoteResponse {
     pub last_log: ::core::option::Option<LogId>,
     #[prost(bool, tag = "3")]
     pub granted: bool,
+    /// For how long the voter has heard no leader. Absent if it has heard none since it started, or since it led itself.
+    #[prost(uint64, optional, tag = "4")]
+    pub leaderless_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferRequest {

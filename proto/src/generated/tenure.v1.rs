@@ -359,6 +359,9 @@ pub struct Assignment {
     /// Present while the cluster recovers from a lost log: what the log knew before. A primary may serve meanwhile.
     #[prost(message, optional, tag = "9")]
     pub recovering: ::core::option::Option<MembershipRecord>,
+    /// The longest lease that the primary gets, if an outage objective has shortened it.
+    #[prost(uint64, optional, tag = "10")]
+    pub lease_limit_ms: ::core::option::Option<u64>,
 }
 /// The facts of an assignment that a roll call needs. The fields mean what they mean there.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -514,7 +517,7 @@ pub mod fence_proof {
 /// The proof of how complete the new primary's data is.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Completeness {
-    #[prost(oneof = "completeness::Kind", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "completeness::Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub kind: ::core::option::Option<completeness::Kind>,
 }
 /// Nested message and enum types in `Completeness`.
@@ -540,6 +543,9 @@ pub mod completeness {
         /// The service has no data.
         #[prost(bool, tag = "6")]
         Stateless(bool),
+        /// The old primary has restarted with all its data, and is the new primary too.
+        #[prost(bool, tag = "7")]
+        Kept(bool),
     }
 }
 /// The record of a change of primary, with the evidence for it.
@@ -1109,6 +1115,7 @@ pub enum Cause {
     Switchover = 7,
     Drain = 8,
     Operator = 9,
+    CutOff = 10,
 }
 impl Cause {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1127,6 +1134,7 @@ impl Cause {
             Self::Switchover => "CAUSE_SWITCHOVER",
             Self::Drain => "CAUSE_DRAIN",
             Self::Operator => "CAUSE_OPERATOR",
+            Self::CutOff => "CAUSE_CUT_OFF",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1142,6 +1150,7 @@ impl Cause {
             "CAUSE_SWITCHOVER" => Some(Self::Switchover),
             "CAUSE_DRAIN" => Some(Self::Drain),
             "CAUSE_OPERATOR" => Some(Self::Operator),
+            "CAUSE_CUT_OFF" => Some(Self::CutOff),
             _ => None,
         }
     }
@@ -2278,6 +2287,12 @@ pub struct FailoverRequest {
     pub reason: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub actor: ::prost::alloc::string::String,
+    /// Keep the data of `to`, and give up all others, whatever the policy says about loss. It needs `accept_loss`.
+    #[prost(bool, tag = "7")]
+    pub reseed: bool,
+    /// With `reseed`: give up the data of this replica only. `to` must be the primary, and stays it.
+    #[prost(message, optional, tag = "8")]
+    pub only: ::core::option::Option<NodeRef>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MovedResponse {
@@ -4669,6 +4684,25 @@ pub struct InstanceStatus {
     /// While the instance has no directive: the latest membership record that it was told.
     #[prost(message, optional, tag = "14")]
     pub membership_record: ::core::option::Option<MembershipRecord>,
+    /// After a restart: a position that covers every write which earlier processes of the instance have acknowledged.
+    #[prost(message, optional, tag = "15")]
+    pub before_restart: ::core::option::Option<Position>,
+    /// The directive's successor, if it has answered this instance.
+    #[prost(string, tag = "16")]
+    pub reaches: ::prost::alloc::string::String,
+    /// The answer to the directive's order to rebuild.
+    #[prost(message, optional, tag = "17")]
+    pub rebuild: ::core::option::Option<RebuildAnswer>,
+}
+/// A replica's answer to an order to replace its data.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RebuildAnswer {
+    /// The number of the order.
+    #[prost(uint64, tag = "1")]
+    pub order: u64,
+    /// Why the driver will not replace the data. Absent if it will.
+    #[prost(string, optional, tag = "2")]
+    pub refusal: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The report of a storage node about itself and its orders.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4802,6 +4836,12 @@ pub struct Directive {
     /// The assignment, if the service has one.
     #[prost(message, optional, tag = "12")]
     pub membership_record: ::core::option::Option<MembershipRecord>,
+    /// While the primary lacks replicas: check whether the instance at this endpoint, which would replace it, answers.
+    #[prost(string, tag = "13")]
+    pub successor: ::prost::alloc::string::String,
+    /// Replace all data by a copy of the primary's. This is the number of the order.
+    #[prost(uint64, optional, tag = "14")]
+    pub rebuild: ::core::option::Option<u64>,
     #[prost(oneof = "directive::Wanted", tags = "3, 4, 5, 6")]
     pub wanted: ::core::option::Option<directive::Wanted>,
 }

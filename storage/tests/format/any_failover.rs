@@ -86,6 +86,8 @@ fn completeness() -> impl Strategy<Value = Completeness> {
         Just(Completeness::First),
         Just(Completeness::Equal),
         Just(Completeness::Stateless),
+        Just(Completeness::Kept),
+        Just(Completeness::Kept),
         btree_set(node(), 0..20).prop_map(|heard| Completeness::Proven { heard }),
         any::<u64>().prop_map(|lacks| Completeness::Bounded { lacks }),
         Just(Completeness::Unknown),

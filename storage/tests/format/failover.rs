@@ -84,7 +84,10 @@ fn accounts() -> Vec<Account> {
     let account = |(at, cause): (usize, Cause)| Account {
         cause,
         fence: proofs[at % proofs.len()],
-        completeness: known[at % known.len()].clone(),
+        completeness: match cause == Cause::CutOff {
+            true => Completeness::Kept,
+            false => known[at % known.len()].clone(),
+        },
         evidence: [Evidence::OperatorAsked, Evidence::NoPrimaryYet][..at % 3].to_vec(),
         considered: [
             considered(300, position.clone(), None),
@@ -114,6 +117,7 @@ pub fn commands() -> Vec<(&'static str, Command)> {
         "Promote switchover",
         "Promote drain",
         "Promote operator",
+        "Promote cut off",
     ];
     let promote = |account| Command::Promote {
         service: name(),
@@ -182,6 +186,14 @@ fn commands_on_receipts() -> Vec<(&'static str, Command)> {
                 expected: Revision(20),
                 in_sync: [NodeId(300)].into(),
                 syncing: [NodeId(2), NodeId(1)].into(),
+            },
+        ),
+        (
+            "LimitLease",
+            Command::LimitLease {
+                service: name(),
+                expected: Revision(20),
+                limit: Some(Millis(300)),
             },
         ),
         (

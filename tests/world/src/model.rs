@@ -9,7 +9,7 @@ use tenure_core::store::{
     Aspect, Attempt, FenceKind, Goal, Intent, Next, Observation, Observed, Proof, Repairs,
     RequestError, StoreRequest, Upkeep, in_one_step,
 };
-use tenure_core::{Millis, Note, Position};
+use tenure_core::{Epoch, Millis, Note, Position};
 
 /// One instance of the world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +73,11 @@ pub trait Model: Clone + 'static {
     /// Applies the fence.
     fn fence(&mut self, world: &mut World, at: At, kind: FenceKind) -> Position {
         world.fence_store(at, kind)
+    }
+
+    /// Notes an operator's order to replace all data by those of this epoch's primary.
+    fn rebuild(&mut self, _world: &mut World, _at: At, _epoch: Epoch) -> Result<(), RequestError> {
+        Err(refused("this model cannot rebuild a replica"))
     }
 
     /// Reads the facts for the repairs. None skips them, which saves time while nothing has changed.
@@ -147,6 +152,11 @@ impl Model for OneStep {
                 ..Proof::at(store.position(now))
             },
         })
+    }
+
+    fn rebuild(&mut self, world: &mut World, at: At, _: Epoch) -> Result<(), RequestError> {
+        world.store_at(at).needs_copy = true;
+        Ok(())
     }
 
     fn plan(facts: &OneStepFacts, goal: &Goal, attempt: &Attempt<Goal>) -> Next<Goal> {

@@ -73,7 +73,7 @@ pub struct Store {
     /// Counts only the restarts. `run` also grows when a replica discards writes that it has acknowledged.
     pub restarts: u64,
     /// Whether the process has ended with all its data on disk, and its driver will be able to prove that.
-    pub is_saved: bool,
+    is_saved: bool,
     /// The run whose data this process has loaded completely, until it is attached or promoted.
     continues: Option<u64>,
     /// The latest run in which an agent could see that the store lacks none of the writes that it has acknowledged.
@@ -384,6 +384,12 @@ impl Store {
     pub fn is_provably_complete(&self) -> bool {
         self.seen_complete == self.run
             && (self.recovery == Recovery::Complete || self.continues.is_some())
+    }
+
+    /// Saves the data before an orderly stop. An SQL replica may still lose what is only in its relay log.
+    pub fn save(&mut self) {
+        let keeps_all = self.flavor != Flavor::Sql || self.writable || self.continues.is_some();
+        self.is_saved |= self.process == Process::Running && keeps_all;
     }
 
     /// Restarts the process, which loses the last `lost` writes unless they were saved.

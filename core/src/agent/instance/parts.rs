@@ -1,11 +1,11 @@
 //! The parts of what the agent knows about one instance.
 
 use super::request::Running;
-use crate::agent::{PersistentService, pledges::Pledges};
+use crate::agent::{PersistentService, pledges::Pledges, restart::EarlierRuns};
 use crate::store::{
     Attachable, Observation, Promotion, Proven, ProvenPrimary, StoreReport, WritePause,
 };
-use crate::{Endpoint, Epoch, Member, Moment, NodeId, Returned, Surveyed};
+use crate::{Endpoint, Epoch, Member, Moment, NodeId, RebuildAnswer, Returned, Surveyed};
 use std::collections::BTreeMap;
 
 /// The report before the first observation, from what an earlier process of the agent has saved.
@@ -42,6 +42,7 @@ pub(in crate::agent) struct Seen {
     pub run: u64,
     /// Whether the instance still has every write that it ever acknowledged.
     pub data_intact: bool,
+    pub earlier_runs: EarlierRuns,
 }
 
 impl Seen {
@@ -52,6 +53,7 @@ impl Seen {
             partly_fenced_at: None,
             run: kept.run,
             data_intact: kept.data_intact,
+            earlier_runs: EarlierRuns::new(kept.complete_run),
         }
     }
 }
@@ -92,6 +94,8 @@ pub(in crate::agent) struct Pledge {
 pub(in crate::agent) struct Answers {
     pub surveyed: Option<Surveyed>,
     pub sees_primary: Option<bool>,
+    pub reaches: Option<Endpoint>,
+    pub rebuild: Option<RebuildAnswer>,
     pub returned: Option<Returned>,
 }
 
@@ -105,4 +109,5 @@ pub(in crate::agent) struct Work {
     pub no_fence_before: Moment,
     pub followed_at: Moment,
     pub probed_at: Moment,
+    pub successor_probed_at: Moment,
 }

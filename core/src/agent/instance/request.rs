@@ -3,10 +3,11 @@
 use super::Instance;
 use crate::store::{
     AckSettings, Aspect, Conclusion, FenceKind, Goal, Observed, PrimaryGoal, Proof, Proven,
-    StoreRequest,
+    RequestError, StoreRequest,
 };
 use crate::{
-    DesiredRole, Directive, Endpoint, Epoch, Health, Millis, Moment, Presence, Returned, Surveyed,
+    DesiredRole, Directive, Endpoint, Epoch, Health, Millis, Moment, Note, Presence, RebuildAnswer,
+    Returned, Surveyed,
 };
 
 /// The pause after a request that has failed.
@@ -15,6 +16,8 @@ const AGAIN_AFTER: Millis = Millis(50);
 const RELINK_AFTER: Millis = Millis(500);
 /// The pause between two probes of a primary, while the leader asks for them.
 const PROBE_EVERY: Millis = Millis(100);
+/// The pause between two probes while the primary lacks replicas. Attempts to attach fill the time in between.
+const PROBE_UNLINKED_EVERY: Millis = Millis(1_000);
 /// How long a primary may stay in the fence of a switchover while it waits for its successor.
 const HARDEN_AFTER: Millis = Millis(1_000);
 
@@ -25,8 +28,16 @@ pub(in crate::agent) struct Running {
     pub(in crate::agent) request: StoreRequest,
     /// The request that this one has interrupted. No report shows yet what that one has put in doubt.
     pub(super) replaced: Option<StoreRequest>,
-    /// The survey that the request answers.
-    survey_id: Option<u64>,
+    /// What the leader has asked, if the request answers it.
+    question: Option<Question>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Question {
+    Survey { id: u64 },
+    SeesPrimary,
+    ReachesSuccessor,
+    Rebuild { order: u64 },
 }
 
 /// What a directive wants of the instance. None for a peer.
@@ -80,6 +91,9 @@ impl Instance {
         }
         let directive = self.directive.as_ref()?;
         let goal = self.goal.as_ref()?;
+        if let Some(request) = self.before_goal(now, directive, goal) {
+            return Some(request);
+        }
         let aspect = match goal {
             Goal::Primary(wanted) => self.as_primary(now, wanted),
             // The repairs of a stopped store see its goal. Nothing can be proven of it before it runs.
@@ -101,6 +115,25 @@ impl Instance {
             goal: goal.clone(),
             aspect,
         })
+    }
+
+    /// The requests that must not wait until a replica has attached, because it may never get there.
+    fn before_goal(&self, now: Moment, directive: &Directive, goal: &Goal) -> Option<StoreRequest> {
+        if self.report.seen.presence != Presence::Running {
+            return None;
+        }
+        if directive.rebuild.is_some() && self.answers.rebuild.is_none() {
+            return Some(StoreRequest::Rebuild(directive.epoch));
+        }
+        let successor = directive.successor.as_ref()?;
+        if now.since(self.work.successor_probed_at) >= PROBE_UNLINKED_EVERY {
+            return Some(StoreRequest::Probe(successor.clone()));
+        }
+        let Goal::Replica { primary, .. } = goal else {
+            return None;
+        };
+        let is_due = now.since(self.work.probed_at) >= PROBE_UNLINKED_EVERY;
+        is_due.then(|| StoreRequest::Probe(primary.clone()))
     }
 
     /// Whether the instance may be taking writes without permission. An instance that no leader ever named is not
@@ -198,7 +231,8 @@ impl Instance {
 
     /// Notes that a request was sent. It replaces the running one.
     pub(in crate::agent) fn sent(&mut self, now: Moment, id: u64, request: StoreRequest) {
-        let mut survey_id = None;
+        let directive = self.directive.as_ref();
+        let mut question = None;
         match &request {
             StoreRequest::Reach { goal, aspect } => match (goal, aspect) {
                 (Goal::Primary(goal), Aspect::Role) => {
@@ -206,21 +240,35 @@ impl Instance {
                     self.wrote_in = Some(goal.epoch);
                     // From now on, the new primary's data are the reference. So the instance lacks nothing.
                     self.seen.data_intact = true;
+                    self.seen.earlier_runs.complete_run = self.seen.run;
                 }
                 (Goal::Primary(_), _) => {}
                 (Goal::Replica { .. }, Aspect::Role) => self.work.followed_at = now,
                 (Goal::Replica { .. } | Goal::Idle, _) => {
-                    survey_id = self.directive.as_ref().and_then(|it| it.survey);
+                    question = directive
+                        .and_then(|it| it.survey)
+                        .map(|id| Question::Survey { id });
                 }
             },
-            StoreRequest::Probe(_) | StoreRequest::Fence(_) => {}
+            StoreRequest::Probe(at)
+                if directive.and_then(|it| it.successor.as_ref()) == Some(at) =>
+            {
+                question = Some(Question::ReachesSuccessor);
+            }
+            StoreRequest::Probe(_) => question = Some(Question::SeesPrimary),
+            StoreRequest::Rebuild(_) => {
+                question = directive
+                    .and_then(|it| it.rebuild)
+                    .map(|order| Question::Rebuild { order });
+            }
+            StoreRequest::Fence(_) => {}
         }
         let replaced = self.work.running.take().map(|it| it.request);
         self.work.running = Some(Running {
             id,
             request,
             replaced,
-            survey_id,
+            question,
         });
     }
 
@@ -230,20 +278,44 @@ impl Instance {
         let Some(running) = self.work.running.take_if(|it| it.id == conclusion.id) else {
             return;
         };
-        // A probe of a frozen primary outlasts the pause. Counted from its beginning, no time would be left to observe.
-        if matches!(running.request, StoreRequest::Probe(_)) {
-            self.work.probed_at = now;
-        }
+        self.note_answer(
+            now,
+            &running,
+            conclusion.outcome.as_ref().map_err(RequestError::why),
+        );
         match conclusion.outcome {
             Ok(proof) => self.take_proof(running, proof, next),
             Err(_) => self.failed(now, &running.request),
         }
     }
 
+    /// Notes the answers for which a failure counts too.
+    ///
+    /// A probe of a frozen instance outlasts the pause between probes. So that pause counts from the probe's end, or no time
+    /// would be left to observe.
+    fn note_answer(&mut self, now: Moment, running: &Running, outcome: Result<&Proof, &Note>) {
+        let answers = outcome.ok().and_then(|it| it.sees_primary);
+        match (running.question, &running.request) {
+            (Some(Question::SeesPrimary), _) => {
+                self.work.probed_at = now;
+                self.answers.sees_primary = answers;
+            }
+            (Some(Question::ReachesSuccessor), StoreRequest::Probe(at)) => {
+                self.work.successor_probed_at = now;
+                self.answers.reaches = (answers == Some(true)).then(|| at.clone());
+            }
+            (Some(Question::Rebuild { order }), _) => {
+                let refusal = outcome.err().cloned();
+                self.answers.rebuild = Some(RebuildAnswer { order, refusal });
+            }
+            (Some(Question::Survey { .. } | Question::ReachesSuccessor) | None, _) => {}
+        }
+    }
+
     fn take_proof(&mut self, running: Running, proof: Proof, next: u64) {
         match running.request {
             StoreRequest::Fence(_) => self.let_go(next),
-            StoreRequest::Probe(_) => self.answers.sees_primary = proof.sees_primary,
+            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {}
             StoreRequest::Reach { goal, .. } => {
                 if let (Goal::Replica { epoch, .. }, Some((rejoin, tail))) = (&goal, proof.rejoin) {
                     self.answers.returned = Some(Returned {
@@ -252,7 +324,7 @@ impl Instance {
                         tail,
                     });
                 }
-                let Some(survey_id) = running.survey_id else {
+                let Some(Question::Survey { id: survey_id }) = running.question else {
                     return;
                 };
                 // A detached instance pledges nothing more to the primary of this epoch.
@@ -270,9 +342,6 @@ impl Instance {
 
     /// Delays the next request. Promise 2: only a failed fence delays a fence.
     fn failed(&mut self, now: Moment, failed: &StoreRequest) {
-        if matches!(failed, StoreRequest::Probe(_)) {
-            self.answers.sees_primary = None;
-        }
         self.work.not_before = now.after(AGAIN_AFTER);
         if failed.is_fence() {
             self.work.no_fence_before = self.work.not_before;

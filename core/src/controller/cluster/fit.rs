@@ -4,9 +4,9 @@
 //! The leader measures each member's *renewals*: the time from one confirmed grant to the next. A renewal
 //! covers the heartbeat interval, the round trip, a slow clock, and every stall of the agent or the leader.
 //!
-//! A fitted lease is never longer than the setting `fast_lease`. A new leader assumes at least that setting, so
-//! promise 1 holds although fitted leases are not replicated. The policy `lease` of any service on the node
-//! overrides a shorter fitted lease.
+//! A fitted lease is never longer than the setting `fast_lease`. A new leader assumes that setting, unless the log
+//! records a shorter limit (`service/lease_limit.rs`). The policy `lease` of any service on the node overrides a shorter
+//! fitted lease.
 
 use crate::controller::Context;
 use crate::decision::LeaseLimit;

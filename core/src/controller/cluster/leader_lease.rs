@@ -17,6 +17,8 @@ const RELAY_FRESH: Millis = Millis(250);
 #[derive(Debug, Clone)]
 pub(in crate::controller) struct LeaderLease {
     pub since: Moment,
+    /// No earlier leader has been acknowledged by a quorum since then.
+    leaderless_since: Moment,
     quorum: Option<Moment>,
     last_step: Moment,
     /// Since when this leader has listened without a long stall.
@@ -32,6 +34,7 @@ impl LeaderLease {
     pub fn new(now: Moment) -> Self {
         Self {
             since: now,
+            leaderless_since: now,
             quorum: None,
             last_step: now,
             listening: now,
@@ -39,6 +42,17 @@ impl LeaderLease {
             deaf_since: None,
             relays: BTreeMap::new(),
         }
+    }
+
+    pub fn note_leaderless(&mut self, at: Moment) {
+        self.leaderless_since = at.min(self.since);
+    }
+
+    /// Whether this leader has followed the previous one so closely that members have kept their connections, and has had
+    /// no long stall since.
+    pub fn has_followed_closely(&self) -> bool {
+        self.leaderless_since < self.since
+            && self.listening.since(self.leaderless_since) < CUT_AFTER
     }
 
     pub fn quorum(&mut self, acked: Moment) {
@@ -127,12 +141,16 @@ impl LeaderLease {
         relays.saturating_mul(2) > ctx.voters.len()
     }
 
-    /// Until when an earlier leader's leases may run. After a leadership transfer, the earlier leader may
-    /// grant leases until its Raft lease ends. Members count a lease from when they sent the heartbeat, so
-    /// theirs ends earlier.
-    pub fn inherited_until(&self, ctx: Context<'_>) -> Moment {
+    /// Until when an earlier leader's leases may run. `limit` is the longest of them, if the log records that.
+    ///
+    /// That leader may have granted leases for one Raft lease after its last quorum, and one server of that quorum has
+    /// voted for this leader. Members count a lease from when they sent the heartbeat, so theirs ends earlier.
+    pub fn inherited_until(&self, ctx: Context<'_>, limit: Option<Millis>) -> Moment {
         let automation = ctx.automation();
-        let lease = ctx.server.raft_lease.plus(automation.longest_lease());
-        lease::granter_until(self.since, lease, automation.drift_permille)
+        // Servers that have just started may have an old log, with a limit that was raised since.
+        let limit = limit.filter(|_| self.has_followed_closely());
+        let longest = limit.unwrap_or(automation.longest_lease());
+        let lease = ctx.server.raft_lease.plus(longest);
+        lease::granter_until(self.leaderless_since, lease, automation.drift_permille)
     }
 }

@@ -1,11 +1,11 @@
 //! Judges a primary by the evidence. ARCHITECTURE.md has the table of evidence.
 
-use super::{View, candidates, observed::Observed};
+use super::{View, candidates, observed::Observed, restarted::Restarted};
 use crate::controller::cluster::MemberState;
 use crate::decision::{Blocker, Evidence};
 use crate::{
-    Cause, Completeness, Epoch, FenceProof, Health, InstanceStatus, LossPolicy, Member, Moment,
-    Phase, Presence, PrimaryState,
+    Cause, Completeness, Epoch, FenceProof, Health, InstanceStatus, LossPolicy, Member, Millis,
+    Moment, Phase, Position, Presence, PrimaryState,
 };
 
 /// The leader's judgement on a primary.
@@ -48,6 +48,7 @@ pub(super) fn judge(view: &View<'_>, observed: &Observed) -> Assessment {
     };
     exited(view, observed, known, status)
         .or_else(|| stuck(view, observed, primary, status))
+        .or_else(|| observed.cut_off.judge(view).map(Assessment::Failed))
         .or_else(|| Some(idle(view, observed.idle_since?, known, status)))
         .unwrap_or(Assessment::Fine)
 }
@@ -230,7 +231,8 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
         return Assessment::Watching(Blocker::ServersSilent { node });
     }
     let silent = leader.silence(view.ctx, view.primary());
-    let is_early = silent < view.primary_lease() || !leader.has_listened(view.ctx);
+    let is_overdue = silent >= view.primary_lease() && leader.has_listened(view.ctx);
+    let is_early = !is_overdue && !is_lost_with_leader(view, silent);
     if is_early || view.now < observed.leases.until(primary) {
         return Assessment::Watching(Blocker::LeaseMayRun { node, silent });
     }
@@ -275,6 +277,18 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
     })
 }
 
+/// Whether the primary seems to have failed together with the previous leader, as it does if they share a machine.
+///
+/// A new leader has not witnessed the beginning of that silence. To wait for a whole lease again would add the election to
+/// the outage, so half of it is enough if the primary does not answer its replicas either.
+fn is_lost_with_leader(view: &View<'_>, silent: Millis) -> bool {
+    let lease = view.assignment.lease_limit.unwrap_or(view.primary_lease());
+    let is_missed = view.reaching_primary().is_empty() && !view.missing_primary().is_empty();
+    view.primary().is_none()
+        && view.cluster.lease.has_followed_closely()
+        && (silent >= lease || (is_missed && silent.plus(silent) >= lease))
+}
+
 /// Whether a restarted primary may lack acknowledged writes. If it was chosen because it held all of them, the
 /// restart may have lost some. Where the policy allows loss, a candidate with more data also shows this.
 fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus) -> bool {
@@ -286,7 +300,18 @@ fn lost_acked_data(view: &View<'_>, observed: &Observed, status: &InstanceStatus
             && candidates::others_have_more(view, observed)
     };
     let has_lost = || has_served(view) || lacks_chosen_data(view, status) || has_less();
-    !status.data_intact && (was_complete(view) || (allows_loss && has_lost()))
+    !status.data_intact
+        && !is_as_chosen(view, status)
+        && (was_complete(view) || (allows_loss && has_lost()))
+}
+
+/// Whether the primary was chosen after a restart that had lost nothing, has those data, and has not been promoted yet.
+/// Its agent reports an exit if it has been.
+fn is_as_chosen(view: &View<'_>, status: &InstanceStatus) -> bool {
+    let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
+    status.before_restart != Position::Unknown
+        && !has_served(view)
+        && receipt.is_some_and(|it| status.report.position.covers(it.chosen_at()))
 }
 
 /// Whether the primary may lack the data with which it was chosen. Its receipt bounds the loss by those data, so the
@@ -311,23 +336,18 @@ pub(super) fn must_not_resume(view: &View<'_>, observed: &Observed) -> bool {
     idle.is_some_and(|status| lost_acked_data(view, observed, status))
 }
 
-/// The status of a restarted primary that may go on in a new epoch: the policy allows loss, and no candidate has more.
-pub(super) fn may_go_on<'a>(view: &View<'a>, observed: &Observed) -> Option<&'a InstanceStatus> {
-    let status = view
-        .primary()
-        .filter(|it| it.is_heard(view.ctx))?
-        .status(view.name)?;
-    let is_back = !status.data_intact
-        && status.primary_state.writes_in().is_none()
-        && status.report.health.serves();
+/// A restarted primary that may go on in a new epoch: the policy allows loss, and no candidate has more.
+pub(super) fn may_go_on<'a>(view: &View<'a>, observed: &Observed) -> Option<Restarted<'a>> {
+    let restarted = Restarted::of(view).filter(|_| view.primary().is_some())?;
+    let status = restarted.status;
     if view.policy.stateless {
         // Each further epoch would be in vain for an agent that does not hear of this one.
         let has_served = status.presence == Presence::Exited
             && status.primary_state.epoch() == view.assignment.epoch;
-        return (is_back && has_served).then_some(status);
+        return has_served.then_some(restarted);
     }
     let allows_loss = view.policy.loss != LossPolicy::Never;
-    (is_back && allows_loss && !candidates::others_have_more(view, observed)).then_some(status)
+    (allows_loss && !candidates::others_have_more(view, observed)).then_some(restarted)
 }
 
 /// How much a restarted primary lacks of its last report. None if that is unknown.
@@ -361,7 +381,7 @@ fn was_complete(view: &View<'_>) -> bool {
     receipt.map_or(
         view.has_lost_receipt() && !view.policy.stateless,
         |receipt| match receipt.account.completeness {
-            Completeness::Equal | Completeness::Proven { .. } => true,
+            Completeness::Equal | Completeness::Proven { .. } | Completeness::Kept => true,
             Completeness::First
             | Completeness::Bounded { .. }
             | Completeness::Unknown

@@ -37,7 +37,7 @@ pub(super) fn input<'a>(
     let one = |node| {
         let mut candidate = candidate(view, node, survey_id, initiator)?;
         candidate.data_intact &= !observed.restarted.contains_key(&node);
-        candidate.data_intact |= view.policy.stateless;
+        candidate.data_intact |= view.policy.stateless || has_lost_nothing(view, &candidate);
         Some(candidate)
     };
     let receipt = view.ctx.state.receipt(view.name, view.assignment.epoch);
@@ -53,6 +53,16 @@ pub(super) fn input<'a>(
         only: None,
         lossless: false,
         candidates: view.others().filter_map(one).collect(),
+    }
+}
+
+/// Whether a restarted candidate has all that its earlier processes have acknowledged.
+fn has_lost_nothing(view: &View<'_>, candidate: &Candidate) -> bool {
+    match view.status(candidate.node).map(|it| &it.before_restart) {
+        None | Some(Position::Unknown) => false,
+        // An instance that is in sync also stands for the writes from before its membership.
+        Some(Position::Empty) => view.assignment.syncing.contains(&candidate.node),
+        Some(earlier @ Position::Known { .. }) => candidate.position.covers(earlier),
     }
 }
 

@@ -1,9 +1,10 @@
 //! Directives: what each instance of a service should be. Nothing here changes any state.
 
-use super::{ServiceState, Stage, View, assessment, restraint};
+use super::{ServiceState, Stage, View, assessment, restraint, serving};
 use crate::{
-    Cause, DesiredRole, Directive, Epoch, InstanceRole, LossPolicy, Member, MembershipRecord,
-    Millis, NodeId, Pledger, Presence, ServiceName, decision::SwitchoverStep,
+    Cause, DesiredRole, Directive, Epoch, InstanceRole, InstanceStatus, LossPolicy, Member,
+    MembershipRecord, Millis, NodeId, Pledger, Presence, ServiceName, Writes,
+    decision::SwitchoverStep,
 };
 use std::collections::BTreeMap;
 
@@ -59,6 +60,7 @@ impl ServiceState {
         if contested
             || is_outdated
             || has_ended
+            || is_last_to_stop(view)
             || assessment::must_not_resume(view, &self.observed)
         {
             return standby;
@@ -79,16 +81,33 @@ impl ServiceState {
             Stage::Switchover(switchover) if switchover.to == member => switchover.survey_id(),
             Stage::Steady | Stage::RollCall(_) | Stage::Failover(_) | Stage::Switchover(_) => None,
         };
+        let mut rebuilds = self.rebuilds.iter();
+        let standby = Directive {
+            successor: self.observed.cut_off.successor(view),
+            rebuild: rebuilds.find_map(|it| it.order_for(view, member.node)),
+            ..standby
+        };
         match as_replica(view, member.node) {
             Some(wanted) => Directive {
                 wanted,
                 survey,
-                probe: is_suspect(view),
+                probe: is_suspect(view) || standby.successor.is_some(),
                 ..standby
             },
             None => standby,
         }
     }
+}
+
+/// Whether the primary's agent is about to stop, and its writes fail because all replicas are gone, as in a planned
+/// power-down. A fence then costs nothing, and gives the agent the final position, by which it knows the data later.
+fn is_last_to_stop(view: &View<'_>) -> bool {
+    let fails =
+        |it: &InstanceStatus| it.writes == Writes::Failing && it.report.facts.unfit.is_none();
+    view.primary().is_some_and(|known| known.beat.leaving)
+        && serving::acks_needed(view) > 0
+        && view.primary_status().is_some_and(fails)
+        && !view.others().any(|it| view.is_running(it))
 }
 
 fn as_primary(view: &View<'_>, detached: Option<NodeId>) -> DesiredRole {
@@ -167,6 +186,8 @@ impl Directive {
             quiesce: None,
             survey: None,
             probe: false,
+            successor: None,
+            rebuild: None,
             orders: vec![],
         }
     }

@@ -10,7 +10,9 @@ use super::{
 use crate::controller::{TICK, effects::Effects};
 use crate::decision::{Blocker, Evidence};
 use crate::planner::failover::{FailoverDecision, FailoverInput, choose};
-use crate::{Cause, FenceProof, Millis, Moment, NodeId, Phase, Presence};
+use crate::{
+    Cause, FenceProof, InstanceStatus, LossPolicy, Millis, Moment, NodeId, Phase, Presence,
+};
 
 /// How long a survey waits for a late answer if no instance is proven complete without that answer.
 const NEEDED_ANSWER_WITHIN: Millis = Millis(3_000);
@@ -130,6 +132,14 @@ impl Failover {
         if self.vouched {
             return Some(FenceProof::Operator);
         }
+        // The lease of a primary that has exited long ago is over too. But that proof needs an in-sync replica, and the
+        // primary's next heartbeat does not.
+        let has_exited = |it: &InstanceStatus| {
+            it.presence == Presence::Exited && it.primary_state.writes_in().is_none()
+        };
+        if view.primary_status().is_some_and(has_exited) {
+            return None;
+        }
         let silent = view.now.since(self.change.base);
         over.then_some(FenceProof::LeaseOver { silent })
     }
@@ -147,6 +157,9 @@ impl Failover {
         let mut input = candidates::input(view, observed, Some(survey.id), initiator);
         input.only = self.only;
         input.lossless = self.lossless;
+        if self.evidence.contains(&Evidence::Reseeded) {
+            input.policy.loss = LossPolicy::Available;
+        }
         // A primary that was not fenced may go on taking writes. So its last report bounds nothing.
         input.bounds_loss &= self.is_stopped(view);
         if self.change.cause == Cause::NodeLost {
@@ -174,7 +187,7 @@ impl Failover {
     ) -> Result<(), Blocker> {
         let lacks = |status| assessment::lacks_after_restart(view, observed, status);
         let restarted = assessment::may_go_on(view, observed);
-        if !restarted.is_some_and(|status| view.policy.loss.allows(lacks(status))) {
+        if !restarted.is_some_and(|it| view.policy.loss.allows(lacks(it.status))) {
             return Ok(());
         }
         Err(candidates::primary_may_have_more(

@@ -37,17 +37,24 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// Proposes the next change of membership, if the primary serves and a change is due.
-    pub fn step(&mut self, view: &View<'_>, observed: &mut Observed, effects: &mut Effects) {
+    /// Proposes the next change of membership, if the primary serves and a change is due. The instances in `leaving`
+    /// are dropped without a grace, and stay out.
+    pub fn step(
+        &mut self,
+        view: &View<'_>,
+        observed: &mut Observed,
+        leaving: &[NodeId],
+        effects: &mut Effects,
+    ) {
         if self.proposed || !view.may_grant() || !view.is_confirmed() {
             return;
         }
-        self.note_unfit(view);
+        self.note_unfit(view, leaving);
         self.note_goals(view, observed, effects.latest_number());
         let next = self
-            .with_newcomers(view)
+            .with_newcomers(view, leaving)
             .or_else(|| self.with_synced(view, observed))
-            .or_else(|| self.without_lost(view, effects.latest_number()));
+            .or_else(|| self.without_lost(view, leaving, effects.latest_number()));
         let Some((in_sync, syncing)) = next else {
             return;
         };
@@ -69,20 +76,25 @@ impl Membership {
         }
     }
 
+    /// Lets an instance that did not link try again at once.
+    pub fn readmit(&mut self, node: NodeId) {
+        self.retries.remove(&node);
+    }
+
     pub fn on_new_primary(&mut self) {
         self.detached = None;
         self.unfit_since.clear();
         self.goals.clear();
     }
 
-    fn note_unfit(&mut self, view: &View<'_>) {
+    fn note_unfit(&mut self, view: &View<'_>, leaving: &[NodeId]) {
         let counts: BTreeSet<NodeId> = view.assignment.acknowledgers().collect();
         self.unfit_since.retain(|node, _| counts.contains(node));
         self.retries
             .retain(|node, _| view.instance(*node).is_some());
         self.detached = self.detached.filter(|node| counts.contains(node));
         for node in view.others().filter(|node| counts.contains(node)) {
-            if keeps_up(view, node) {
+            if keeps_up(view, node) && !leaving.contains(&node) {
                 self.unfit_since.remove(&node);
                 self.retries.remove(&node);
                 if self.detached == Some(node) {
@@ -99,13 +111,13 @@ impl Membership {
     ///
     /// An instance that reports `Failing`, or did not link the last time, would only be dropped again. So a failing
     /// instance waits until it is healthy. An instance that did not link waits for its retry delay.
-    fn with_newcomers(&self, view: &View<'_>) -> Option<Sets> {
+    fn with_newcomers(&self, view: &View<'_>, leaving: &[NodeId]) -> Option<Sets> {
         let known = |node: NodeId| {
             view.assignment.in_sync.contains(&node) || view.assignment.syncing.contains(&node)
         };
         let new: BTreeSet<NodeId> = view
             .others()
-            .filter(|node| !known(*node) && self.detached != Some(*node))
+            .filter(|node| !known(*node) && self.detached != Some(*node) && !leaving.contains(node))
             .filter(|node| {
                 let retry = self.retries.get(node);
                 let retry = retry.filter(|retry| retry.epoch == view.assignment.epoch);
@@ -217,11 +229,11 @@ impl Membership {
     ///
     /// First the primary detaches the member. Then every remaining in-sync member must reach the primary's
     /// position. Only then does the leader propose the change.
-    fn without_lost(&mut self, view: &View<'_>, latest: u64) -> Option<Sets> {
+    fn without_lost(&mut self, view: &View<'_>, leaving: &[NodeId], latest: u64) -> Option<Sets> {
         let grace = view.ctx.automation().replica_grace;
         let overdue = |node: &NodeId| {
             let since = self.unfit_since.get(node);
-            since.is_some_and(|since| view.now.since(*since) >= grace)
+            leaving.contains(node) || since.is_some_and(|since| view.now.since(*since) >= grace)
         };
         let lost = view.assignment.acknowledgers().find(overdue)?;
         let mut stay = view.assignment.in_sync.clone();

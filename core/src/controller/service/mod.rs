@@ -15,12 +15,16 @@
 mod assessment;
 mod candidates;
 mod change;
+mod cut_off;
 mod directive;
 mod explain;
 mod failover;
+mod lease_limit;
 mod leases;
 mod membership;
 mod observed;
+mod rebuild;
+mod restarted;
 mod restraint;
 mod roll_call;
 mod serving;
@@ -39,8 +43,10 @@ use crate::{
 use assessment::Assessment;
 use change::{Change, Unconfirmed};
 use failover::Failover;
+use lease_limit::LeaseLimit;
 use membership::Membership;
 use observed::Observed;
+use rebuild::Rebuild;
 use roll_call::{Absent, RollCall, Vouched};
 use std::collections::BTreeMap;
 use switchover::Switchover;
@@ -58,6 +64,9 @@ pub(super) struct ServiceState {
     observed: Observed,
     /// Which instances are about to join or leave the in-sync set.
     membership: Membership,
+    lease_limit: LeaseLimit,
+    /// The orders to rebuild a replica that its agent has not answered yet.
+    rebuilds: Vec<Rebuild>,
     /// The latest decision not to act, and when the leader made it.
     blocked: Option<(Blocker, Moment)>,
     /// When the leader last cancelled a switchover. This is separate from `blocked`, which a later hold overwrites.
@@ -103,12 +112,26 @@ impl ServiceState {
         }
         self.unconfirmed.take_if(|it| it.complete(view, effects));
         self.end_roll_call(view, effects);
+        self.lease_limit.step(view, &self.observed, effects);
+        self.answer_rebuilds(view, effects);
+        self.observed.cut_off = self.observed.cut_off.next(view, &self.observed);
         if let Err(blocker) = self.advance(view, effects) {
             self.blocker(view.name, view.now, blocker, effects);
         }
         let heard = view.nodes().filter_map(|node| view.heard(node));
         let changed = heard.filter(|known| self.update_directive(view, known.member));
         changed.map(|known| known.member.node).collect()
+    }
+
+    fn answer_rebuilds(&mut self, view: &View<'_>, effects: &mut Effects) {
+        self.rebuilds.retain(|rebuild| {
+            let Some(outcome) = rebuild.outcome(view) else {
+                return true;
+            };
+            self.membership.readmit(rebuild.replica);
+            effects.answer(rebuild.ask, outcome);
+            false
+        });
     }
 
     fn call_roll(&mut self) -> &mut RollCall {
@@ -201,7 +224,10 @@ impl ServiceState {
             Assessment::Failed(_) | Assessment::Watching(_) => {}
             Assessment::AgentGrace(blocker) => self.blocked = Some((blocker, view.now)),
             Assessment::Fine => {
-                self.membership.step(view, &mut self.observed, effects);
+                let leaving = self.rebuilds.iter().filter(|it| it.must_leave);
+                let leaving = Vec::from_iter(leaving.map(|it| it.replica));
+                self.membership
+                    .step(view, &mut self.observed, &leaving, effects);
                 if may_retry && !self.would_pause_in_vain(view) {
                     self.blocked = None;
                     return start::if_due(view, &self.observed, effects);
@@ -286,6 +312,12 @@ impl ServiceState {
             let service = view.name.clone();
             return Err(Blocker::Busy { service, activity });
         }
+        if let OperatorRequest::Rebuild { from, replica, .. } = request {
+            restraint::log_is_current(view)?;
+            self.rebuilds
+                .push(Rebuild::begin(view, ask, from, replica, effects)?);
+            return Ok(());
+        }
         self.stage = start::on_request(view, &self.observed, ask, request, effects)?;
         Ok(())
     }
@@ -351,6 +383,12 @@ impl ServiceState {
         changed
     }
 
+    /// The longest lease that a member may get, if it is the primary and there is such a limit.
+    pub fn lease_limit(&self, view: &View<'_>, member: Member) -> Option<Millis> {
+        let is_primary = view.assignment.primary == Some(member);
+        self.lease_limit.in_force(view).filter(|_| is_primary)
+    }
+
     /// Hands out a member's directive for a grant. Records a primary's lease before the grant is sent.
     pub fn issue(&mut self, view: &View<'_>, member: Member) -> Option<Directive> {
         let is_silent = matches!(self.stage, Stage::RollCall(_)) || roll_call::is_due(view);
@@ -378,8 +416,16 @@ impl ServiceState {
         }
     }
 
-    /// The number of the operator's request that waits for an answer.
-    pub fn open_request(&self) -> Option<u64> {
+    /// The numbers of the operators' requests that wait for an answer.
+    pub fn open_requests(&self) -> impl Iterator<Item = u64> {
+        self.rebuilds
+            .iter()
+            .map(|it| it.ask)
+            .chain(self.open_request())
+    }
+
+    /// The request that has begun the present stage.
+    fn open_request(&self) -> Option<u64> {
         if let Stage::RollCall(call) = &self.stage {
             return call.vouched.as_ref().map(|it| it.ask);
         }

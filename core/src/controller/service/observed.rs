@@ -1,6 +1,6 @@
 //! What a service remembers of earlier grants and heartbeats.
 
-use super::{View, leases::OutstandingLeases};
+use super::{View, cut_off::CutOff, leases::OutstandingLeases};
 use crate::{
     Cause, Epoch, InstanceRole, InstanceStatus, Member, Moment, NodeId, Phase, Position, Presence,
     PrimaryState,
@@ -19,6 +19,8 @@ pub(super) struct Observed {
     trail: VecDeque<(u64, Moment)>,
     /// Since when the primary has been heard but has taken no writes.
     pub idle_since: Option<Moment>,
+    /// Whether the primary lacks replicas that another instance would have.
+    pub cut_off: CutOff,
     /// When this leader promoted the primary. None if an earlier leader did.
     pub promoted_at: Option<Moment>,
     /// Restarted members that may lack writes which they had acknowledged. The value is the latest grant
@@ -40,7 +42,8 @@ impl Observed {
     pub fn inherit(view: &View<'_>) -> Self {
         let epoch = view.assignment.epoch;
         let proven = epoch.0 <= 1 || view.ctx.state.receipt(view.name, epoch).is_some();
-        let until = view.cluster.lease.inherited_until(view.ctx);
+        let limit = view.assignment.lease_limit;
+        let until = view.cluster.lease.inherited_until(view.ctx, limit);
         Self {
             leases: OutstandingLeases::inherit(view.assignment.primary, proven, until),
             ..Self::default()
@@ -57,7 +60,7 @@ impl Observed {
         if !status.data_intact {
             self.restarted.insert(member.node, None);
         }
-        let inherited = view.cluster.lease.inherited_until(view.ctx);
+        let inherited = view.cluster.lease.inherited_until(view.ctx, None);
         let is_assigned = view.assignment.primary == Some(member);
         match status.primary_state {
             PrimaryState::Idle(_) if is_assigned && is_adopting(view) => {}

@@ -74,7 +74,7 @@ pub(super) fn limit_after(
 /// Whether a failover within the anti-flap window has replaced the present primary's node.
 fn has_failed_lately(view: &View<'_>) -> bool {
     view.ctx.state.receipts(view.name).any(|receipt| {
-        receipt.account.cause.is_failover()
+        receipt.account.is_failover()
             && receipt.from.map(|it| it.node) == view.primary_node()
             && view.ctx.wall.0 < receipt.stamp.0.saturating_add(view.policy.anti_flap_ms.0)
     })
@@ -120,7 +120,7 @@ pub(super) fn later_epoch(view: &View<'_>) -> Result<(), Blocker> {
 /// the first one ends the window. A wall clock that goes back only prolongs it.
 pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
     let mut receipts = view.ctx.state.receipts(view.name).rev();
-    let last = receipts.find(|receipt| receipt.account.cause.is_failover());
+    let last = receipts.find(|receipt| receipt.account.is_failover());
     let Some(last) = last.filter(|receipt| {
         !receipt.acknowledged && receipt.account.timeline.contains_key(&Phase::Confirmed)
     }) else {

@@ -7,14 +7,15 @@ use super::{
     change::{Change, OpenRequest, Promotion},
     failover::{Failover, choose_automatically},
     observed::Observed,
+    restarted::{Claim, Restarted},
     restraint,
     switchover::Switchover,
 };
 use crate::controller::{OperatorRequest, effects::Effects};
 use crate::decision::{Blocker, Evidence, Notice, ProofGap};
 use crate::{
-    Cause, Completeness, Considered, FenceProof, InstanceStatus, Lifecycle, Member, Millis, Moment,
-    NodeId, NodeRef, Phase, Position, Unmanaged, planner::failover::choose, status::count,
+    Cause, Completeness, FenceProof, InstanceStatus, Lifecycle, Member, Millis, Moment, NodeId,
+    NodeRef, Position, Unmanaged, planner::failover::choose, status::count,
 };
 
 /// For this long after a cancelled switchover, the leader replaces a stuck primary by a failover.
@@ -35,16 +36,9 @@ pub(super) fn on_failure(
     let cause = failed.cause;
     // A new epoch records a restart. It does not help a stuck primary, which would get one after the other.
     if cause == Cause::Exited
-        && let Some(status) = assessment::may_go_on(view, observed)
+        && let Some(stage) = after_restart(view, observed, primary, &failed, is_blocked, effects)?
     {
-        let other = restraint::check_after(view, observed, cause)
-            .and_then(|()| choose_automatically(view, candidates::from_heartbeats(view, observed)));
-        if is_blocked || !other.is_ok_and(|it| it.completeness.is_lossless()) {
-            match go_on(view, observed, primary, status, &failed, effects) {
-                Err(Blocker::NotProven { .. }) if view.others().next().is_some() => {}
-                begun => return begun,
-            }
-        }
+        return Ok(stage);
     }
     let only = restraint::limit_after(view, observed, cause)?;
     // A failover that cannot succeed would detach every replica on each retry. It would also fence a
@@ -104,54 +98,70 @@ pub(super) fn on_failure(
     }))
 }
 
-/// Promise 4: a restarted primary goes on in a new epoch, so that a receipt records the loss. The role stays where it
-/// is, so no pause, pin or anti-flap window holds this back.
-fn go_on(
+/// Lets a restarted primary go on in a new epoch, if it may. A replica that is proven complete comes first, because the
+/// others can follow it without a copy.
+fn after_restart(
     view: &View<'_>,
     observed: &Observed,
     primary: Member,
+    failed: &Failed,
+    is_blocked: bool,
+    effects: &mut Effects,
+) -> Result<Option<Stage>, Blocker> {
+    let kept = Restarted::of(view).filter(|it| it.has_kept_all(view));
+    let Some(restarted) = kept.or_else(|| assessment::may_go_on(view, observed)) else {
+        return Ok(None);
+    };
+    let other = restraint::check_after(view, observed, failed.cause)
+        .and_then(|()| choose_automatically(view, candidates::from_heartbeats(view, observed)));
+    if !is_blocked && other.is_ok_and(|it| it.completeness.is_lossless()) {
+        return Ok(None);
+    }
+    restraint::log_is_current(view)?;
+    let (completeness, old_primary) = match kept {
+        Some(_) => (Completeness::Kept, &restarted.status.before_restart),
+        None => match allowed_loss(view, observed, primary.node, restarted.status, failed) {
+            Err(Blocker::NotProven { .. }) if view.others().next().is_some() => return Ok(None),
+            loss => (loss?, observed.primary_position(view)),
+        },
+    };
+    let claim = Claim {
+        completeness,
+        evidence: failed.evidence.clone(),
+        old_primary: old_primary.clone(),
+    };
+    let change = Change::new(Cause::Exited, primary, failed.base, None);
+    Ok(Some(restarted.go_on(view, change, claim, effects)))
+}
+
+/// Promise 4: what the receipt must say that a restarted primary has lost. Fails if it must not go on with that loss.
+fn allowed_loss(
+    view: &View<'_>,
+    observed: &Observed,
+    primary: NodeId,
     status: &InstanceStatus,
     failed: &Failed,
-    effects: &mut Effects,
-) -> Result<Stage, Blocker> {
-    restraint::log_is_current(view)?;
+) -> Result<Completeness, Blocker> {
+    if view.policy.stateless {
+        return Ok(Completeness::Stateless);
+    }
     let lacks = assessment::lacks_after_restart(view, observed, status);
-    if !view.policy.stateless && !view.policy.loss.allows(lacks) {
+    if !view.policy.loss.allows(lacks) {
         return Err(Blocker::NotProven {
             service: view.name.clone(),
             gap: ProofGap::Restarted {
-                best: view.ctx.name_of(primary.node),
+                best: view.ctx.name_of(primary),
             },
             loss: view.policy.loss,
             storm: false,
         });
     }
-    if !view.policy.stateless {
-        candidates::none_awaited(view, primary.node, None, failed.base)?;
-    }
-    let promotion = Promotion {
-        to: primary,
-        in_sync: [primary.node].into(),
-        syncing: view.others().filter(|it| view.is_running(*it)).collect(),
-        fence: FenceProof::Exited,
-        completeness: match lacks {
-            _ if view.policy.stateless => Completeness::Stateless,
-            Some(lacks) => Completeness::Bounded { lacks },
-            None => Completeness::Unknown,
-        },
-        evidence: failed.evidence.clone(),
-        considered: vec![Considered {
-            node: primary.node,
-            position: view.position(&status.report.position).clone(),
-            passed_over: None,
-            restarted: true,
-        }],
-        old_primary: observed.primary_position(view).clone(),
-    };
-    let mut change = Change::new(Cause::Exited, primary, failed.base, None);
-    change.mark(Phase::Detected, view.now);
-    change.propose(view, promotion, effects);
-    Ok(Stage::Failover(Failover::new(change, Vec::new(), view.now)))
+    candidates::none_awaited(view, primary, None, failed.base)?;
+    Ok(
+        lacks.map_or(Completeness::Unknown, |lacks| Completeness::Bounded {
+            lacks,
+        }),
+    )
 }
 
 /// The node that becomes the first primary of a stateless service. With no data at stake, no operator has to name it.
@@ -214,22 +224,99 @@ pub(super) fn on_request(
             reason,
             ..
         } => {
-            let (to, request) = (resolve(view, to)?, OpenRequest { ask, reason });
-            let Some(primary) = view.assignment.primary else {
-                return first_primary(view, to, accept_loss, Some(request), effects);
-            };
-            check_candidate(view, observed, to)?;
-            let alive_at = view.primary().and_then(|known| known.alive_at(view.name));
-            let base = alive_at.unwrap_or(view.now);
-            let change = Change::new(Cause::Operator, primary, base, Some(request));
-            Ok(Stage::Failover(Failover {
-                only: to,
-                lossless: !accept_loss,
+            let order = Order {
+                to: resolve(view, to)?,
+                loss: if accept_loss {
+                    Accepted::ByPolicy
+                } else {
+                    Accepted::Nothing
+                },
                 vouched: fenced,
-                ..Failover::new(change, vec![Evidence::OperatorAsked], view.now)
-            }))
+                request: OpenRequest { ask, reason },
+            };
+            fail_over(view, observed, order, effects)
         }
+        OperatorRequest::Reseed {
+            from,
+            fenced,
+            reason,
+            ..
+        } => {
+            let order = Order {
+                to: Some(find(view, from)?),
+                loss: Accepted::Anything,
+                vouched: fenced,
+                request: OpenRequest { ask, reason },
+            };
+            fail_over(view, observed, order, effects)
+        }
+        OperatorRequest::Rebuild { .. } => unreachable!("a rebuild changes no primary"),
     }
+}
+
+/// An operator's order to replace the primary.
+struct Order {
+    to: Option<NodeId>,
+    loss: Accepted,
+    /// Whether the operator vouches that the old primary takes no more writes.
+    vouched: bool,
+    request: OpenRequest,
+}
+
+/// Which loss of acknowledged writes an operator accepts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Accepted {
+    Nothing,
+    ByPolicy,
+    Anything,
+}
+
+fn fail_over(
+    view: &View<'_>,
+    observed: &Observed,
+    order: Order,
+    effects: &mut Effects,
+) -> Result<Stage, Blocker> {
+    let Order {
+        to,
+        loss,
+        vouched,
+        request,
+    } = order;
+    let Some(primary) = view.assignment.primary else {
+        return first_primary(view, to, loss != Accepted::Nothing, Some(request), effects);
+    };
+    let alive_at = view.primary().and_then(|known| known.alive_at(view.name));
+    let change = Change::new(
+        Cause::Operator,
+        primary,
+        alive_at.unwrap_or(view.now),
+        Some(request),
+    );
+    let (evidence, allows_any_loss) = match loss {
+        Accepted::Nothing => (vec![Evidence::OperatorAsked], false),
+        Accepted::ByPolicy => (vec![Evidence::OperatorAsked], view.policy.loss.allows(None)),
+        Accepted::Anything => (vec![Evidence::Reseeded], true),
+    };
+    if to == Some(primary.node)
+        && allows_any_loss
+        && !view.policy.stateless
+        && let Some(restarted) = Restarted::of(view)
+    {
+        let claim = Claim {
+            completeness: Completeness::Unknown,
+            evidence,
+            old_primary: observed.primary_position(view).clone(),
+        };
+        return Ok(restarted.go_on(view, change, claim, effects));
+    }
+    check_candidate(view, observed, to)?;
+    Ok(Stage::Failover(Failover {
+        only: to,
+        lossless: loss == Accepted::Nothing,
+        vouched,
+        ..Failover::new(change, evidence, view.now)
+    }))
 }
 
 /// Refuses a failover without a candidate. Otherwise the leader would fence the old primary, and nothing
@@ -365,9 +452,12 @@ fn check_recorded_epochs(view: &View<'_>, to: NodeId, accept_loss: bool) -> Resu
 }
 
 fn resolve(view: &View<'_>, node: Option<NodeRef>) -> Result<Option<NodeId>, Blocker> {
-    let find = |node| match view.ctx.state.find_node(&node) {
+    node.map(|node| find(view, node)).transpose()
+}
+
+pub(super) fn find(view: &View<'_>, node: NodeRef) -> Result<NodeId, Blocker> {
+    match view.ctx.state.find_node(&node) {
         Some(found) => Ok(found.id),
         None => Err(Blocker::NoSuchNode { node }),
-    };
-    node.map(find).transpose()
+    }
 }

@@ -94,6 +94,8 @@ fn grant(services: usize, number: u64, answers: u64) -> Grant {
             quiesce: None,
             survey: None,
             probe: false,
+            successor: None,
+            rebuild: None,
             orders: vec![],
         }
     };

@@ -343,6 +343,8 @@ pub fn directive(epoch: u64, wanted: DesiredRole) -> Directive {
         quiesce: None,
         survey: None,
         probe: false,
+        successor: None,
+        rebuild: None,
         orders: vec![],
     }
 }

@@ -26,14 +26,14 @@ fn a_restart_of_all_stores_is_critical_and_loss_is_the_last_advice() {
     comes_to_say(&mut world, "CRITICAL writes_fail");
     world.run(Millis(4_000));
     let advice = |world: &World| world.blocked().expect("blocked").to_string();
-    for way in ["loss=available", "--accept-loss"] {
+    for way in ["loss=available", "--accept-loss", "reseed"] {
         assert!(!advice(&world).contains(way), "{}", advice(&world));
     }
     world.power_on(3);
     world.run_until(Millis(5_000), |world| {
         world
             .blocked()
-            .is_some_and(|it| it.to_string().contains("loss=available"))
+            .is_some_and(|it| it.to_string().contains("tenure service reseed"))
     });
 }
 

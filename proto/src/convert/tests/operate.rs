@@ -82,6 +82,8 @@ pub(super) fn receipts() -> Vec<Receipt> {
         Completeness::First,
         Completeness::Equal,
         Completeness::Stateless,
+        Completeness::Kept,
+        Completeness::Kept,
         Completeness::Proven { heard: [].into() },
         Completeness::Bounded { lacks: 0 },
         Completeness::Unknown,
@@ -131,7 +133,7 @@ fn bad_receipts_are_refused_with_the_field() {
         (|wire| wire.from = Some(v1::Member::default()), "from.node"),
         (|wire| wire.to = None, "to"),
         (|wire| wire.cause = 0, "cause"),
-        (|wire| wire.cause = 10, "cause"),
+        (|wire| wire.cause = 11, "cause"),
         (|wire| wire.fence = None, "fence"),
         (
             |wire| wire.fence = Some(v1::FenceProof { kind: None }),
@@ -300,6 +302,8 @@ fn operator_requests_are_parsed_and_refused_with_the_field() {
     };
     let failover = |service: &str, to, reason: &str| {
         OperatorRequest::try_from(v1::FailoverRequest {
+            reseed: false,
+            only: None,
             service: service.to_owned(),
             to,
             accept_loss: true,

@@ -41,6 +41,9 @@ pub(super) fn quiet() -> InstanceStatus {
         stalled: Millis(0),
         writes: tenure_core::Writes::Unknown,
         sees_primary: None,
+        before_restart: Default::default(),
+        reaches: None,
+        rebuild: None,
         surveyed: None,
         returned: None,
         storage_node: None,
@@ -121,6 +124,9 @@ pub(super) fn telling() -> InstanceStatus {
         stalled: Millis(3),
         writes: tenure_core::Writes::Failing,
         sees_primary: Some(false),
+        before_restart: Default::default(),
+        reaches: None,
+        rebuild: None,
         surveyed: Some(Surveyed {
             survey_id: 5,
             position: position(),
@@ -233,6 +239,8 @@ fn wishes() -> Vec<DesiredRole> {
 pub(super) fn grant(control_loss: ControlLoss) -> Grant {
     let wishes = wishes().into_iter().enumerate();
     let directive = |(at, wanted)| Directive {
+        successor: None,
+        rebuild: None,
         membership_record: None,
         service: named(at),
         epoch: Epoch(4),

@@ -225,6 +225,13 @@ pub const FAULTS: &[FaultKind] = &[
     (3, "node cut from the other nodes", |world, node, _| {
         world.cut_from_nodes(node);
     }),
+    (2, "replica rebuilt", |world, node, _| {
+        world.rebuild(world.primary().max(1), node);
+    }),
+    (3, "lost with the leader", |world, node, _| {
+        world.kill_server(world.leader().unwrap_or(1));
+        world.isolate(node);
+    }),
     (2, "fence vouched for", |world, _, _| {
         // The operator is right to vouch: the node is off.
         let node = world.primary();

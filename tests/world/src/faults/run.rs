@@ -148,7 +148,11 @@ fn comes_to_rest(world: &mut World) {
         let says = world.comes(Millis(5_000), lacks_proof);
         assert!(says, "not recovered within {within}: {:?}", world.blocked());
         world.count("blocked at the end");
-        world.set_loss(LossPolicy::Available);
+        if world.dice.percent(50) {
+            world.reseed(world.primary());
+        } else {
+            world.set_loss(LossPolicy::Available);
+        }
         let whole = world.comes(within, World::is_whole);
         assert!(
             whole,

@@ -3,6 +3,7 @@
 use super::at_once::Sum;
 use crate::world::World;
 use std::{collections::BTreeMap, time::Duration};
+use tenure_core::Completeness;
 
 /// The events that must occur, given enough runs.
 pub const SOMETIMES: &[&str] = &[
@@ -14,6 +15,7 @@ pub const SOMETIMES: &[&str] = &[
     "cause: agent lost",
     "cause: one-way partition",
     "cause: primary hung",
+    "cause: cut off from replicas",
     "cause: switchover",
     "cause: drain",
     "cause: manual failover",
@@ -67,6 +69,9 @@ pub const SOMETIMES: &[&str] = &[
     "prober served",
     "prober failed",
     "forecast tried",
+    "outage ended by itself",
+    "outage excused: NotProvable",
+    "primary kept its data",
     "bound checked",
     "second fault at: Decision",
     "second fault at: FirstWrite",
@@ -122,6 +127,8 @@ impl Tally {
                 let fence = fence.split(' ').next().unwrap_or_default().to_owned();
                 self.add(format!("cause: {}", account.cause), 1);
                 self.add(format!("fence: {fence}"), 1);
+                let is_kept = account.completeness == Completeness::Kept;
+                self.add("primary kept its data", is_kept.into());
                 let lossless = account.completeness.is_lossless();
                 if !lossless {
                     self.add("loss allowed and counted", 1);

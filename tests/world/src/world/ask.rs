@@ -167,6 +167,24 @@ impl World {
         })
     }
 
+    pub fn reseed(&mut self, from: u64) -> u64 {
+        self.checks.loss_allowed = true;
+        self.request(OperatorRequest::Reseed {
+            service: service(),
+            from: NodeRef::Id(NodeId(from)),
+            fenced: false,
+            reason: Note::default(),
+        })
+    }
+
+    pub fn rebuild(&mut self, from: u64, replica: u64) -> u64 {
+        self.request(OperatorRequest::Rebuild {
+            service: service(),
+            from: NodeRef::Id(NodeId(from)),
+            replica: NodeRef::Id(NodeId(replica)),
+        })
+    }
+
     /// Waits for the answer to an operator's request.
     pub fn answer(&mut self, ask: u64, within: Millis) -> Result<Moved, Blocker> {
         self.run_until(within, |world| world.answers.contains_key(&ask));

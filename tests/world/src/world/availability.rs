@@ -47,6 +47,16 @@ impl World {
         }
     }
 
+    /// The longest outage that the leader predicts for the loss of a node, and the time for a copy, which it cannot know.
+    pub(super) fn forecast_outage(&self, node: u64) -> Millis {
+        let forecasts = self.what_if_lost(node);
+        let forecast = forecasts.iter().find(|it| it.service == self.services[0]);
+        match forecast.and_then(|it| it.outage_ms) {
+            Some((_, longest)) => Millis(longest).plus(self.store(1).copy_time).plus(RETRIES),
+            None => self.serves_within(),
+        }
+    }
+
     /// The sum of the documented waits that may precede a failover, and the time for a copy after it.
     fn serves_within(&self) -> Millis {
         let automation = self.state.automation();

@@ -337,6 +337,10 @@ impl<M: Model> AnyDriver for Driver<M> {
                 sees_primary: Some(world.sees(order.at, primary)),
                 ..Proof::at(Position::Unknown)
             })),
+            StoreRequest::Rebuild(epoch) => {
+                let noted = self.model.rebuild(world, order.at, *epoch);
+                Progress::Ended(noted.map(|()| Proof::at(Position::Unknown)))
+            }
             StoreRequest::Reach { aspect, .. } => {
                 self.follow_lifecycle(world, order.at);
                 self.instance(order.at).running = Some(Running {

@@ -17,6 +17,10 @@ pub struct Voter {
     pub leader: Option<u64>,
     heard_at: Moment,
     started_at: Moment,
+    /// When it last sent a message as leader.
+    led_at: Moment,
+    /// When its own voters last had to do with an earlier leader.
+    leaderless_since: Moment,
 }
 
 impl Voter {
@@ -51,6 +55,7 @@ impl World {
 
     fn append_by(&mut self, id: u64, term: u64) {
         let now = self.now;
+        self.server_mut(id).voter.led_at = now;
         let mut answers = 1;
         for other in (1..=3).filter(|other| *other != id) {
             let talk = self.net.talk(Place::Server(id), Place::Server(other));
@@ -148,6 +153,13 @@ impl World {
         let voters: Vec<u64> = (1..=3)
             .filter(|it| self.net.talk(Place::Server(server), Place::Server(*it)))
             .collect();
+        let awake = voters.iter().filter(|it| self.is_awake(**it));
+        let contacts = awake.map(|it| self.server(*it).voter);
+        let latest = contacts
+            .map(|it| it.heard_at.max(it.started_at).max(it.led_at))
+            .max();
+        self.server_mut(server).voter.leaderless_since =
+            latest.filter(|it| it.0 > 0).unwrap_or(self.now);
         for voter in voters {
             if self.is_awake(voter) {
                 let it = &mut self.server_mut(voter).voter;
@@ -184,6 +196,9 @@ impl World {
         }
         self.server_mut(server).settled = true;
         self.tell_server(server, ControllerInput::Lead { term });
+        let lasted = self.now.0 - self.server(server).voter.leaderless_since.0;
+        let since = Moment(self.server_clock(server).0.saturating_sub(lasted));
+        self.tell_server(server, ControllerInput::LeaderlessSince(since));
         let voters: BTreeSet<ServerId> = (1..=3).map(ServerId).collect();
         self.tell_server(server, ControllerInput::Voters(voters));
     }

@@ -223,6 +223,7 @@ impl World {
             return;
         }
         let syncing = copy.assignment().syncing.clone();
+        let within = copy.forecast_outage(primary);
         copy.power_off(primary);
         // Tenure has no evidence on the links between replicas. It says nothing about them.
         let is_between_nodes =
@@ -233,7 +234,7 @@ impl World {
             copy.store_mut(node).jammed = false;
         }
         let serves = |it: &World| it.epoch() > epoch && it.works(0) == Some(true);
-        let survived = copy.comes(Millis(15_000), serves);
+        let survived = copy.comes(within, serves);
         self.count("forecast tried");
         // Before it notices the loss, the leader may let a broken replica try again. The health had named that replica.
         let has_tried_again =
@@ -241,7 +242,7 @@ impl World {
         if !survived && !has_tried_again {
             let (blocked, picture) = (copy.blocked(), copy.picture());
             self.broken(&format!(
-                "said to survive the loss of n{primary}, but: {blocked:?}\n{picture}"
+                "said to survive the loss of n{primary} within {within}, but: {blocked:?}\n{picture}"
             ));
         }
     }

@@ -49,8 +49,7 @@ impl World {
 
     /// Stops the first service's store in order, so that it saves its data.
     pub fn stop_store(&mut self, node: u64) {
-        let store = self.store_mut(node);
-        store.is_saved |= store.process == Process::Running;
+        self.store_mut(node).save();
         self.kill_store(node);
     }
 

@@ -1,0 +1,105 @@
+//! An operator's order to replace the data of one replica. The leader takes a working replica out of the members first,
+//! so that the others have all that it has acknowledged. Then it passes the order on, and waits until the replica's driver
+//! has noted it. The copy itself is an ordinary attach.
+
+use super::{View, serving, start::find};
+use crate::controller::{Moved, effects::Effects};
+use crate::decision::Blocker;
+use crate::{InstanceStatus, Millis, Moment, NodeId, NodeRef, Note, Position};
+
+/// How long the leader waits for the agent, which may be in the middle of another request.
+const ANSWERED_WITHIN: Millis = Millis(5_000);
+/// How long the leader waits for the replica to report its data as given up. Not every driver does that before the copy.
+const GIVEN_UP_WITHIN: Millis = Millis(2_000);
+
+#[derive(Debug, Clone)]
+pub(super) struct Rebuild {
+    pub ask: u64,
+    pub replica: NodeId,
+    /// Whether writes depended on the replica's acknowledgements when the order came.
+    pub must_leave: bool,
+    order: u64,
+    /// The primary whose data the operator has chosen.
+    source: Moved,
+    since: Moment,
+}
+
+impl Rebuild {
+    pub fn begin(
+        view: &View<'_>,
+        ask: u64,
+        from: NodeRef,
+        replica: NodeRef,
+        effects: &mut Effects,
+    ) -> Result<Self, Blocker> {
+        let (from, replica) = (find(view, from)?, find(view, replica)?);
+        let node = view.ctx.name_of(replica);
+        if view.primary_node() == Some(replica) {
+            return Err(Blocker::AlreadyPrimary { node });
+        }
+        if !view.is_running(replica) {
+            return Err(Blocker::NotRunning { node });
+        }
+        let is_linked = |node: &NodeId| view.status(*node).is_some_and(|it| it.linked);
+        let in_sync = view.assignment.in_sync.iter().copied();
+        let others = in_sync.filter(|it| *it != replica).filter(is_linked);
+        let needed = serving::acks_needed(view);
+        let must_leave = needed > 0 && is_linked(&replica);
+        if must_leave && others.count() < needed {
+            return Err(Blocker::NotSpare { node });
+        }
+        Ok(Self {
+            ask,
+            replica,
+            must_leave,
+            order: effects.next_number(),
+            source: Moved {
+                to: from,
+                epoch: view.assignment.epoch,
+            },
+            since: view.now,
+        })
+    }
+
+    /// Promise 11: without a working primary, the replica may have the last copy of acknowledged writes.
+    fn has_source(&self, view: &View<'_>) -> bool {
+        view.primary_node() == Some(self.source.to)
+            && view.assignment.epoch == self.source.epoch
+            && view.is_confirmed()
+    }
+
+    /// The number of the order, if it is for this node and still stands.
+    pub fn order_for(&self, view: &View<'_>, node: NodeId) -> Option<u64> {
+        let is_early = self.must_leave && view.assignment.acknowledgers().any(|it| it == node);
+        (node == self.replica && !is_early && self.has_source(view)).then_some(self.order)
+    }
+
+    /// Whether the replica should stay out a little longer. If it reported the loss of its data as a member, that would
+    /// block a failover for as long as the copy takes.
+    fn is_giving_up(&self, view: &View<'_>) -> bool {
+        let has_given_up =
+            |it: &InstanceStatus| !it.data_intact && it.before_restart == Position::Empty;
+        self.must_leave
+            && view.now.since(self.since) < GIVEN_UP_WITHIN
+            && !view.status(self.replica).is_some_and(has_given_up)
+    }
+
+    /// The answer for the operator. None while the leader waits.
+    pub fn outcome(&self, view: &View<'_>) -> Option<Result<Moved, Blocker>> {
+        if !self.has_source(view) {
+            let (service, node) = (view.name.clone(), view.ctx.name_of(self.source.to));
+            return Some(Err(Blocker::NoSource { service, node }));
+        }
+        let answer = view.status(self.replica).and_then(|it| it.rebuild.as_ref());
+        let refusal = match answer.filter(|it| it.order == self.order) {
+            Some(_) if self.is_giving_up(view) => return None,
+            Some(answer) => answer.refusal.clone(),
+            None if view.now.since(self.since) < ANSWERED_WITHIN => return None,
+            None => Some(Note::default()),
+        };
+        let node = view.ctx.name_of(self.replica);
+        Some(refusal.map_or(Ok(self.source), |why| {
+            Err(Blocker::NotRebuilt { node, why })
+        }))
+    }
+}

@@ -1,0 +1,103 @@
+//! A primary whose process has restarted: whether it has kept its data, and how it goes on in a new epoch.
+
+use super::{
+    Stage, View,
+    change::{Change, Promotion},
+    failover::Failover,
+};
+use crate::controller::effects::Effects;
+use crate::decision::Evidence;
+use crate::{
+    Completeness, Considered, FenceProof, InstanceStatus, Member, NodeId, Phase, Position,
+};
+
+/// The primary's instance after a restart of its process or of its machine. It runs, and takes no writes.
+#[derive(Clone, Copy)]
+pub(super) struct Restarted<'a> {
+    member: Member,
+    pub status: &'a InstanceStatus,
+}
+
+/// What the receipt of the new epoch says.
+pub(super) struct Claim {
+    pub completeness: Completeness,
+    pub evidence: Vec<Evidence>,
+    pub old_primary: Position,
+}
+
+impl<'a> Restarted<'a> {
+    pub fn of(view: &View<'a>) -> Option<Self> {
+        let known = view.heard(view.primary_node()?)?;
+        let (member, status) = (known.member, known.status(view.name)?);
+        let is_back = !status.data_intact
+            && status.primary_state.writes_in().is_none()
+            && status.report.health.serves();
+        is_back.then_some(Self { member, status })
+    }
+
+    /// Promises 3 and 12: whether the instance has every write that it had taken.
+    ///
+    /// Its driver proves that the process left all data on disk. It cannot always tell whether somebody has put a backup
+    /// there since. So the replicas that a write needs must be back too, and none may have later data.
+    pub fn has_kept_all(self, view: &View<'_>) -> bool {
+        let own = &self.status.report;
+        let has_later_data = |node: NodeId| {
+            view.status(node).is_some_and(|other| {
+                let test_writes = other.report.facts.test_write.zip(own.facts.test_write);
+                // A former primary may go beyond it with writes that were never acknowledged.
+                let is_in_sync = view.assignment.in_sync.contains(&node);
+                (is_in_sync && other.report.position.goes_beyond(&own.position))
+                    || test_writes.is_some_and(|(theirs, own)| theirs > own)
+            })
+        };
+        let replicas = || view.nodes().filter(|it| *it != self.member.node);
+        let are_back = replicas().filter(|it| {
+            view.is_running(*it) && view.status(*it).is_some_and(|it| it.report.health.serves())
+        });
+        let needed = super::serving::acks_needed(view)
+            .max(1)
+            .min(replicas().count());
+        !view.policy.stateless
+            && has_earlier_data(self.status)
+            && are_back.count() >= needed
+            && !replicas().any(has_later_data)
+    }
+
+    /// Proposes the new epoch. The role stays where it is, so no pause, pin or anti-flap window holds this back.
+    pub fn go_on(
+        self,
+        view: &View<'_>,
+        mut change: Change,
+        claim: Claim,
+        effects: &mut Effects,
+    ) -> Stage {
+        let node = self.member.node;
+        let promotion = Promotion {
+            to: self.member,
+            in_sync: [node].into(),
+            syncing: view
+                .nodes()
+                .filter(|it| *it != node && view.is_running(*it))
+                .collect(),
+            fence: FenceProof::Exited,
+            considered: vec![Considered {
+                node,
+                position: view.position(&self.status.report.position).clone(),
+                passed_over: None,
+                restarted: claim.completeness != Completeness::Kept,
+            }],
+            completeness: claim.completeness,
+            evidence: claim.evidence,
+            old_primary: claim.old_primary,
+        };
+        change.mark(Phase::Detected, view.now);
+        change.propose(view, promotion, effects);
+        Stage::Failover(Failover::new(change, Vec::new(), view.now))
+    }
+}
+
+/// Whether a restarted instance has all the data of its earlier processes.
+fn has_earlier_data(status: &InstanceStatus) -> bool {
+    status.before_restart.history().is_some()
+        && status.report.position.covers(&status.before_restart)
+}

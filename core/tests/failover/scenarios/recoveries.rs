@@ -1,0 +1,148 @@
+//! Outages that end by themselves (promise 12), and those that one command of an operator ends.
+
+use super::{done, world};
+use crate::failover::world::World;
+use tenure_core::decision::Blocker;
+use tenure_core::{Cause, Completeness, FenceProof, LossPolicy, Millis};
+
+/// The primary comes last, so that no replica can take over.
+const REPLICAS_FIRST: [u64; 3] = [3, 2, 1];
+
+fn with_each(world: &mut World, act: impl Fn(&mut World, u64)) {
+    for node in REPLICAS_FIRST {
+        act(world, node);
+    }
+    world.run(Millis(200));
+}
+
+fn works_again(world: &World) -> bool {
+    world.epoch() > 1 && world.is_whole()
+}
+
+#[test]
+fn an_orderly_restart_of_all_stores_needs_no_operator() {
+    let mut world = world(1);
+    with_each(&mut world, World::stop_store);
+    with_each(&mut world, World::restart_store);
+    world.run_until(Millis(2_000), works_again);
+    assert!(world.receipt().account.completeness.is_lossless());
+    done(world);
+}
+
+#[test]
+fn a_primary_that_has_kept_its_data_goes_on_after_a_reboot_of_all_machines() {
+    let mut world = world(2);
+    with_each(&mut world, |world, node| {
+        if node == 1 {
+            world.stop_store(node);
+        }
+        world.power_off(node);
+    });
+    with_each(&mut world, |world, node| {
+        world.power_on(node).expect("it joins")
+    });
+    world.run_until(Millis(4_000), works_again);
+    assert_eq!(world.receipt().account.completeness, Completeness::Kept);
+    done(world);
+}
+
+#[test]
+fn an_orderly_restart_does_not_make_up_for_a_crash_before_it() {
+    let mut world = world(3);
+    for end in [World::kill_store, World::stop_store] {
+        with_each(&mut world, end);
+        with_each(&mut world, World::restart_store);
+        world.run(Millis(5_000));
+        assert_eq!(world.epoch(), 1);
+    }
+}
+
+#[test]
+fn a_reseed_ends_the_outage_after_a_crash_of_all_and_leaves_the_policy() {
+    for from in REPLICAS_FIRST {
+        let mut world = world(4);
+        with_each(&mut world, World::kill_store);
+        with_each(&mut world, World::restart_store);
+        world.run(Millis(5_000));
+        let ask = world.reseed(from);
+        world.answer(ask, Millis(5_000)).expect("accepted");
+        world.run_until(Millis(5_000), works_again);
+        assert_eq!((world.primary(), world.loss()), (from, LossPolicy::Never));
+        assert!(!world.receipt().account.completeness.is_lossless());
+        assert_eq!(world.receipt().account.fence, FenceProof::Exited);
+    }
+}
+
+#[test]
+fn a_replica_is_rebuilt_only_from_a_working_primary() {
+    let mut world = world(5);
+    let ask = world.rebuild(2, 3);
+    let answer = world.answer(ask, Millis(1_000));
+    assert!(
+        matches!(answer, Err(Blocker::NoSource { .. })),
+        "{answer:?}"
+    );
+    let ask = world.rebuild(1, 3);
+    world.answer(ask, Millis(3_000)).expect("accepted");
+    assert_eq!(world.epoch(), 1);
+    done(world);
+}
+
+#[test]
+fn a_replica_is_not_rebuilt_while_writes_depend_on_it() {
+    let mut world = world(9);
+    world.store_mut(2).lag = Millis(1_000);
+    world.run(Millis(1_000));
+    let ask = world.rebuild(1, 3);
+    world.run(Millis(500));
+    assert!(
+        !world.store(3).needs_copy,
+        "n2 lacks writes that n3 has acknowledged"
+    );
+    world.answer(ask, Millis(4_000)).expect("accepted");
+
+    world.kill_store(3);
+    world.run(Millis(500));
+    let ask = world.rebuild(1, 2);
+    let answer = world.answer(ask, Millis(1_000));
+    assert!(
+        matches!(answer, Err(Blocker::NotSpare { .. })),
+        "{answer:?}"
+    );
+    done(world);
+}
+
+#[test]
+fn a_primary_that_is_cut_off_from_its_replicas_is_replaced() {
+    let mut world = world(6);
+    world.cut_from_nodes(1);
+    world.run_until(Millis(4_000), |world| world.moved_to(2));
+    assert_eq!(world.cause(), Cause::CutOff);
+    done(world);
+}
+
+#[test]
+fn a_primary_stays_if_its_replicas_do_not_reach_each_other_either() {
+    let mut world = world(7);
+    with_each(&mut world, World::cut_from_nodes);
+    world.run(Millis(30_000));
+    assert_eq!(world.epoch(), 1);
+    world.heal();
+    world.run_until(Millis(3_000), |world| world.works(0) == Some(true));
+    done(world);
+}
+
+#[test]
+fn the_election_is_not_added_to_the_lease_of_a_primary_that_is_lost_with_the_leader() {
+    for (objective, within) in [(None, Millis(1_300)), (Some(Millis(350)), Millis(700))] {
+        let mut world = world(8);
+        if let Some(objective) = objective {
+            world.set_objective(objective);
+            world.run(Millis(12_000));
+        }
+        world.kill_server(world.leader().expect("a leader"));
+        world.isolate(1);
+        world.run_until(within, |world| world.moved_to(2));
+        done(world);
+    }
+}
