@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use openraft::async_runtime::watch::WatchReceiver;
 use tenure_core::LogIndex;
 use tokio::sync::{mpsc, oneshot};
 
@@ -32,13 +33,28 @@ pub(super) async fn serve(mut waiters: mpsc::Receiver<Waiter>, raft: Raft, links
 async fn ask(raft: &Raft, links: &Arc<Links>) -> Result<LogIndex, ReadError> {
     match confirm(raft).await {
         Ok(index) => Ok(LogIndex(index)),
-        Err(Unconfirmed::Elsewhere(Some(leader))) => links
-            .read_index(leader)
-            .await
-            .map(LogIndex)
-            .map_err(|_| ReadError::NoLeader),
+        Err(Unconfirmed::Elsewhere(Some(leader))) => tokio::select! {
+            index = links.read_index(leader) => index.map(LogIndex).map_err(|_| ReadError::NoLeader),
+            // A leader whose machine is lost never answers. All later rounds would wait for that timeout, and a new leader
+            // needs one of them before it can begin a failover.
+            () = is_replaced(raft, leader) => Err(ReadError::NoLeader),
+        },
         Err(Unconfirmed::Elsewhere(None)) => Err(ReadError::NoLeader),
         Err(Unconfirmed::NoQuorum(why)) => Err(ReadError::NoQuorum(why)),
         Err(Unconfirmed::Fatal(why)) => Err(ReadError::Fatal(why)),
+    }
+}
+
+/// Waits until this server knows another leader.
+async fn is_replaced(raft: &Raft, leader: u64) {
+    let mut metrics = raft.server_metrics();
+    while metrics
+        .borrow_and_update()
+        .current_leader
+        .is_none_or(|it| it == leader)
+    {
+        if metrics.changed().await.is_err() {
+            return;
+        }
     }
 }
