@@ -22,6 +22,8 @@ pub(crate) struct LeaderStatus {
     /// When the leader *sent* the latest append that a quorum has acknowledged in this term. None before the
     /// first.
     pub(crate) quorum: Option<Instant>,
+    /// When the servers that elected it last heard an earlier leader. None if they could not tell.
+    pub(crate) leaderless_since: Option<Instant>,
     /// The voters. While the voters are being changed, those of both configurations.
     pub(crate) voters: BTreeSet<ServerId>,
 }
@@ -80,6 +82,13 @@ impl Consensus {
         Some(LeaderStatus {
             term,
             quorum,
+            leaderless_since: self
+                .links()
+                .peers
+                .leaderless
+                .lock()
+                .leads(term)
+                .map(Into::into),
             voters,
         })
     }

@@ -193,6 +193,9 @@ impl ControlDriver {
             ..lead
         });
         self.feed(ControllerInput::Lead { term: lead.term });
+        if let Some(since) = lead.leaderless_since.and_then(|at| self.clock.moment(at)) {
+            self.feed(ControllerInput::LeaderlessSince(since));
+        }
         self.feed_quorum(lead);
     }
 

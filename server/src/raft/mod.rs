@@ -25,6 +25,7 @@ mod error;
 #[cfg(test)]
 mod garbage;
 mod keys;
+mod leaderless;
 mod leadership;
 mod link;
 mod links;

@@ -133,11 +133,18 @@ impl PeerClient {
     }
 
     async fn ask_vote(&self, body: Ask, ttl: Duration) -> Rpc<VoteResponse<TypeConfig>> {
+        let is_binding = matches!(body, Ask::Vote(_));
         let answer = self.call(body, ttl, RPCTypes::Vote).await?;
         let Answer::Vote(answer) = answer else {
             return Err(self.error(LinkError::unexpected(&answer), RPCTypes::Vote));
         };
-        wire::vote_response(answer).map_err(|error| malformed(&error))
+        let lasted = answer.leaderless_ms.map(Duration::from_millis);
+        let answer = wire::vote_response(answer).map_err(|error| malformed(&error))?;
+        if is_binding && answer.vote_granted {
+            let mut leaderless = self.links.peers.leaderless.lock();
+            leaderless.got_vote(answer.vote.leader_id.term, lasted, Instant::now());
+        }
+        Ok(answer)
     }
 
     /// Lets a voter store its vote while this server stores its own. The Raft core asks only afterwards, and waits

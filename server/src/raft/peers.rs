@@ -53,6 +53,7 @@ pub(crate) struct Peers {
     seen: Mutex<BTreeMap<u64, u128>>,
     /// When the latest append or heartbeat of a leader arrived.
     pub(super) led_at: Mutex<Instant>,
+    pub(crate) leaderless: Mutex<super::leaderless::Leaderless>,
     backoff: Backoff,
     /// Counts links that came up.
     ups: watch::Sender<u64>,
@@ -99,6 +100,7 @@ impl Peers {
             raft: OnceLock::new(),
             seen: Mutex::default(),
             led_at: Mutex::new(Instant::now()),
+            leaderless: Mutex::default(),
             ups: watch::Sender::new(0),
             quiet_until: Instant::now() + quiet,
             logged: Mutex::default(),
@@ -139,6 +141,14 @@ impl Peers {
     /// Whether this server has just started, and neither votes nor asks for votes.
     pub(super) fn is_quiet(&self) -> bool {
         Instant::now() < self.quiet_until || !self.asked.load(Ordering::Relaxed)
+    }
+
+    /// Notes a message from the leader of a term.
+    pub(super) fn heard_leader(&self, term: u64) {
+        let mut leaderless = self.leaderless.lock();
+        let now = Instant::now();
+        leaderless.heard(term, now);
+        *self.led_at.lock() = now;
     }
 
     /// Notes that this server has voted in a term, for itself or for another.

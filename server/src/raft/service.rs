@@ -174,6 +174,8 @@ impl Rpc for Service {
         let mut chunks = request.into_inner();
         let start = snapshot::start(&mut chunks).await?;
         self.admit(start.identity.as_ref(), caller)?;
+        // The answer acknowledges the leader. Its heartbeats bring the term.
+        self.peers.heard_leader(0);
         let response = snapshot::receive(&self.raft, &self.inbox, start, chunks).await?;
         Ok(Response::new(response))
     }
@@ -214,9 +216,6 @@ impl Session {
     }
 
     fn take(&mut self, call: u64, body: Ask) -> Result<(), String> {
-        if matches!(body, Ask::Append(_) | Ask::Heartbeat(_)) {
-            *self.service.peers.led_at.lock() = tokio::time::Instant::now();
-        }
         match body {
             Ask::Append(append) => self.append(call, append),
             Ask::Close(_) => {
@@ -225,6 +224,7 @@ impl Session {
             }
             Ask::Heartbeat(append) => {
                 let request = wire::append(append).map_err(|error| error.to_string())?;
+                self.service.peers.heard_leader(request.vote.leader_id.term);
                 let (raft, answers) = (self.service.raft.clone(), self.answers.clone());
                 tokio::spawn(async move {
                     let body = heartbeat(&raft, request).await;
@@ -256,6 +256,7 @@ impl Session {
 
     fn append(&mut self, call: u64, append: pb::AppendRequest) -> Result<(), String> {
         let request = wire::append(append).map_err(|error| error.to_string())?;
+        self.service.peers.heard_leader(request.vote.leader_id.term);
         let stream = self.appends.entry(call).or_insert_with(|| {
             // The caller keeps to its window, so the channel is never full.
             let (sender, appends) = mpsc::channel(2 * APPEND_WINDOW);
@@ -339,7 +340,11 @@ impl Service {
                 if response.vote_granted {
                     self.peers.voted(term);
                 }
-                Ok(Answer::Vote(wire::vote_response_to_wire(&response)))
+                let heard_at = self.peers.leaderless.lock().own();
+                Ok(Answer::Vote(pb::VoteResponse {
+                    leaderless_ms: heard_at.map(|at| tenure_core::Millis::from(at.elapsed()).0),
+                    ..wire::vote_response_to_wire(&response)
+                }))
             }
             Ask::PreVote(request) => {
                 self.check_quiet()?;

@@ -196,6 +196,7 @@ pub(crate) fn vote_response_to_wire(response: &VoteResponse<TypeConfig>) -> pb::
         vote: Some(vote_to_wire(&response.vote)),
         last_log: opt_to_wire(response.last_log_id.as_ref()),
         granted: response.vote_granted,
+        leaderless_ms: None,
     }
 }
 

@@ -109,6 +109,7 @@ impl Service {
 
     async fn move_primary(&self, request: OperatorRequest) -> Result<v1::MovedResponse, Status> {
         let service = request.service().clone();
+        let keeps_epoch = matches!(request, OperatorRequest::Rebuild { .. });
         let reader = self.consensus.reader();
         let allowed = reader.read(|state| {
             let automation = state.automation();
@@ -119,7 +120,10 @@ impl Service {
         let within = TIME_LIMIT + Duration::from_millis(allowed.0);
         let answer = self.answered(self.control.ask(request, within).await)?;
         let Moved { to, epoch } = answer.map_err(|blocker| refusal::blocked(&blocker))?;
-        let receipt = self.confirmed(&service, epoch).await;
+        let receipt = match keeps_epoch {
+            true => None,
+            false => self.confirmed(&service, epoch).await,
+        };
         Ok(v1::MovedResponse {
             node: to.0,
             epoch: epoch.0,
