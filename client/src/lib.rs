@@ -62,7 +62,7 @@ mod watch;
 
 pub use admin::{
     Admin, ClusterStatus, FailoverOptions, MovedPrimary, PrimaryStatus, RaftRole, RaftStatus,
-    ServerDigest, ServerState, Target,
+    ReseedOptions, ServerDigest, ServerState, Target,
 };
 pub use balance::{Balance, BalanceOptions, Picked};
 pub use client::Client;

@@ -20,6 +20,7 @@ mod pause;
 mod raft;
 mod receipts;
 mod rehearse;
+mod reseed;
 mod server;
 mod service;
 mod status;

@@ -96,7 +96,7 @@ fn sentence(mut clause: String) -> String {
     clause + "."
 }
 
-fn tell(moved: &MovedView, context: &Context) -> Result<Exit, CommandError> {
+pub(super) fn tell(moved: &MovedView, context: &Context) -> Result<Exit, CommandError> {
     let MovedView {
         service,
         primary,

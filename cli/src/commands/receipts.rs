@@ -127,6 +127,7 @@ pub(super) fn outage(receipt: &Receipt) -> Option<String> {
             Completeness::Proven { .. }
             | Completeness::Bounded { .. }
             | Completeness::Unknown
+            | Completeness::Kept
             | Completeness::Stateless,
             Some(after),
         ) => Some(format!(
@@ -166,6 +167,7 @@ fn timeline(view: &ReceiptView) -> Vec<String> {
         Completeness::Proven { .. }
         | Completeness::Bounded { .. }
         | Completeness::Unknown
+        | Completeness::Kept
         | Completeness::Stateless => format!("last sign of life from {old}"),
     };
     let step = |(phase, at): (&Phase, &Millis)| {

@@ -1,6 +1,6 @@
 //! `service`: the services that the nodes run.
 
-use super::{Context, cluster::keys, instance, manual, status};
+use super::{Context, cluster::keys, instance, manual, reseed, status};
 use crate::{
     args::{Expected, Values},
     exit::{CommandError, Exit},
@@ -73,6 +73,8 @@ Example:
         #[arg(long)]
         accept_loss: bool,
     },
+    /// Keep the data of one instance, and give up those of the others
+    Reseed(reseed::ReseedArgs),
     /// Change the policy of a service
     #[command(after_help = help("set redis-server loss=available outage=350ms"))]
     Set {
@@ -146,6 +148,7 @@ pub(super) async fn run(command: ServiceCommand, context: &Context) -> Result<Ex
             on,
             accept_loss,
         } => start(&service, &on, accept_loss, context).await,
+        ServiceCommand::Reseed(args) => reseed::run(args, context).await,
         ServiceCommand::Set {
             service,
             policy,

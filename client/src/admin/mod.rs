@@ -5,7 +5,7 @@ mod operate;
 mod queries;
 mod types;
 
-pub use operate::{FailoverOptions, MovedPrimary};
+pub use operate::{FailoverOptions, MovedPrimary, ReseedOptions};
 pub(crate) use queries::HEALTH_WITHIN;
 pub use types::{
     ClusterStatus, PrimaryStatus, RaftRole, RaftStatus, ServerDigest, ServerState, Target,

@@ -40,6 +40,18 @@ pub struct FailoverOptions {
     pub reason: Note,
 }
 
+/// Whose data a reseed gives up.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct ReseedOptions {
+    /// The one replica that copies all data again, from the present primary. With None, all other instances are given up.
+    pub only: Option<NodeRef>,
+    /// The caller guarantees that the old primary takes no more writes.
+    pub fenced: bool,
+    /// The reason, for the history.
+    pub reason: Note,
+}
+
 impl Admin {
     /// Moves a working primary without losing a write. With `to` None, the leader chooses the node. Returns
     /// when the new primary has confirmed, or when the old one continues.
@@ -79,6 +91,33 @@ impl Admin {
             fenced: options.fenced,
             reason: options.reason.as_str().to_owned(),
             actor: self.shared.options.actor.clone(),
+            ..v1::FailoverRequest::default()
+        };
+        moved(call::ask(&self.shared, &self.change(), request).await?)
+    }
+
+    /// Keeps the data of the instance on `from`, and gives up all others. **Acknowledged writes that it lacks are lost**,
+    /// whatever the policy says. Returns when it has confirmed as primary; the others copy its data afterwards.
+    ///
+    /// With [`ReseedOptions::only`], this returns without a receipt, once that replica's agent has noted the order.
+    ///
+    /// # Errors
+    /// As for [`Admin::switchover`].
+    pub async fn reseed(
+        &self,
+        service: &ServiceName,
+        from: &NodeRef,
+        options: ReseedOptions,
+    ) -> Result<MovedPrimary, Error> {
+        let request = v1::FailoverRequest {
+            service: service.as_str().to_owned(),
+            to: Some(from.into()),
+            accept_loss: true,
+            fenced: options.fenced,
+            reason: options.reason.as_str().to_owned(),
+            actor: self.shared.options.actor.clone(),
+            reseed: true,
+            only: options.only.as_ref().map(Into::into),
         };
         moved(call::ask(&self.shared, &self.change(), request).await?)
     }
@@ -284,6 +323,12 @@ fn moved(wire: v1::MovedResponse) -> Result<MovedPrimary, Error> {
         receipt,
     })
 }
+
+setters!(ReseedOptions {
+    with_only => only: Option<NodeRef>,
+    with_fenced => fenced: bool,
+    with_reason => reason: Note,
+});
 
 setters!(FailoverOptions {
     with_to => to: Option<NodeRef>,

@@ -9,14 +9,14 @@ use super::{
     not_found,
     values::{self, Pair},
 };
-use crate::{Error, FailoverOptions, MovedPrimary};
+use crate::{Error, FailoverOptions, MovedPrimary, ReseedOptions};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tenure_core::{
     Command, Created, Done, Epoch, Health, NodeId, NodeRef, Note, Period, Problem, RecordKind,
     Revision, Scope, ServiceName, State, Subject, Timestamp, Topology, TopologyPlan,
-    decision::{Blocker, PlanBlocker, PlanStep},
+    decision::{Blocker, Fact, PlanBlocker, PlanStep},
     limits::{BATCH_COMMANDS_MAX, RECEIPTS_PER_SERVICE_MAX},
     wording::{self, Worded},
 };
@@ -197,6 +197,25 @@ impl End {
     }
 }
 
+/// Whose data a reseed would keep, and whose it would give up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ReseedPlan {
+    pub kept: InstanceData,
+    pub given_up: Vec<InstanceData>,
+}
+
+/// How much data an instance has. Offsets are comparable only within one history.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct InstanceData {
+    pub node: String,
+    /// Null if the instance has no data, or has not told its position.
+    pub history: Option<tenure_core::HistoryId>,
+    /// In the store's unit: bytes or transactions.
+    pub offset: Option<u64>,
+}
+
 /// Where a function takes `expected`, the cluster rejects the change unless the record is still at that revision. With
 /// None, the function reads the current one. After [`Error::OutcomeUnknown`], look before you repeat a change.
 impl Ops {
@@ -317,6 +336,67 @@ impl Ops {
         }
         let result = self.client.admin().failover(service, options).await;
         moved_view(&state, service, result)
+    }
+
+    /// Keeps the data of one instance and gives up others, as [`Admin::reseed`](crate::Admin::reseed) does.
+    pub async fn reseed(
+        &self,
+        service: &ServiceName,
+        from: &NodeRef,
+        options: ReseedOptions,
+    ) -> Result<MovedView, Error> {
+        let state = self.node_records(Some(service)).await?;
+        for node in options.only.iter().chain([from]) {
+            find_node(&state, node)?;
+        }
+        let result = self.client.admin().reseed(service, from, options).await;
+        moved_view(&state, service, result)
+    }
+
+    /// Says which data [`Ops::reseed`] would give up, by the latest heartbeats. It changes nothing. [`Error::Invalid`] if a
+    /// node has no instance of the service.
+    pub async fn plan_reseed(
+        &self,
+        service: &ServiceName,
+        from: &NodeRef,
+        only: Option<&NodeRef>,
+    ) -> Result<ReseedPlan, Error> {
+        let (_, explanation) = self.client.admin().explain(service).await?;
+        let state = self.service_state(service).await?;
+        let data_of = |wanted: &NodeRef| {
+            let node = find_node(&state, wanted)?;
+            let instance = state.instance(service, node.id).ok_or_else(|| {
+                Error::Invalid(format!("{} has no instance of {service}", node.name))
+            })?;
+            let offset = explanation.facts.iter().find_map(|fact| {
+                let Fact::Instance {
+                    node: name, offset, ..
+                } = fact
+                else {
+                    return None;
+                };
+                offset.filter(|_| *name == node.name)
+            });
+            Ok(InstanceData {
+                node: node.name.to_string(),
+                history: instance.report.position.history().cloned(),
+                offset,
+            })
+        };
+        let kept: InstanceData = data_of(from)?;
+        let others = match only {
+            Some(replica) => vec![replica.clone()],
+            None => state
+                .instances(service)
+                .map(|it| NodeRef::Id(it.node))
+                .collect(),
+        };
+        let mut given_up = others
+            .iter()
+            .map(data_of)
+            .collect::<Result<Vec<_>, Error>>()?;
+        given_up.retain(|it| it.node != kept.node);
+        Ok(ReseedPlan { kept, given_up })
     }
 
     /// Acknowledges the failovers of a service up to an epoch, or all. Repeating the call is safe.

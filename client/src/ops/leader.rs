@@ -308,6 +308,7 @@ fn completeness_view(state: &State, completeness: &Completeness) -> Completeness
         Completeness::First => plain("first"),
         Completeness::Equal => plain("equal"),
         Completeness::Stateless => plain("stateless"),
+        Completeness::Kept => plain("kept"),
         Completeness::Proven { heard } => CompletenessView {
             heard: Some(node_names(state, heard)),
             ..plain("proven")

@@ -29,7 +29,10 @@ mod upgrade;
 pub mod values;
 
 pub use balance::{BalanceView, LoadView, MoveView};
-pub use changes::{AckView, DataLoss, DoneView, End, PlanView, Scoped, StartView, Unlisted};
+pub use changes::{
+    AckView, DataLoss, DoneView, End, InstanceData, PlanView, ReseedPlan, Scoped, StartView,
+    Unlisted,
+};
 pub use copies::{CopiesView, CopyView, DryRunView, ItemView, ItemsView, LocationView, Selection};
 pub use failure::{OpsError, OpsErrorKind};
 pub use leader::*;

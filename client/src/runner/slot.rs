@@ -31,7 +31,7 @@ impl Order {
         match self.request {
             StoreRequest::Fence(_) => |_| false,
             StoreRequest::Probe(_) => |_| true,
-            StoreRequest::Reach { .. } => Order::is_fence,
+            StoreRequest::Reach { .. } | StoreRequest::Rebuild(_) => Order::is_fence,
         }
     }
 }

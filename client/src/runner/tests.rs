@@ -347,6 +347,8 @@ impl Link for Generous {
         self.1.changed().await.ok()?;
         let sequence = *self.1.borrow_and_update();
         let directive = Directive {
+            successor: None,
+            rebuild: None,
             membership_record: None,
             service: service(),
             epoch: Epoch(1),

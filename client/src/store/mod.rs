@@ -105,6 +105,17 @@ pub trait Store: Send + 'static {
         async { Ok(None) }
     }
 
+    /// Notes that an operator has given up the instance's data. The next plan that makes it a replica in this epoch must
+    /// replace all of them by a copy from the primary, once.
+    ///
+    /// # Errors
+    /// [`StoreError::Blocked`] if the store cannot do that, which is the default. A retry is safe.
+    fn rebuild(&mut self, _epoch: tenure_core::Epoch) -> Result<(), StoreError> {
+        let why =
+            "this driver cannot copy data. Replace the replica's data with the store's own tools";
+        Err(StoreError::Blocked(why.to_owned()))
+    }
+
     /// Waits until the facts should be read ahead of time, for example because the store's process has exited.
     fn changed(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()

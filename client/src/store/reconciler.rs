@@ -237,6 +237,10 @@ async fn carry_out<S: Store>(
             Ok(position) => Ok((Proof::at(position), None)),
             Err(error) => Err(error.after_a_step()),
         },
+        StoreRequest::Rebuild(epoch) => store.rebuild(*epoch).map(|()| {
+            state.change_intents(Intents::forget_attempts);
+            (Proof::at(Position::Unknown), None)
+        }),
         StoreRequest::Probe(primary) => store.answers(primary).await.map(|sees_primary| {
             let proof = Proof {
                 sees_primary,

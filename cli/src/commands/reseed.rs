@@ -1,0 +1,96 @@
+//! `service reseed`: an operator says which instance's data count.
+
+use super::{Context, move_primary};
+use crate::{
+    args::ReasonArgs,
+    exit::{CommandError, Exit},
+    output::escape,
+};
+use clap::Args;
+use tenure_client::ReseedOptions;
+use tenure_client::ops::{InstanceData, ReseedPlan};
+use tenure_core::{NodeRef, ServiceName};
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Use this command when only you can decide which data count: after a crash of every instance, or
+after you have restored a backup on one of them. The instance on --from becomes the primary, and
+the others follow it. Writes that it lacks are lost, even under loss=never. The policy stays as it
+is, and the receipt records your decision.
+
+With --only, the primary stays as it is, and one replica copies all its data again.
+
+Without --accept-loss, the command only shows what you would give up, and exits with 1.
+
+Example:
+  tenure service reseed redis-server --from db-1
+  tenure service reseed redis-server --from db-1 --accept-loss --reason 'restored the backup'
+  tenure service reseed redis-server --from db-1 --only db-3 --accept-loss")]
+pub struct ReseedArgs {
+    /// The service
+    service: ServiceName,
+    /// The node whose data count
+    #[arg(long, value_name = "NODE")]
+    from: NodeRef,
+    /// Give up only the data of this replica; --from must name the primary
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["fenced", "reason"])]
+    only: Option<NodeRef>,
+    /// Give up the data, instead of only showing which
+    #[arg(long)]
+    accept_loss: bool,
+    /// State that the old primary is off or permanently cut off; if it is not, you risk a split brain
+    #[arg(long)]
+    fenced: bool,
+    #[command(flatten)]
+    why: ReasonArgs,
+}
+
+pub(super) async fn run(args: ReseedArgs, context: &Context) -> Result<Exit, CommandError> {
+    let (service, ops) = (&args.service, context.ops().await?);
+    if !args.accept_loss {
+        let plan = ops
+            .plan_reseed(service, &args.from, args.only.as_ref())
+            .await?;
+        context.out.show(&plan, || preview(&plan))?;
+        return Ok(Exit::ok_if(false));
+    }
+    let options = ReseedOptions::default()
+        .with_only(args.only.clone())
+        .with_fenced(args.fenced)
+        .with_reason(args.why.reason);
+    let moved = ops.reseed(service, &args.from, options).await?;
+    let Some(replica) = args.only else {
+        return move_primary::tell(&moved, context);
+    };
+    context.out.show(&moved, || {
+        escape(&format!(
+            "{replica} will replace its data by a copy from {}. Run `tenure service show {service}` to follow it.",
+            moved.primary
+        ))
+    })?;
+    Ok(Exit::Ok)
+}
+
+fn preview(plan: &ReseedPlan) -> String {
+    let mut lines = vec![format!("Keep:     {}", describe(&plan.kept))];
+    lines.extend(
+        plan.given_up
+            .iter()
+            .map(|it| format!("Give up:  {}", describe(it))),
+    );
+    format!(
+        "{}\n\nAny write that {} lacks would be lost there. Offsets are comparable only within one history.\n\
+         Nothing has changed. To go on, run the command again with --accept-loss.",
+        lines.join("\n"),
+        escape(&plan.kept.node)
+    )
+}
+
+fn describe(data: &InstanceData) -> String {
+    let node = &data.node;
+    escape(&match (data.offset, &data.history) {
+        (Some(offset), Some(history)) => format!("{node}, at offset {offset} of history {history}"),
+        (Some(offset), None) => format!("{node}, at offset {offset}"),
+        (None, _) => format!("{node}, which is empty or has not told its position"),
+    })
+}
