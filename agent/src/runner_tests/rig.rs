@@ -38,6 +38,8 @@ fn endpoint(node: NodeId) -> Endpoint {
 
 fn directive(epoch: Epoch, wanted: DesiredRole) -> Directive {
     Directive {
+        successor: None,
+        rebuild: None,
         membership_record: None,
         service: service(),
         epoch,

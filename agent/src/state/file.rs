@@ -5,8 +5,9 @@
 //! during a write, the other slot still holds a complete record. That older record is then the right one,
 //! because nothing that depends on a record happens before it is written.
 //!
-//! No save waits for a sync: the page cache outlives the process. After a reboot only epochs, membership records, the high-water mark
-//! and the length of the longest pledge are still valid. So a new epoch, membership record, era or longer pledge is synced, beside the saves.
+//! No save waits for a sync: the page cache outlives the process. After a reboot only epochs, complete runs, membership
+//! records, the high-water mark and the length of the longest pledge are still valid. So a new epoch, complete run,
+//! membership record, era or longer pledge is synced, beside the saves.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt as _;
@@ -127,7 +128,8 @@ impl StateFile {
         written.map_err(|why| StateError::disk("write", &self.path, why))?;
         self.sequence += 1;
         let is_new = |(name, it): (&ServiceName, &PersistentService)| {
-            self.synced.services.get(name).map(|it| it.epoch) != Some(it.epoch)
+            let lasting = |it: &PersistentService| (it.epoch, it.complete_run);
+            self.synced.services.get(name).map(lasting) != Some(lasting(it))
         };
         let pledge_max = |it: &PersistentState| it.rules.map(|rules| rules.pledge_max);
         if kept.services.iter().any(is_new)
@@ -200,6 +202,7 @@ mod tests {
 
     fn kept(epoch: u64, names: &[&str]) -> PersistentState {
         let service = PersistentService {
+            complete_run: 7,
             epoch: Epoch(epoch),
             writes_in: Some(Epoch(epoch)),
             wrote_in: Some(Epoch(epoch)),
@@ -294,8 +297,9 @@ mod tests {
             "the first record goes into the second slot"
         );
         let end = place.iter().rposition(|byte| *byte != 0).unwrap();
+        let services = SERVICES.replace("\"leased_until", "\"complete_run\":7,\"leased_until");
         let body = format!(
-            "{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{SERVICES},\
+            "{{\"sequence\":1,\"boot\":\"boot\",\"node\":3,{services},\
              \"pledgers\":{{\"a\":{{\"2\":\"b:7\"}}}},\"rules\":{{\"lease\":1000,\"heartbeat\":100,\
              \"drift_permille\":10,\"control_loss\":\"pledge\",\"pledge_max\":0,\"lifecycle\":null}},\
              \"membership_records\":{{}},\"high_water_mark\":{{\"restored\":0,\"term\":0,\"revision\":0}}}}"

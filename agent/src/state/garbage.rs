@@ -39,6 +39,7 @@ fn kept() -> impl Strategy<Value = PersistentState> {
     let service = service.prop_map(
         |((epoch, run, data_intact, [a, b, c]), writes_in, wrote_in, ack_settings)| {
             PersistentService {
+                complete_run: 7,
                 epoch: Epoch(epoch),
                 writes_in,
                 wrote_in,

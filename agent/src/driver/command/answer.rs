@@ -262,6 +262,7 @@ impl Answer {
             Presence::Exited | Presence::Unknown => Health::Failing,
         };
         let seen = Observation {
+            continues: None,
             presence,
             run: self.get("run").map_or(0, run_number),
             health: health.unwrap_or(usual),

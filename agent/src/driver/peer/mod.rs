@@ -118,6 +118,7 @@ impl Peer {
 
     fn observation(&self) -> Observation {
         Observation {
+            continues: None,
             presence: self.latest.presence.unwrap_or(Presence::Unknown),
             run: 0,
             health: self.hysteresis.health(),

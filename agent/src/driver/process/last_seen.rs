@@ -105,7 +105,9 @@ impl LastSeen {
                 Goal::Primary(_) => Observed::Writable,
                 Goal::Replica { .. } | Goal::Idle => Observed::Following { linked: false },
             },
-            StoreRequest::Reach { .. } | StoreRequest::Probe(_) => last.role,
+            StoreRequest::Reach { .. } | StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {
+                last.role
+            }
         };
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_client::store::{
     Aspect, Observation, PresenceSender, PresenceWatch, StoreError, StoreRequest, WriteAccess,
 };
-use tenure_core::{Endpoint, Epoch, Health, Millis, Note, Position, Presence};
+use tenure_core::{Endpoint, Epoch, Health, Millis, Note, Position, Presence, Writes};
 use tokio::time::{Instant, sleep};
 
 use super::exit::{Canary, ExitSign, ExitWatch};
@@ -56,6 +56,8 @@ pub struct Supervisor {
     probe_times: ProbeTimes,
     starter: Starter,
     last_seen: LastSeen,
+    /// Since when the instance has been reported as not answering.
+    unanswered_since: Option<Instant>,
     /// Whether the agent has ever sent this instance a command. The driver changes no instance before that.
     pub managed: bool,
     /// Whether the agent could change the role, and may.
@@ -100,6 +102,7 @@ impl Supervisor {
             starter: Starter::new(settings.start.clone(), settings.start_within),
             settings,
             last_seen: LastSeen::new(&instance.directory, &instance.service, time_limit),
+            unanswered_since: None,
             managed: false,
             readiness: Readiness::default(),
             fence_due: false,
@@ -151,7 +154,7 @@ impl Supervisor {
         self.managed |= match request {
             StoreRequest::Reach { aspect, .. } => *aspect != Aspect::Position,
             StoreRequest::Fence(_) => true,
-            StoreRequest::Probe(_) => false,
+            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => false,
         };
         if !self.settings.needs_host_names {
             by_address(request, self.settings.connect_within).await;
@@ -173,6 +176,7 @@ impl Supervisor {
     /// Notes that the instance answers.
     pub fn note_running(&mut self) {
         self.presence.say(Presence::Running);
+        self.unanswered_since = None;
         self.starter.is_up();
     }
 
@@ -220,6 +224,7 @@ impl Supervisor {
         if let Some(unseen) = self.last_seen.instead(error, self.presence.exits()) {
             // The agent cannot tell whether writes work, so this time must not count as a stall.
             self.probe().reset();
+            self.unanswered_since = None;
             return unseen;
         }
         let presence = match error.is_answer() {
@@ -231,9 +236,16 @@ impl Supervisor {
 
     /// Reports an instance that does not answer. The run and the position are the last known ones.
     pub fn unanswered(&mut self, run: u64, presence: Presence, why: &str) -> Observation {
-        let stalled = match self.writable {
-            true => self.probe().status().stalled,
-            false => Millis(0),
+        let silent = self
+            .unanswered_since
+            .get_or_insert_with(Instant::now)
+            .elapsed();
+        let probe = self.probe().status();
+        let stalled = match probe.writes {
+            _ if !self.writable => Millis(0),
+            // The latest error may blame the replicas. But they cannot follow a store that answers nothing else.
+            Writes::Failing => probe.stalled.max(silent.into()),
+            Writes::Confirmed | Writes::Unknown => probe.stalled,
         };
         Observation {
             presence,
