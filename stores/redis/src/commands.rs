@@ -421,6 +421,11 @@ pub(crate) fn disconnect_primary() -> Change {
     Change::of(&["CLIENT", "KILL", "TYPE", "master"])
 }
 
+/// Closes a replica's link at the primary.
+pub(crate) fn disconnect_account(account: &str) -> Change {
+    Change::of(&["CLIENT", "KILL", "USER", account])
+}
+
 // The replicas' accounts.
 
 /// Makes a replica's account, or restores its rights. This does not change its passwords. Needs `+acl|setuser`.

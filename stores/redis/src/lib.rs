@@ -28,6 +28,7 @@
 //! * **Restart.** Each Redis process has a random run id. A new run id means that the instance was restarted
 //!   and may have lost acknowledged writes. The driver fences it before it reports anything about it. The
 //!   driver promotes or measures an instance only if its run id is the one that was seen last.
+//!   `facts/checkpoint.rs` says when a restart is proven to have lost nothing.
 //! * **Loss.** A replica also counts as restarted if its position goes back or leaves its history (`facts/received.rs`).
 
 mod barrier;
@@ -62,15 +63,17 @@ use tokio::time::Instant;
 use connection::Connector;
 use connection::connections::Connections;
 use facts::members::Members;
-use facts::notes::{Fork, Notes};
+use facts::notes::{Fork, Notes, Rebuild};
 use facts::received::Received;
 use facts::tail::{DataMatch, DataPair, SaveOutcome};
 use facts::{Facts, FormerPrimary, Found, Pause};
 use plan::Step;
+use read::checkpoints::Checkpoints;
 use read::checks::Checks;
 use read::old_clients::OldClients;
 use read::restart::RestartFence;
 use read::resync::Resync;
+use read::stream::StreamWatch;
 use run::probe::KeyWriter;
 use run::relink;
 use settings::Settings;
@@ -111,6 +114,8 @@ struct Redis {
     /// Since when a failed save, here or at the primary, has kept the agent from asking for another one.
     save_avoided_since: Option<Instant>,
     resync: Resync,
+    stream: StreamWatch,
+    checkpoints: Checkpoints,
     restart: RestartFence,
     /// At a former primary: the state for ending the clients' connections. None elsewhere.
     old_clients: Option<OldClients>,
@@ -175,6 +180,8 @@ impl Redis {
             comparing: LongStep::new(Duration::from_secs(1), Duration::from_secs(60)),
             save_avoided_since: None,
             resync: Resync::default(),
+            stream: StreamWatch::default(),
+            checkpoints: Checkpoints::default(),
             restart: RestartFence::new(settings.on_restart),
             old_clients: None,
             deposing: LongStep::new(Duration::from_millis(250), Duration::from_secs(2)),
@@ -255,6 +262,13 @@ impl Store for Redis {
             .filter(|it| it.primary == *primary)
             .map(|it| it.run.as_str());
         Ok(Some(self.connections.answers(primary, run).await))
+    }
+
+    fn rebuild(&mut self, epoch: Epoch) -> Result<(), StoreError> {
+        self.received.give_up();
+        self.journal
+            .note(|notes| notes.rebuild = Some(Rebuild::Ordered(epoch)));
+        Ok(())
     }
 
     /// While writers wait for the replicas of a new primary, only an observation shows that those have attached.

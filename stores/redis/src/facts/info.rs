@@ -43,6 +43,8 @@ pub(crate) struct Process {
     pub(crate) uptime_s: u64,
     /// The configuration file that Redis was started with; empty if there was none.
     pub(crate) file: String,
+    /// Whether Redis is about to exit. It takes no more writes, and waits until its replicas have them all.
+    pub(crate) is_shutting_down: bool,
 }
 
 impl Process {
@@ -60,6 +62,7 @@ impl Process {
             is_valkey: fields.text("valkey_version").is_some(),
             run: owned("run_id"),
             file: owned("config_file"),
+            is_shutting_down: fields.text("shutdown_in_milliseconds").is_some(),
             id: fields.text("process_id").and_then(|id| id.parse().ok()),
             uptime_s: fields.number("uptime_in_seconds").unwrap_or(0),
         }
@@ -74,6 +77,19 @@ pub(crate) struct Persistence {
     pub(crate) failing: bool,
     /// The latest save of all data failed.
     pub(crate) has_save_failed: bool,
+    /// Whether the latest snapshot, or one that is being written, may have the present data.
+    pub(crate) may_be_saved: bool,
+    /// None with `appendonly no`.
+    pub(crate) append_only: Option<AppendOnlyFile>,
+}
+
+/// The state of the append-only file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct AppendOnlyFile {
+    /// Its size once Redis has written what it holds back.
+    pub(crate) bytes: u64,
+    /// Whether no rewrite is running or due.
+    pub(crate) is_settled: bool,
 }
 
 impl Persistence {
@@ -84,6 +100,15 @@ impl Persistence {
             failing: fields.is("rdb_last_bgsave_status", "err")
                 || fields.is("aof_last_write_status", "err"),
             has_save_failed: fields.is("rdb_last_bgsave_status", "err"),
+            may_be_saved: fields.is("rdb_changes_since_last_save", "0")
+                || fields.is("rdb_bgsave_in_progress", "1"),
+            append_only: fields
+                .number("aof_current_size")
+                .map(|written| AppendOnlyFile {
+                    bytes: written.saturating_add(fields.number("aof_buffer_length").unwrap_or(0)),
+                    is_settled: fields.is("aof_rewrite_in_progress", "0")
+                        && fields.is("aof_rewrite_scheduled", "0"),
+                }),
         }
     }
 }
@@ -244,6 +269,8 @@ fn attached(line: &str) -> Option<Attached> {
 pub(crate) struct Memory {
     /// `maxmemory` in bytes; 0 for none.
     pub(crate) limit: u64,
+    /// The memory of the machine.
+    installed: u64,
     used: u64,
     evicts: bool,
 }
@@ -254,9 +281,15 @@ impl Memory {
         let bytes = |key: &str| fields.number(key).unwrap_or(0);
         Self {
             limit: bytes("maxmemory"),
+            installed: bytes("total_system_memory"),
             used: bytes("used_memory").saturating_sub(bytes("mem_not_counted_for_evict")),
             evicts: !fields.is("maxmemory_policy", "noeviction"),
         }
+    }
+
+    /// How many bytes of the machine's memory Redis does not use.
+    pub(crate) fn room(&self) -> u64 {
+        self.installed.saturating_sub(self.used)
     }
 
     /// Clients' buffers change the memory use all the time. So 99% of `maxmemory` already counts.
@@ -276,6 +309,13 @@ impl Memory {
 pub(crate) fn rejected(stats: &str) -> u64 {
     Fields::read(stats)
         .number("unexpected_error_replies")
+        .unwrap_or(0)
+}
+
+/// For how many seconds a replica has received nothing, by `INFO replication`. 0 without a link.
+pub(crate) fn link_silent_s(replication: &str) -> u64 {
+    Fields::read(replication)
+        .number("master_last_io_seconds_ago")
         .unwrap_or(0)
 }
 

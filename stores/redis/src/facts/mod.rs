@@ -2,6 +2,7 @@
 //! `plan` sees nothing else. Nothing here reads a clock or a socket.
 
 pub(crate) mod account;
+pub(crate) mod checkpoint;
 pub(crate) mod history;
 pub(crate) mod info;
 pub(crate) mod members;
@@ -20,6 +21,7 @@ use tenure_core::store::{Observation, Observed};
 use tenure_core::{Endpoint, Epoch, Position};
 
 use account::PREFIX;
+use checkpoint::{Checkpoint, Inheritance};
 use info::{HistoryPosition, Replication};
 use members::{Admission, Attachments, Members};
 use notes::{Followed, Fork, Notes, Role};
@@ -128,6 +130,10 @@ pub(crate) struct Chores {
     pub(crate) members_to_help: Members,
     /// The former primary, if the latest attempt to fence it has failed and the next one is due.
     pub(crate) to_depose: Option<FormerPrimary>,
+    /// How fast the replication stream has flowed lately.
+    pub(crate) bytes_per_second: u64,
+    /// Whether the link is up, but does not deliver what the primary has.
+    pub(crate) is_link_dead: bool,
 }
 
 /// The primary before this one.
@@ -151,6 +157,7 @@ pub(crate) struct Primary {
     pub(crate) written_in: Option<Epoch>,
     /// Whether a full resync makes it save its data to its disk, and its latest save has failed.
     pub(crate) lacks_working_save: bool,
+    pub(crate) inheritance: Option<Inheritance>,
 }
 
 impl Primary {
@@ -235,6 +242,19 @@ impl Facts {
             }
             position @ (Position::Unknown | Position::Empty | Position::Known { .. }) => position,
         }
+    }
+
+    /// The checkpoint of an earlier process, if the instance has loaded all data of that process and still has them.
+    pub(crate) fn continues(&self) -> Option<&Checkpoint> {
+        self.notes.continues(&self.own)
+    }
+
+    /// What the instance can tell its replicas at a promotion.
+    pub(crate) fn inheritance(&self) -> Option<Inheritance> {
+        Some(Inheritance {
+            run_id: self.continues()?.run_id.clone(),
+            test_write: self.notes.loaded.as_ref()?.test_write?,
+        })
     }
 
     /// The position by the state of replication alone.

@@ -6,7 +6,10 @@ use serde::{Deserialize, Serialize};
 use tenure_agent::driver::history::PendingRejoin;
 use tenure_core::{Endpoint, Epoch};
 
+use super::checkpoint::{Checkpoint, Loaded};
+use super::history::reach;
 use super::received::Received;
+use super::status::Status;
 
 /// The parameters that the agent sets, with the defaults of Redis.
 pub(crate) const CHANGED: [(&str, &str); 8] = [
@@ -51,6 +54,14 @@ pub(crate) struct Fork {
     pub(crate) offset: Option<u64>,
 }
 
+/// An operator's order to replace all data by those of the primary of an epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Rebuild {
+    Ordered(Epoch),
+    /// The instance has left its history, so its next link proves the copy.
+    Begun(Epoch),
+}
+
 /// What a restarted agent must still know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Notes {
@@ -69,6 +80,17 @@ pub(crate) struct Notes {
     pub(crate) adopted_up_to: Option<u64>,
     /// The latest run that has had every write which the instance had acknowledged.
     pub(crate) complete_run: u64,
+    /// What may prove, after a restart, that nothing was lost.
+    pub(crate) checkpoint: Option<Checkpoint>,
+    pub(crate) loaded: Option<Loaded>,
+    pub(crate) rebuild: Option<Rebuild>,
+    /// Redis's count of rejected commands when the latest rebuild began. Those concern the data before.
+    #[serde(default)]
+    pub(crate) rejected_before: u64,
+    /// The `repl-backlog-size` that the agent has set.
+    pub(crate) backlog_size: Option<u64>,
+    /// The operator's `repl-diskless-sync-delay`, while the agent has set it to 0.
+    pub(crate) sync_delay: Option<String>,
 }
 
 impl Notes {
@@ -83,6 +105,7 @@ impl Notes {
     pub(crate) fn note_new_run(&mut self, run: &str) {
         self.run = Some(run.to_owned());
         self.fork = None;
+        (self.loaded, self.rejected_before) = (None, 0);
         // The new process numbers its connections from the start.
         self.adopted_up_to = self.adopted_up_to.map(|_| 0);
     }
@@ -96,6 +119,10 @@ impl Notes {
             received: self.received.clone(),
             former: self.former.clone(),
             adopted_up_to: self.adopted_up_to,
+            checkpoint: self.checkpoint.take(),
+            rejected_before: self.rejected_before,
+            backlog_size: self.backlog_size,
+            sync_delay: self.sync_delay.take(),
             ..Self::default()
         };
     }
@@ -103,7 +130,26 @@ impl Notes {
     /// Notes that the link is up, so that the instance has nothing of its own any more.
     pub(crate) fn note_link(&mut self) {
         self.role = Some(Role::Replica);
-        self.fork = None;
+        (self.fork, self.loaded) = (None, None);
+        if self
+            .rebuild
+            .take_if(|it| matches!(it, Rebuild::Begun(_)))
+            .is_some()
+        {
+            self.rejected = 0;
+        }
+    }
+
+    /// The checkpoint whose data the process has loaded, unless a resync has replaced them since.
+    pub(crate) fn continues(&self, own: &Status) -> Option<&Checkpoint> {
+        let loaded = self.loaded.as_ref()?;
+        reach(&own.replication.track, &loaded.history)?;
+        Some(&loaded.from)
+    }
+
+    /// Whether an operator has given up the instance's data in favour of this epoch's primary.
+    pub(crate) fn is_given_up(&self, epoch: Epoch) -> bool {
+        matches!(self.rebuild, Some(Rebuild::Ordered(it) | Rebuild::Begun(it)) if it == epoch)
     }
 
     pub(crate) fn follows(&self, epoch: Epoch, primary: &Endpoint) -> bool {

@@ -48,6 +48,14 @@ impl Received {
         }
     }
 
+    /// Counts the loss of all data ahead of a rebuild, while the replica is no member. Counted during the copy, it would
+    /// block a failover.
+    pub(crate) fn give_up(&mut self) {
+        if self.at.take().is_some() {
+            self.losses = self.losses.wrapping_add(1);
+        }
+    }
+
     /// Forgets the previous reading. The writes of an earlier primary or process prove nothing any more.
     pub(crate) fn forget(&mut self) {
         self.at = None;

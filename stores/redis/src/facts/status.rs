@@ -30,12 +30,18 @@ pub(crate) struct Status {
     pub(crate) test_write: Option<TestWrite>,
     /// As `ROLE` shows it: `connect` while Redis waits to try again, `connected` when the link is up.
     pub(crate) link: String,
+    /// For how many seconds a link that is up has delivered nothing.
+    pub(crate) link_silent_s: u64,
     pub(crate) config: BTreeMap<&'static str, String>,
 }
 
 impl Status {
     pub(crate) fn get(&self, parameter: &str) -> &str {
         self.config.get(parameter).map_or("", String::as_str)
+    }
+
+    pub(crate) fn backlog_size(&self) -> Option<u64> {
+        self.get("repl-backlog-size").parse().ok()
     }
 
     pub(crate) fn is_fenced(&self) -> bool {

@@ -83,6 +83,7 @@ impl RedisModel {
             keys: keys(store_of(world, there), world.now),
             written_in: store_of(world, there).test_write().map(|it| it.epoch),
             lacks_working_save: false,
+            inheritance: None,
         })
     }
 }
@@ -129,6 +130,7 @@ impl Server {
             keys: keys(store, world.now),
             rejected: 0,
             is_failing_over: false,
+            link_silent_s: 0,
             is_probed: false,
             test_write: None,
             link: self.link(store).to_owned(),

@@ -79,7 +79,12 @@ impl RedisModel {
             Step::Set(name, value) => instance.set(world, at, name, value),
             Step::Relink(away) => self.lend_logins(world, at, away, facts),
             Step::Depose(former) => self.depose(world, at, former.clone()),
+            Step::CreateBacklog => instance.server.create_backlog(store_of(world, at)),
             Step::AbortFailover
+            | Step::DropLink
+            | Step::ResizeBacklog(_)
+            | Step::SkipSyncDelay
+            | Step::RestoreSyncDelay(_)
             | Step::EditFile
             | Step::RewriteFile
             | Step::DisconnectClients

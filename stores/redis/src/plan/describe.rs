@@ -22,6 +22,12 @@ impl Display for Step {
             Self::SaveTail(_) => f.write_str("saving the writes that the primary lacks"),
             Self::Attach { primary, .. } => write!(f, "setting up replication from {primary}"),
             Self::CloseLogin => f.write_str("disabling the login for replication"),
+            Self::DropLink => f.write_str("closing a dead replication link"),
+            Self::CreateBacklog => f.write_str("creating the replication backlog"),
+            Self::ResizeBacklog(_) => f.write_str("setting repl-backlog-size"),
+            Self::SkipSyncDelay | Self::RestoreSyncDelay(_) => {
+                f.write_str("setting repl-diskless-sync-delay")
+            }
             Self::AbortFailover => f.write_str("aborting a FAILOVER command"),
             Self::Set(name, _) => write!(f, "setting {name}"),
             Self::EditFile => f.write_str("adding the fence to the configuration file"),

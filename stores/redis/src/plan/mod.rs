@@ -6,6 +6,7 @@ mod rejoin;
 mod repairs;
 #[cfg(test)]
 mod tests;
+mod tuning;
 
 use tenure_agent::driver::history::RejoinResult;
 use tenure_core::store::{Aspect, Attempt, Goal, Next, PrimaryGoal, Proof, StepKind};
@@ -50,6 +51,13 @@ pub(crate) enum Step {
         compared: RejoinResult,
     },
     CloseLogin,
+    /// Closes the replication link at both ends. The agent then attaches the replica again.
+    DropLink,
+    /// Lets replicas continue at an instance that has started as a replica, once it is promoted.
+    CreateBacklog,
+    ResizeBacklog(u64),
+    SkipSyncDelay,
+    RestoreSyncDelay(String),
     AbortFailover,
     Set(&'static str, String),
     /// Adds the fence to the configuration file.
@@ -100,6 +108,13 @@ fn as_primary(facts: &Facts, goal: &PrimaryGoal, attempt: &Attempt<Step>) -> Nex
     } else {
         acks
     };
+    let replication = &own.replication;
+    let lacks_backlog = replication.upstream.is_some()
+        && replication.backlog_from.is_none()
+        && replication.track.offset > 1;
+    if lacks_backlog && attempt.taken.is_empty() {
+        return Next::step(StepKind::Role, Step::CreateBacklog);
+    }
     // A promotion ends a pause, which Redis does not show. So the step is taken once in any case.
     if attempt.taken.is_empty()
         || own.replication.upstream.is_some()

@@ -75,7 +75,7 @@ pub(super) fn of_attach(facts: &Facts, primary: &Endpoint, theirs: &Primary) -> 
     let may_continue = reach(&theirs.replication.track, &own.history)
         .is_some_and(|end| own.offset <= end)
         && theirs.replication.has_backlog_after(own.offset);
-    if may_continue {
+    if may_continue && facts.notes.rebuild.is_none() {
         return Vec::new();
     }
     let mut needs = Vec::new();

@@ -4,8 +4,9 @@
 //! 1. It is made to refuse writes, and waits until the primary's agent has made an account for it.
 //! 2. Its replication history is compared with the primary's (`facts/history.rs`). If it has nothing after the *fork*, the
 //!    last offset that both share, it is attached at once.
-//! 3. Without a common history, as after a restart from an append-only file, the keys themselves are compared
-//!    (`run/compare.rs`). If the primary has exactly the same ones, it is attached too.
+//! 3. Without a common history, as after a restart from an append-only file, a checkpoint may show that the primary has all
+//!    its data (`facts/checkpoint.rs`). Otherwise the keys themselves are compared (`run/compare.rs`). If the primary has
+//!    exactly the same ones, it is attached too.
 //! 4. Otherwise its *tail*, the commands after the fork, is saved to a file in `save_dir` (`run/tail.rs`). If the fork is
 //!    unknown or older than the backlog, all its data are saved. The step waits while there is no room (`needs.rs`).
 //!    With `on_diverged = "block"` the commands are only counted.
@@ -33,8 +34,8 @@ use tenure_core::store::{Attempt, Intent, Next, Planned, StepKind};
 use tenure_core::{Endpoint, Epoch, Rejoin, wording};
 
 use super::{Step, needs};
-use crate::facts::history::has_lost;
-use crate::facts::notes::Fork;
+use crate::facts::history::{has_lost, reach};
+use crate::facts::notes::{Fork, Rebuild};
 use crate::facts::tail::{DataMatch, DataPair, SaveOutcome, Tail};
 use crate::facts::{Facts, Primary};
 
@@ -55,6 +56,9 @@ pub(super) fn as_replica(
     let own = &facts.own;
     if !facts.refuses_writes() {
         return Next::step(StepKind::Fence, Step::RefuseWrites);
+    }
+    if facts.notes.rebuild == Some(Rebuild::Ordered(epoch)) && own.follows() {
+        return Next::step(StepKind::Role, Step::Detach);
     }
     let attaches = attempt.count(|step| matches!(step, Step::Attach { .. }));
     let has_time = attempt.since_step < facts.settings.link_within;
@@ -104,7 +108,9 @@ fn before_attach(
     };
     // Until Redis has loaded its first key it looks empty. It would be noted as a replica of this primary, and its data
     // would then be replaced without a save.
-    if facts.own.persistence.loading {
+    let checkpoint = facts.notes.checkpoint.as_ref();
+    let is_unchecked = checkpoint.is_some_and(|it| it.run_id != facts.own.process.run);
+    if facts.own.persistence.loading || is_unchecked {
         return Next::NotYet(format!(
             "waiting to replicate from {primary} until Redis has loaded its data"
         ));
@@ -132,8 +138,20 @@ fn before_attach(
             "waiting a few seconds before the next full resynchronization from {primary}, because the latest ones failed"
         ));
     }
-    let own = &facts.own.replication.track;
+    if facts.notes.is_given_up(epoch) {
+        let intent = Intent {
+            why: format!("an operator has ordered it (epoch {epoch})"),
+            ..resync(epoch)
+        };
+        let said = "an operator gave up its data, without a comparison".to_owned();
+        return target.attach(facts, StepKind::Destructive(intent), (Rejoin::Behind, said));
+    }
+    after_comparison(facts, &target)
+}
 
+/// Attaches the instance if it has nothing of its own, and otherwise saves that first.
+fn after_comparison(facts: &Facts, target: &Target<'_>) -> Next<Step> {
+    let (own, epoch, theirs) = (&facts.own.replication.track, target.epoch, target.theirs);
     let attach =
         |rejoin, said: &str| target.attach(facts, harmless_kind(facts), (rejoin, said.to_owned()));
     let fork = match (noted_fork(facts, epoch), facts.compared_with(theirs)) {
@@ -142,7 +160,10 @@ fn before_attach(
             return attach(found.rejoin, "it has no extra writes");
         }
         (None, None) if facts.own.is_empty() => return attach(Rejoin::Behind, "it has no data"),
-        (None, None) if target.is_source_of_data(facts) => {
+        (None, None) if target.has_all_of_checkpoint(facts) => {
+            return attach(Rejoin::Behind, "it had no extra writes when it stopped");
+        }
+        (None, None) if target.is_source_of_data(facts) || target.has_inherited_source(facts) => {
             return attach(Rejoin::Behind, "it was a replica before");
         }
         (None, found) => Fork {
@@ -155,11 +176,11 @@ fn before_attach(
         LongStepState::Done {
             key,
             output: SaveOutcome::Saved(tail),
-        } if *key == fork => after_save(facts, &target, &fork, tail),
+        } if *key == fork => after_save(facts, target, &fork, tail),
         LongStepState::Idle
         | LongStepState::Running { .. }
         | LongStepState::Done { .. }
-        | LongStepState::Failed { .. } => before_save(facts, &target, fork),
+        | LongStepState::Failed { .. } => before_save(facts, target, fork),
     }
 }
 
@@ -179,6 +200,29 @@ impl Target<'_> {
         !facts.was_primary()
             && facts.notes.followed == Some(self.theirs.followed(self.epoch, self.primary))
             && self.theirs.written_in == Some(self.epoch)
+    }
+
+    /// Whether the primary has loaded all data of the process from which this instance has its own.
+    fn has_inherited_source(&self, facts: &Facts) -> bool {
+        let (Some(inherited), Some(followed), Some(own)) = (
+            &self.theirs.inheritance,
+            &facts.notes.followed,
+            facts.own.test_write,
+        ) else {
+            return false;
+        };
+        !facts.was_primary()
+            && followed.run == inherited.run_id
+            && own.epoch == inherited.test_write.epoch
+            && own <= inherited.test_write
+    }
+
+    /// Whether the instance has exactly the data with which it stopped, and the primary's history includes those.
+    fn has_all_of_checkpoint(&self, facts: &Facts) -> bool {
+        let stopped = facts.continues().filter(|it| it.is_exactly(&facts.own));
+        stopped.is_some_and(|it| {
+            it.offset > 1 && reach(&self.theirs.replication.track, &it.history) >= Some(it.offset)
+        })
     }
 
     fn attach(&self, facts: &Facts, kind: StepKind, compared: RejoinResult) -> Next<Step> {
@@ -250,7 +294,6 @@ fn after_save(facts: &Facts, target: &Target<'_>, fork: &Fork, tail: &Tail) -> N
     if !is_harmless && facts.settings.on_diverged == OnDiverged::Block {
         let here = &facts.settings.endpoint;
         let primary = target.primary;
-        let (host, port) = host_and_port(primary);
         let finding = match fork.offset {
             Some(_) => format!(
                 "{here} has {} that the primary {primary} lacks",
@@ -261,8 +304,8 @@ fn after_save(facts: &Facts, target: &Target<'_>, fork: &Fork, tail: &Tail) -> N
             ),
         };
         return Next::Blocked(format!(
-            "{finding}, and on_diverged is \"block\". Save what you need, then discard the rest by running REPLICAOF \
-             {host} {port} on {here}, or set on_diverged = \"save-and-resync\""
+            "{finding}, and on_diverged is \"block\". Save what you need, then discard the rest with `tenure service \
+             reseed --only`, or set on_diverged = \"save-and-resync\""
         ));
     }
     let has_moved_on = fork
@@ -335,7 +378,8 @@ fn has_lost_data(
     } else {
         "was rolled back"
     };
-    (lost && !is_checked && !facts.own.is_empty()).then_some(why)
+    let is_given_up = facts.notes.is_given_up(epoch) && !is_restarted;
+    (lost && !is_checked && !is_given_up && !facts.own.is_empty()).then_some(why)
 }
 
 fn said_of(fork: &Fork, tail: &Tail) -> String {

@@ -1,6 +1,6 @@
 //! Restores what somebody has changed, and what the agent relies on. No step here lets writes in.
 
-use super::{Step, admission};
+use super::{Step, admission, tuning};
 use crate::facts::members::Members;
 use crate::facts::{FENCED, Facts, Found, Paused};
 use tenure_core::store::{Planned, Repair, Repairs, StepKind};
@@ -78,6 +78,7 @@ fn of_running(facts: &Facts) -> Vec<Repair<Step>> {
     }
     repairs.extend(of_settings(facts));
     repairs.extend(chores(facts));
+    repairs.extend(of_replication(facts));
     repairs
 }
 
@@ -99,6 +100,24 @@ fn of_settings(facts: &Facts) -> Vec<Repair<Step>> {
         }
     }
     repairs
+}
+
+fn of_replication(facts: &Facts) -> impl Iterator<Item = Repair<Step>> {
+    let dead_link = facts.chores.is_link_dead.then_some(Step::DropLink);
+    let steps = [
+        ("the replication link delivers nothing", dead_link),
+        (
+            "the size of the backlog does not fit",
+            tuning::backlog_size(facts),
+        ),
+        (
+            "the delay before a full resynchronization does not fit",
+            tuning::sync_delay(facts),
+        ),
+    ];
+    steps
+        .into_iter()
+        .filter_map(|(problem, step)| Some(Repair::new(problem, routine(step?))))
 }
 
 fn chores(facts: &Facts) -> Vec<Repair<Step>> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod acknowledgers;
 mod bypass;
+pub(crate) mod checkpoints;
 pub(crate) mod checks;
 pub(crate) mod config_file;
 mod exit;
@@ -10,6 +11,7 @@ pub(crate) mod report;
 pub(crate) mod restart;
 pub(crate) mod resync;
 pub(crate) mod status;
+pub(crate) mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +31,7 @@ use crate::Redis;
 use crate::commands::{self, Query};
 use crate::connection::answer::{AnswerError, another_run};
 use crate::facts::account::{PREFIX, account_of};
+use crate::facts::checkpoint::Inheritance;
 use crate::facts::info::{Attached, Persistence, Process, keys};
 use crate::facts::members::{Attachments, Members, clients};
 use crate::facts::notes::{CHANGED, Former, Notes};
@@ -137,6 +140,8 @@ impl Redis {
             ..self.facts(own)
         };
         if let (Goal::Replica { epoch, primary }, Aspect::Role) = (goal, aspect) {
+            // Only an instance that receives nothing is compared, so the latest observation still has its test write.
+            facts.own.test_write = self.checkpoints.test_write();
             facts.primary = self.read_primary_for(&facts, *epoch, primary).await?;
             self.read_costs(&mut facts).await;
         }
@@ -211,7 +216,8 @@ impl Redis {
             .and(commands::info("keyspace"))
             .and(commands::info("persistence"))
             .and(commands::get_parameter("repl-diskless-sync"))
-            .and(commands::get_probe_key(&self.instance.service));
+            .and(commands::get_probe_key(&self.instance.service))
+            .and(commands::get_parameter("masteruser"));
         let shared = self.settings.replication.username.clone();
         if shared.is_none() {
             query.push(commands::list_users());
@@ -223,12 +229,16 @@ impl Redis {
         let user = match shared {
             Some(user) => Some(user),
             None => answers
-                .texts::<Vec<_>>(6)?
+                .texts::<Vec<_>>(7)?
                 .contains(&account)
                 .then_some(account),
         };
         let needs_disk = answers.parameter(4).is_ok_and(|it| it == "no");
         Ok(Primary {
+            inheritance: answers
+                .parameter(6)
+                .ok()
+                .and_then(|it| Inheritance::parse(&it, &run)),
             run,
             version,
             keys: keys(&answers.text(2)?),
@@ -271,7 +281,8 @@ impl Redis {
         }
         let mut query = status::query();
         // The leader needs the test write only in a failover, and no candidate takes writes then.
-        if self.supervisor.managed && !self.supervisor.writable {
+        let needs_test_write = !self.supervisor.writable || self.checkpoints.needs_test_write();
+        if self.supervisor.managed && needs_test_write {
             query.push(commands::get_probe_key(&self.instance.service));
         }
         match self
@@ -299,6 +310,8 @@ impl Redis {
             self.deposing.forget();
             self.received.forget();
             self.forget_tail();
+            self.checkpoints.note_exit(&mut self.journal);
+            self.checkpoints.forget();
             self.journal
                 .note(|notes| notes.note_new_run(&own.process.run));
         }
@@ -320,7 +333,8 @@ impl Redis {
                 notes.rejected = 0;
             }
             if own.replication.upstream.is_some() {
-                notes.rejected = notes.rejected.max(own.rejected);
+                notes.rejected_before = notes.rejected_before.min(own.rejected);
+                notes.rejected = notes.rejected.max(own.rejected - notes.rejected_before);
             }
         });
         if own.is_linked() && self.supervisor.managed {
@@ -331,6 +345,12 @@ impl Redis {
             self.note_former().await;
         }
         let mut facts = self.facts(own);
+        if facts.is_managed {
+            let run = self.latest_run();
+            self.checkpoints
+                .note_reading(&facts.own, run, &mut self.journal);
+            facts.notes.loaded.clone_from(&self.journal.notes().loaded);
+        }
         if self.are_attachments_due(&facts) {
             // The next observation retries.
             facts.attachments = self.read_attachments().await.ok().flatten();
@@ -386,6 +406,8 @@ impl Redis {
                 .look(&mut self.connections, process, file)
                 .await;
             chores.more_clients = self.checks.look_at_clients(&mut self.connections).await;
+            chores.bytes_per_second = self.stream.measure(&facts.own);
+            chores.is_link_dead = self.stream.is_link_dead(facts, &mut self.connections).await;
         }
         chores
     }
@@ -422,6 +444,8 @@ impl Redis {
             .and_then(|id| LocalProcess::find(id, self.connections.connector.port()));
         let is_local = |id: &i32| found.is_some() || has_run_for(*id, process.uptime_s);
         self.checks = Checks::of(process.id.filter(is_local));
+        // The agent may run as another user, and can then know the process only by its age.
+        self.checkpoints.process = process.id.filter(is_local).and_then(LocalProcess::open);
         self.restart.forget();
 
         self.supervisor.watch(found);

@@ -38,7 +38,11 @@ impl Redis {
         {
             // The former primary may get its role back now.
             self.deposing.forget();
+            self.checkpoints.note_exit(&mut self.journal);
             return Found::Stopped(start);
+        }
+        if matches!(error, ConnectionError::Denied(_)) {
+            self.checkpoints.forget();
         }
         Found::Unanswered(Box::new(self.supervisor.unseen(self.latest_run(), &error)))
     }
@@ -88,6 +92,7 @@ impl Redis {
         if facts.is_managed {
             let restart = &facts.chores.file.restart;
             attributes.insert("restart".to_owned(), restart.name().to_owned());
+            remarks.extend(self.stream.warning(&facts.own));
             remarks.extend(self.restart.warning(restart, &facts.own.process.file));
             reported.warning = remarks.last().map(|it| Note::truncated(it));
         }
@@ -150,9 +155,12 @@ impl Redis {
             } else {
                 Health::Degraded
             };
+        let run = self.latest_run();
+        self.checkpoints.note_report(run);
         Observation {
             presence: Presence::Running,
-            run: self.latest_run(),
+            run,
+            continues: facts.continues().map(|it| it.run),
             health,
             role: facts.role(),
             position: facts.position(),
@@ -171,7 +179,7 @@ fn add_bars(facts: &Facts, reported: &mut InstanceFacts, remarks: &mut Vec<Strin
     if has_rejected {
         let said = format!(
             "this replica has rejected {} from its primary, so it lacks writes and is never promoted. Fix the cause \
-             that the Redis log names, then restart the replica without its data",
+             that the Redis log names, then rebuild the replica with `tenure service reseed --only`",
             tenure_core::wording::counted(facts.notes.rejected, "command")
         );
         reported.warning = Some(Note::truncated(&said));

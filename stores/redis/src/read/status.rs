@@ -7,7 +7,9 @@ use tenure_core::{Epoch, TestWrite};
 
 use crate::commands::{self, Query};
 use crate::connection::answer::{AnswerError, Answers, text};
-use crate::facts::info::{Memory, Persistence, Process, is_failing_over, keys, rejected};
+use crate::facts::info::{
+    Memory, Persistence, Process, is_failing_over, keys, link_silent_s, rejected,
+};
 use crate::facts::status::{SECOND_CHANNEL, Status};
 
 /// The sections of `INFO` that each reading has, in this order.
@@ -20,7 +22,7 @@ const SECTIONS: [&str; 6] = [
     "stats",
 ];
 /// The parameters that each reading has. Every version knows the first six.
-const PARAMETERS: [&str; 10] = [
+const PARAMETERS: [&str; 15] = [
     "min-replicas-to-write",
     "min-replicas-max-lag",
     "replica-read-only",
@@ -31,6 +33,11 @@ const PARAMETERS: [&str; 10] = [
     "replica-ignore-maxmemory",
     SECOND_CHANNEL[0],
     SECOND_CHANNEL[1],
+    "save",
+    "appendfsync",
+    "no-appendfsync-on-rewrite",
+    "repl-backlog-size",
+    "repl-diskless-sync-delay",
 ];
 
 pub(crate) fn query() -> Query {
@@ -72,6 +79,7 @@ pub(crate) fn parse(answers: &Answers) -> Result<Status, AnswerError> {
         is_probed: answers.get(role + 1).is_ok_and(|it| *it == Value::Int(1)),
         test_write: test_write(answers, role + 1),
         link: link.and_then(text).unwrap_or_default(),
+        link_silent_s: link_silent_s(&answers.text(1)?),
         config,
     })
 }

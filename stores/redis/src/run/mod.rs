@@ -1,5 +1,6 @@
 //! Takes steps. With the fence, the test writes and the barrier, these are all that the agent changes in Redis.
 
+mod backlog;
 mod compare;
 pub(crate) mod config_file;
 mod depose;
@@ -28,16 +29,19 @@ use crate::Redis;
 use crate::commands::{self, Change, ENDLESS};
 use crate::connection::answer::AnswerError;
 use crate::connection::connections::Connections;
+use crate::facts::account::account_of;
 use crate::facts::members::Admission;
-use crate::facts::notes::Fork;
+use crate::facts::notes::{Fork, Rebuild};
 use crate::facts::tail::{DataPair, SaveOutcome, Tail};
 use crate::facts::{CLOSED, Facts, FormerPrimary, Found, MoreClients, Pause};
 use crate::plan::Step;
+use crate::read::checkpoints::Opening;
 use crate::read::report::COMPARING;
 use tail::TailSpec;
 
 /// How long one step waits for a comparison, or until the tail is saved.
 const SAVE_TIMEOUT: Duration = Duration::from_millis(500);
+const SYNC_DELAY: &str = "repl-diskless-sync-delay";
 
 impl Redis {
     /// Notes come before the commands, because those may take effect without an answer.
@@ -112,6 +116,29 @@ impl Redis {
                 self.apply(&commands::set_parameter(name, value), facts, access)
                     .await?
             }
+            Step::DropLink => self.drop_link(facts, access).await?,
+            Step::CreateBacklog => {
+                backlog::create(&mut self.connections, &facts.own.process.run, access).await?;
+            }
+            Step::ResizeBacklog(bytes) => {
+                let grow = commands::set_parameter("repl-backlog-size", &bytes.to_string());
+                self.apply(&grow, facts, access).await?;
+                self.journal.note(|notes| notes.backlog_size = Some(*bytes));
+            }
+            Step::SkipSyncDelay => {
+                let delay = facts.own.get(SYNC_DELAY).to_owned();
+                self.journal.note(|notes| notes.sync_delay = Some(delay));
+                self.apply(&commands::set_parameter(SYNC_DELAY, "0"), facts, access)
+                    .await?;
+            }
+            Step::RestoreSyncDelay(delay) => {
+                // Any other value is one that an operator has set since.
+                if facts.own.get(SYNC_DELAY) == "0" {
+                    self.apply(&commands::set_parameter(SYNC_DELAY, delay), facts, access)
+                        .await?;
+                }
+                self.journal.note(|notes| notes.sync_delay = None);
+            }
             Step::EditFile => {
                 let process = self.supervisor.process();
                 let edit =
@@ -183,6 +210,9 @@ impl Redis {
         facts: &Facts,
         access: &WriteAccess,
     ) -> Result<(), StoreError> {
+        self.checkpoints
+            .before(Opening::Promotion, &mut self.journal)
+            .await?;
         // After each promotion, the agent gets a new list of members.
         self.members = None;
         self.old_clients = None;
@@ -201,6 +231,10 @@ impl Redis {
             commands::require_replicas(&acks.to_string(), self.settings.min_replicas_max_lag)
                 .and(commands::become_primary())
                 .and(commands::unpause());
+        if let Some(inheritance) = facts.inheritance() {
+            let value = inheritance.to_value(&facts.own.process.run);
+            change.push(commands::set_parameter("masteruser", &value));
+        }
         if acks > 0 && is_replica {
             change.push(self.await_replicas());
         }
@@ -287,6 +321,9 @@ impl Redis {
                 .await?
                 .all_done()?;
         }
+        self.checkpoints
+            .before(Opening::Attach, &mut self.journal)
+            .await?;
         let (own_host, own_port) = host_and_port(&self.instance.endpoint);
         let mut change = commands::set_replication_login(user, &secret)
             .and(commands::set_parameter("replica-announce-ip", &own_host))
@@ -300,6 +337,11 @@ impl Redis {
         }
         // Redis ignores `REPLICAOF` for the primary that it follows already.
         change.push(commands::detach());
+        let is_given_up = facts.notes.is_given_up(epoch);
+        if is_given_up {
+            // The instance stays fenced, and takes a replication id that the primary does not know.
+            change.push(commands::become_primary());
+        }
         let (host, port) = host_and_port(primary);
         change.push(commands::replicate_from(&host, port));
         // A paused replica would apply nothing.
@@ -312,8 +354,27 @@ impl Redis {
         self.journal.note(|notes| {
             notes.followed = Some(theirs.followed(epoch, primary));
             notes.rejoin.note(compared.clone(), facts.was_primary());
+            notes.rebuild = is_given_up.then_some(Rebuild::Begun(epoch));
+            if is_given_up {
+                notes.rejected_before = facts.own.rejected;
+            }
         });
         self.replace_pause(change, facts, access).await
+    }
+
+    /// The primary may never hear that the replica has closed the link, and would then count the replica twice.
+    async fn drop_link(&mut self, facts: &Facts, access: &WriteAccess) -> Result<(), StoreError> {
+        if let (Some(followed), None) = (&facts.notes.followed, &facts.settings.shared_user) {
+            let (host, port) = &facts.settings.announced;
+            let close = commands::disconnect_account(&account_of(host, *port, &followed.run));
+            // The account may be gone, and its connections with it.
+            let _answers = self
+                .connections
+                .execute_at_primary(&followed.primary, &close, access)
+                .await?;
+        }
+        self.apply(&commands::disconnect_primary(), facts, access)
+            .await
     }
 
     async fn compare_data(

@@ -135,7 +135,12 @@ impl Record {
 fn kind_of(step: &Step) -> Option<String> {
     let is_left_out = matches!(
         step,
-        Step::EditFile | Step::RewriteFile | Step::DisconnectClients
+        Step::EditFile
+            | Step::RewriteFile
+            | Step::DisconnectClients
+            | Step::ResizeBacklog(_)
+            | Step::SkipSyncDelay
+            | Step::RestoreSyncDelay(_)
     );
     if is_left_out || super::is_periodic(step) {
         return None;

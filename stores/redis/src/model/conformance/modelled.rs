@@ -91,7 +91,9 @@ impl Modelled {
                 self.model.fulfilled(at, request, None);
                 Some(Proof::at(position))
             }
-            StoreRequest::Probe(_) => unreachable!("the script has no probe"),
+            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {
+                unreachable!("the script has no such request")
+            }
         }
     }
 

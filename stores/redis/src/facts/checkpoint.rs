@@ -1,0 +1,187 @@
+//! Proves that a restarted Redis has loaded every write of its previous process (promise 12).
+//!
+//! The agent's latest reading is no such proof, because more writes may have come after it. One of two things must be known
+//! as well. Either no write could arrive any more, and Redis has loaded exactly what the reading shows. Or every later write
+//! has reached the disk, and Redis has loaded at least what the reading shows, which rules out a restored backup.
+
+use serde::{Deserialize, Serialize};
+use tenure_core::{Epoch, TestWrite};
+
+use super::history::reach;
+use super::status::Status;
+
+/// The journal gets a new checkpoint this often, by the number of the test write. With an old checkpoint, a restored
+/// backup would pass as complete.
+const JOURNAL_EVERY_MS: u64 = 2_000;
+
+/// What a reading says about the data of one process.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    /// Redis's id of the process, and the core's number for its data.
+    pub(crate) run_id: String,
+    pub(crate) run: u64,
+    pub(crate) history: String,
+    pub(crate) offset: u64,
+    pub(crate) test_write: Option<TestWrite>,
+    files: Files,
+    /// Whether no write can arrive any more, because the instance is detached or is shutting down.
+    pub(crate) is_final: bool,
+    /// Whether every later write is on disk, by `appendfsync always` or by an orderly exit.
+    pub(crate) is_durable: bool,
+}
+
+/// What Redis loads when it starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Files {
+    /// A snapshot that somebody has asked for, if there is one. Redis saves none when it exits.
+    Nothing,
+    /// The least offset that a snapshot has if Redis took it after the reading. An earlier snapshot proves nothing, because
+    /// `SHUTDOWN NOSAVE` exits with status 0 too.
+    Snapshot { later_from: u64 },
+    /// The size is None while the file is being replaced.
+    AppendOnly { bytes: Option<u64> },
+}
+
+impl Files {
+    fn of(own: &Status) -> Self {
+        match own.persistence.append_only {
+            Some(file) => Self::AppendOnly {
+                bytes: file.is_settled.then_some(file.bytes),
+            },
+            None if own.get("save").is_empty() => Self::Nothing,
+            None => Self::Snapshot {
+                later_from: own
+                    .replication
+                    .track
+                    .offset
+                    .saturating_add(own.persistence.may_be_saved.into()),
+            },
+        }
+    }
+}
+
+impl Checkpoint {
+    /// The checkpoint of a reading that has asked for the test write. `before` is the previous one of the same process.
+    pub(crate) fn of(own: &Status, run: u64, before: Option<&Self>) -> Self {
+        let (files, upstream) = (Files::of(own), own.replication.upstream.as_ref());
+        // After a full resync the file has the old data, until a rewrite has replaced it. Any other rewrite does no harm.
+        let is_file_current = match files {
+            _ if upstream.is_some_and(|it| it.syncing) => false,
+            Files::AppendOnly { bytes: Some(_) } if own.is_linked() || !own.follows() => true,
+            Files::AppendOnly { .. } => before.is_some_and(|it| it.is_durable),
+            Files::Nothing | Files::Snapshot { .. } => false,
+        };
+        Self {
+            run_id: own.process.run.clone(),
+            run,
+            history: own.replication.track.history.clone(),
+            offset: own.replication.track.offset,
+            test_write: own.test_write,
+            files,
+            is_final: match upstream {
+                Some(upstream) => upstream.is_nowhere(),
+                None => own.process.is_shutting_down,
+            },
+            is_durable: is_file_current && syncs_each_write(own),
+        }
+    }
+
+    pub(crate) fn is_append_only(&self) -> bool {
+        matches!(self.files, Files::AppendOnly { .. })
+    }
+
+    /// Notes that the process has exited with status 0. Redis refuses to do that if it cannot save.
+    pub(crate) fn note_clean_exit(&mut self) {
+        self.is_durable |= self.files != Files::Nothing;
+    }
+
+    /// Whether the journal, which has this checkpoint, can do without a later one. Otherwise each write would cost a sync.
+    pub(crate) fn stands_for(&self, later: &Self) -> bool {
+        let outline = |it: &Self| {
+            (
+                it.run,
+                it.is_durable,
+                it.test_write
+                    .map(|it| (it.epoch, it.number / JOURNAL_EVERY_MS)),
+            )
+        };
+        !self.is_final && !later.is_final && outline(self) == outline(later)
+    }
+
+    /// Whether a later process has exactly the data of this checkpoint, to which nothing could be added.
+    pub(crate) fn is_exactly(&self, own: &Status) -> bool {
+        let is_same = match self.files {
+            Files::AppendOnly { bytes } => {
+                bytes.is_some()
+                    && self.files == Files::of(own)
+                    && self.test_write.is_some()
+                    && self.test_write == own.test_write
+            }
+            Files::Nothing | Files::Snapshot { .. } => {
+                reach(&own.replication.track, &self.history) == Some(self.offset)
+            }
+        };
+        self.is_final && is_same
+    }
+
+    /// Whether a later process has loaded every write of the process of this checkpoint.
+    pub(crate) fn is_loaded_by(&self, own: &Status) -> bool {
+        let track = &own.replication.track;
+        let is_as_late = self.test_write.is_some() && own.test_write >= self.test_write;
+        let has_as_much = match (self.files, reach(track, &self.history)) {
+            // Without `appendonly` in its configuration file, Redis has loaded an older snapshot.
+            (Files::AppendOnly { .. }, _) => is_as_late && own.persistence.append_only.is_some(),
+            (Files::Snapshot { later_from }, Some(loaded)) => loaded >= later_from,
+            // The instance was promoted or attached in its last moment. A snapshot names only the latest history.
+            (Files::Snapshot { later_from }, None) => {
+                is_as_late && track.offset >= later_from.max(2)
+            }
+            (Files::Nothing, _) => false,
+        };
+        self.is_exactly(own) || (self.is_durable && has_as_much)
+    }
+}
+
+fn syncs_each_write(own: &Status) -> bool {
+    own.get("appendfsync") == "always" && own.get("no-appendfsync-on-rewrite") == "no"
+}
+
+/// The present process has loaded all data of an earlier one, and has not been attached or promoted since.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Loaded {
+    pub(crate) from: Checkpoint,
+    /// The replication id that the data had after the start, and their test write.
+    pub(crate) history: String,
+    pub(crate) test_write: Option<TestWrite>,
+}
+
+/// A primary's statement that it has all data of its previous process.
+///
+/// An append-only file has no replication id. Without this statement, each replica would have to save all its data before
+/// it follows. The primary keeps it in `masteruser`, which it does not need, and which is neither replicated nor data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Inheritance {
+    pub(crate) run_id: String,
+    pub(crate) test_write: TestWrite,
+}
+
+impl Inheritance {
+    /// `CONFIG REWRITE` may pass the value on to another process. So it names the run for which it holds.
+    pub(crate) fn to_value(&self, run_id: &str) -> String {
+        let TestWrite { epoch, number } = self.test_write;
+        format!("tenure-kept/{run_id}/{}/{epoch}/{number}", self.run_id)
+    }
+
+    pub(crate) fn parse(value: &str, run_id: &str) -> Option<Self> {
+        let mut parts = value
+            .strip_prefix(&format!("tenure-kept/{run_id}/"))?
+            .split('/');
+        Some(Self {
+            run_id: parts.next()?.to_owned(),
+            test_write: TestWrite {
+                epoch: Epoch(parts.next()?.parse().ok()?),
+                number: parts.next()?.parse().ok()?,
+            },
+        })
+    }
+}
