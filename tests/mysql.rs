@@ -20,6 +20,7 @@ mod operators;
 mod proxied;
 mod purged;
 mod reconnects;
+mod recoveries;
 mod replicas;
 mod restraint;
 mod returns;

@@ -329,7 +329,7 @@ pub(crate) fn writers_and_replicas(agent: &str) -> Query {
     ))
 }
 
-/// MariaDB's appliers and all clients, when one of them blocks a step. While an applier runs a statement, its command is
+/// The appliers and all clients, when one of them blocks a step. While an applier runs a statement, its command is
 /// `Query`.
 pub(crate) fn appliers_and_clients(agent: &str) -> Query {
     let clients = connections(Whose::Clients, agent).0;

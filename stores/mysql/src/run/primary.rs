@@ -77,7 +77,8 @@ impl Mysql {
         let change = sql::promote(own, primary_role);
         let done = if own.read_only || !primary_role.is_adopting {
             // MariaDB's applier may still run the first phase of an `ALTER` that the old primary never committed.
-            let ends_appliers = own.read_only && dialect == Dialect::MariaDb;
+            // MySQL's would wait a minute for the rest of half a transaction. All complete ones are applied by now.
+            let ends_appliers = own.read_only;
             self.connections
                 .send_despite_locks(&change, HELD_UP_AFTER, ends_appliers, access)
                 .await

@@ -1,0 +1,59 @@
+//! Outages that end without an operator, or with one order.
+
+use testkit::mariadb::config::OPERATOR;
+use testkit::mariadb::dialect::Dialect;
+use testkit::mariadb::link;
+use testkit::wait::Wait;
+
+use super::deployment::{Deployment, eventually};
+
+fn relay_bytes(deployment: &Deployment, node: u64) -> u64 {
+    let files = std::fs::read_dir(deployment.stores[&node].files.data()).expect("a directory");
+    files
+        .flatten()
+        .filter(|it| it.file_name().to_string_lossy().contains("relay"))
+        .filter_map(|it| Some(it.metadata().ok()?.len()))
+        .sum()
+}
+
+/// Left alone, MySQL's applier waits for 60 s before it gives such a transaction up.
+pub async fn half_a_transaction_does_not_hold_up_a_promotion(dialect: Dialect) {
+    let mut deployment = Deployment::of_store(dialect).await;
+    deployment
+        .tell(
+            1,
+            &["CREATE TABLE app.big (id INT PRIMARY KEY, v MEDIUMTEXT)"],
+        )
+        .await;
+    let address = deployment.address(1);
+    let writer = tokio::spawn(async move {
+        let rows = Vec::from_iter((0..300).map(|id| format!("({id}, REPEAT('x', 100000))")));
+        let insert = format!("INSERT INTO app.big VALUES {}", rows.join(","));
+        link::tell(
+            address,
+            OPERATOR,
+            &["SET SESSION binlog_format = ROW", &insert],
+        )
+        .await
+    });
+    let has_begun = async || (relay_bytes(&deployment, 2) > 1_000_000).then_some(());
+    eventually("the transaction begins to arrive", has_begun).await;
+    deployment.kill(1);
+    let is_open = async || {
+        for node in [2, 3] {
+            let closed = link::ask::<u64>(deployment.address(node), OPERATOR, "SELECT @@read_only");
+            if closed.await.is_ok_and(|it| it == [0]) {
+                return Some(node);
+            }
+        }
+        None
+    };
+    let new = Wait::seconds(30)
+        .eventually("a replica is promoted", is_open)
+        .await;
+    deployment
+        .shows(new, "SELECT COUNT(*) % 300 FROM app.big", "0")
+        .await;
+    writer.abort();
+    deployment.stop().await;
+}
