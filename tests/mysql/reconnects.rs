@@ -98,9 +98,7 @@ async fn commits_whose_acknowledgements_were_lost_do_not_stop_the_primary() {
 }
 
 /// Only node 2 has the latest commits, and it cannot apply them.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs mariadbd"]
-async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_discards_it() {
+async fn with_the_only_copy_in_a_relay_log() -> (Deployment, Load) {
     let mut deployment = Deployment::patient().await;
     deployment.drop_agent(1);
     deployment.lock_out(3, 1).await;
@@ -128,11 +126,29 @@ async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_di
         .await;
     // A survey would stop the receiver too, but the leader may hold the failover without one.
     deployment.tell(2, &["STOP SLAVE IO_THREAD"]).await;
-    deployment.names(2, "may be the only copy").await;
+    deployment.names(2, "the agent keeps its relay log").await;
     assert_eq!(deployment.replica_status(2, "Gtid_IO_Pos").await, received);
+    (deployment, load)
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn an_operators_start_slave_discards_no_acknowledged_commit() {
+    let (mut deployment, load) = with_the_only_copy_in_a_relay_log().await;
+    deployment.tell(2, &["STOP SLAVE", "START SLAVE"]).await;
     alter_replica(&deployment, 2, "RENAME TABLE app.hidden TO app.writes").await;
-    deployment.tell(2, &["START SLAVE"]).await;
+    deployment.shows(2, "SELECT @@read_only", "0").await;
+    deployment.start_store(1);
+    deployment.whole().await;
+    deployment.finish(load).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_relay_log_is_kept_by_the_agent_and_proves_nothing_once_an_operator_discards_it() {
+    let (mut deployment, load) = with_the_only_copy_in_a_relay_log().await;
+    deployment.tell(2, &["STOP SLAVE; RESET SLAVE ALL"]).await;
+    alter_replica(&deployment, 2, "RENAME TABLE app.hidden TO app.writes").await;
     deployment.blocked_by_restart_of(2).await;
 
     deployment.start_store(1);

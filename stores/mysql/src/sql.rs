@@ -33,7 +33,7 @@ use crate::facts::dialect::{Dialect, at_least};
 use crate::facts::events::{Event, EventName};
 use crate::facts::gtid::Gtids;
 use crate::facts::semisync::{Former, Plugins, SEMI_TIMEOUT};
-use crate::facts::status::Status;
+use crate::facts::status::{NO_ACCOUNT, Status};
 use crate::facts::{PrimaryRole, Setup, variables};
 use crate::settings::Login;
 
@@ -876,6 +876,16 @@ pub(crate) fn start_applier(dialect: Dialect) -> Change {
         Dialect::MariaDb => "START SLAVE SQL_THREAD",
         Dialect::MySql => "START REPLICA SQL_THREAD",
     })
+}
+
+/// Makes a stopped MariaDB keep its relay log when somebody starts it, which it does only without GTIDs. The account
+/// keeps it from receiving by file and position. [`attach`] undoes both.
+pub(crate) fn keep_relay_log(file: &str, offset: u64) -> Change {
+    let file = literal(file);
+    change(format!(
+        "CHANGE MASTER TO MASTER_USE_GTID = no, MASTER_USER = '{NO_ACCOUNT}', RELAY_LOG_FILE = {file}, \
+         RELAY_LOG_POS = {offset}"
+    ))
 }
 
 /// Makes the instance forget its primary. This deletes its relay log.

@@ -448,6 +448,8 @@ pub(crate) struct UpkeepFacts {
     pub(crate) count: Option<u64>,
     pub(crate) deadlock: Option<Deadlock>,
     pub(crate) retry: Option<Retry>,
+    /// Whether `START SLAVE` would discard a relay log that may have the only copy of some transactions.
+    pub(crate) is_relay_log_at_risk: bool,
     /// The agent's tables that somebody has dropped or changed.
     pub(crate) broken_tables: Vec<&'static str>,
     /// Whether this primary has not listed its events yet.

@@ -36,7 +36,12 @@ pub(crate) struct Replica {
     pub(crate) filter: Option<String>,
     /// Whether it applies each transaction only after a delay.
     pub(crate) is_delayed: bool,
+    /// The file and the offset in the relay log at which the applier goes on.
+    pub(crate) resumes_at: Option<(String, u64)>,
 }
+
+/// The account of a replica whose relay log the agent protects. It exists nowhere, so the replica cannot receive.
+pub(crate) const NO_ACCOUNT: &str = "tenure-detached";
 
 /// The error of a login with a wrong password, or by an account that does not exist.
 const ACCESS_DENIED: u64 = 1045;
@@ -101,6 +106,9 @@ impl Replica {
             is_denied: row.number("last_io_errno") == Some(ACCESS_DENIED),
             filter: filter(row),
             is_delayed: row.number("sql_delay") > Some(0),
+            resumes_at: row
+                .number("relay_log_pos")
+                .map(|offset| (row.text("relay_log_file").to_owned(), offset)),
         })
     }
 
@@ -129,7 +137,27 @@ impl Replica {
 
     /// Whether the start of a thread would discard the relay log. MariaDB does that if both threads are stopped.
     pub(crate) fn discards_at_start(&self, dialect: Dialect) -> bool {
-        dialect == Dialect::MariaDb && !self.applies && self.receiving == "No"
+        dialect == Dialect::MariaDb && self.by_gtid && !self.applies && self.receiving == "No"
+    }
+
+    /// Whether the agent has protected the relay log, by `sql::keep_relay_log`.
+    pub(crate) fn keeps_relay_log(&self) -> bool {
+        !self.by_gtid && self.user == NO_ACCOUNT
+    }
+
+    /// Whether a start of the applier could repeat transactions. Several domains commit in any order, so no single offset
+    /// in the relay log says what is applied.
+    pub(crate) fn may_repeat_at_start(&self) -> bool {
+        self.keeps_relay_log()
+            && matches!(&self.received, Gtids::Latest(domains) if domains.len() > 1)
+    }
+
+    /// Whether the applier has stopped without an error, and would go on exactly where it was.
+    pub(crate) fn can_resume(&self, dialect: Dialect) -> bool {
+        !self.applies
+            && self.apply_error.is_empty()
+            && !self.discards_at_start(dialect)
+            && !self.may_repeat_at_start()
     }
 
     /// Whether the replica both receives and applies.

@@ -219,6 +219,7 @@ impl Sql {
             is_denied,
             filter: None,
             is_delayed: false,
+            resumes_at: None,
         }
     }
 

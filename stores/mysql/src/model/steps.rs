@@ -129,6 +129,7 @@ impl Sql {
             | Step::EnableEvents(_)
             | Step::DisableEvents(_)
             | Step::TryDisableEvents(_)
+            | Step::KeepRelayLog(..)
             | Step::RemoveChannel(_)
             | Step::Reset => world.broken(&format!("n{node} is {step}, which no fact calls for")),
         }

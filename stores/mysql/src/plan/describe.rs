@@ -45,6 +45,7 @@ impl Display for Step {
             Self::Pause(_) => f.write_str("pausing writes"),
             Self::Resume => f.write_str("resuming writes"),
             Self::StopReceiver => f.write_str("stopping the replication I/O thread"),
+            Self::KeepRelayLog(..) => f.write_str("protecting the relay log"),
             Self::StopApplier => f.write_str("stopping replication"),
             Self::StartApplier(_) => f.write_str("starting the replication SQL thread"),
             Self::RestartReceiver => f.write_str("restarting the replication I/O thread"),

@@ -101,6 +101,8 @@ pub(crate) enum Step {
 
     StopReceiver,
     StopApplier,
+    /// Keeps MariaDB from discarding its relay log at the next start. The applier goes on at this file and offset.
+    KeepRelayLog(String, u64),
     /// The account is one that the applier has missed.
     StartApplier(Option<String>),
     RestartReceiver,

@@ -101,8 +101,7 @@ fn applying_all(facts: &Facts, attempt: &Attempt<Step>) -> Option<Next<Step>> {
         return Some(take(Step::StopReceiver));
     }
     own.replication.unapplied()?;
-    if !replica.applies && replica.apply_error.is_empty() && !replica.discards_at_start(own.dialect)
-    {
+    if replica.can_resume(own.dialect) {
         return Some(take(Step::StartApplier(None)));
     }
     // Without any progress in two waits, a client probably holds a lock.

@@ -226,6 +226,19 @@ fn of_deadlock(deadlock: Deadlock, dialect: Dialect, primary_role: PrimaryRole) 
     )
 }
 
+/// Promise 3: an operator's `START SLAVE` must not discard the only copy of acknowledged commits.
+fn of_relay_log(facts: &Facts) -> Option<Step> {
+    let replica = facts.replica()?;
+    facts.own.replication.unapplied()?;
+    if facts.upkeep.is_relay_log_at_risk {
+        let (file, offset) = replica.resumes_at.clone()?;
+        return Some(Step::KeepRelayLog(file, offset));
+    }
+    // That step has cleared the applier's error, so no retry would be due.
+    let is_due = replica.keeps_relay_log() && replica.can_resume(facts.own.dialect);
+    is_due.then_some(Step::StartApplier(None))
+}
+
 fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Step>> {
     let own = &facts.own;
     let mut repairs = Vec::new();
@@ -238,7 +251,9 @@ fn of_upkeep(facts: &Facts, primary_role: Option<PrimaryRole>) -> Vec<Repair<Ste
             Step::SetUp(facts.setup.clone()),
         ));
     }
-    if let Some(retry) = &facts.upkeep.retry {
+    if let Some(step) = of_relay_log(facts) {
+        repairs.push(routine("the relay log is not applied", step));
+    } else if let Some(retry) = &facts.upkeep.retry {
         repairs.push(routine(
             "replication has stopped",
             Step::StartApplier(retry.account.clone()),

@@ -239,7 +239,7 @@ impl Choice<'_> {
             return Some(take(step));
         }
         let is_unapplied = own.replication.unapplied().is_some() && !has_primary_all;
-        let may_start = replica.apply_error.is_empty() && !replica.discards_at_start(own.dialect);
+        let may_start = replica.can_resume(own.dialect);
         if replica.applies && is_unapplied {
             // Only applied transactions can be saved.
             Some(still_applying(facts))

@@ -92,6 +92,7 @@ fn replica() -> Facts {
         is_denied: false,
         filter: None,
         is_delayed: false,
+        resumes_at: None,
     });
     let theirs = status("1", A, false);
     Facts {
@@ -831,4 +832,22 @@ fn shrunk_gtids_count_as_a_restore_only_in_a_known_maintenance() {
             .any(|it| it.planned.step == Step::AcceptRestore);
         assert_eq!(is_accepted, maintenance == Maintenance::On);
     }
+}
+
+#[test]
+fn a_relay_log_at_risk_is_protected_and_then_applied() {
+    let has = |facts: &Facts, words: &str| repairs_in_words(&running(facts)).contains(words);
+    let mut facts = replica();
+    with_mariadb_relay_log(&mut facts, "0-3-6");
+    link(&mut facts).applies = false;
+    link(&mut facts).resumes_at = Some(("relay.2".to_owned(), 4));
+    facts.upkeep.is_relay_log_at_risk = true;
+    assert!(has(&facts, "protecting the relay log") && !has(&facts, "SQL thread"));
+
+    facts.upkeep.is_relay_log_at_risk = false;
+    link(&mut facts).by_gtid = false;
+    link(&mut facts).user = crate::facts::status::NO_ACCOUNT.to_owned();
+    assert!(has(&facts, "SQL thread"));
+    link(&mut facts).received = Gtids::read(Dialect::MariaDb, "0-3-8,1-3-2").unwrap();
+    assert!(!has(&facts, "SQL thread"));
 }

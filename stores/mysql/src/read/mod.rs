@@ -71,6 +71,7 @@ pub(crate) struct Earlier {
     done: Option<Gtids>,
     pub(crate) done_when_observed: Option<Gtids>,
     noting: Every,
+    asking_for_relay_log: Every,
     copy_size: Option<room::CopySize>,
     pub(crate) maybe_restored: Option<MaybeRestored>,
 }

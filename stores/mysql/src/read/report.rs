@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::checks::{self, Checks};
 use super::copy_progress::CopyStage;
-use super::{accounts, copy_record, probe_wait};
+use super::{accounts, copy_record, probe_wait, stuck};
 use crate::connection::process::is_same;
 use crate::connection::{On, at_login};
 use crate::facts::dialect::Dialect;
@@ -26,6 +26,8 @@ use crate::{Mysql, sql};
 
 /// How often the agent reads the tables of accounts and events. It compares variables at each observation.
 const CATALOG_EVERY: Duration = Duration::from_secs(1);
+/// How often the agent asks whether the primary still has what is in the relay log of a stopped replica.
+const RELAY_LOG_EVERY: Duration = Duration::from_millis(250);
 /// How long after a fence its last statement may still take effect.
 const CUT_OFF_FOR: Duration = Duration::from_secs(5);
 /// How long an instance counts as failing if only an operator can help. After that the leader lets it try again.
@@ -147,6 +149,15 @@ impl Mysql {
         self.read_waits(facts).await;
         if let Some(stuck) = self.earlier.stuck.as_mut().filter(|_| !facts.was_primary()) {
             facts.upkeep.retry = stuck.retry(&mut self.connections, &facts.own).await;
+        }
+        let own = &facts.own.replication;
+        if let Some(replica) = facts.replica()
+            && replica.discards_at_start(facts.own.dialect)
+            && own.unapplied().is_some()
+            && self.earlier.asking_for_relay_log.is_due(RELAY_LOG_EVERY)
+        {
+            let is_safe = stuck::has_primary_all(&mut self.connections, own, replica).await;
+            facts.upkeep.is_relay_log_at_risk = !is_safe;
         }
         if !facts.is_busy() && self.checks.catalog.is_due(CATALOG_EVERY) {
             self.checks.remarks = self
@@ -601,6 +612,13 @@ fn attributes(facts: &Facts) -> Attributes {
 }
 
 fn unlinked(replica: &Replica) -> Option<String> {
+    if replica.may_repeat_at_start() {
+        return Some("the agent keeps the relay log, but does not start the SQL thread, which could repeat transactions of \
+             several GTID domains. See docs/guides/mysql.md".to_owned());
+    }
+    if replica.keeps_relay_log() {
+        return Some("this replica is detached, and the agent keeps its relay log".to_owned());
+    }
     if !replica.by_gtid {
         return Some(
             "this replica replicates by binary log file and position, not by GTID, which Tenure needs in order to \

@@ -37,7 +37,10 @@ impl Stuck {
     /// restarts it again and again, and it shows no error until it comes to the same transaction.
     pub(crate) fn after(known: Option<Self>, own: &Replication) -> Option<Self> {
         let replica = own.replica.as_ref()?;
-        let known = known.filter(|known| known.at == own.done);
+        let mut known = known.filter(|known| known.at == own.done);
+        if let Some(known) = known.as_mut().filter(|_| replica.keeps_relay_log()) {
+            known.at_primary = None;
+        }
         if replica.applies || replica.apply_error.is_empty() {
             return known.filter(|_| own.unapplied().is_some());
         }
@@ -92,7 +95,7 @@ impl Stuck {
     ) -> Option<Retry> {
         let replica = own
             .replica()
-            .filter(|it| !it.applies && !it.apply_error.is_empty())?;
+            .filter(|it| !it.applies && !it.apply_error.is_empty() && !it.may_repeat_at_start())?;
         let discards = replica.discards_at_start(own.dialect);
         let pause = if discards { ANEW_AFTER } else { AGAIN_AFTER };
         if !self.is_due(Instant::now(), pause)
@@ -127,14 +130,23 @@ impl Stuck {
         {
             return false;
         }
-        let mut has_all = own.unapplied().is_none();
-        if !has_all && let Some(primary) = replica.primary() {
-            let theirs = connections.glance(&primary, Dialect::MariaDb).await;
-            has_all = theirs.is_some_and(|it| it.replication.done.has_all_of(&own.all()));
-        }
+        let has_all = own.unapplied().is_none() || has_primary_all(connections, own, replica).await;
         self.at_primary = Some((Instant::now(), has_all));
         has_all
     }
+}
+
+/// Whether the primary of a MariaDB replica answers, and has all that the replica has received.
+pub(super) async fn has_primary_all(
+    connections: &mut Connections,
+    own: &Replication,
+    replica: &Replica,
+) -> bool {
+    let Some(primary) = replica.primary() else {
+        return false;
+    };
+    let theirs = connections.glance(&primary, Dialect::MariaDb).await;
+    theirs.is_some_and(|it| it.replication.done.has_all_of(&own.all()))
 }
 
 /// MySQL's status says only that a worker has failed. This reads the worker's error.
