@@ -57,3 +57,22 @@ pub async fn half_a_transaction_does_not_hold_up_a_promotion(dialect: Dialect) {
     writer.abort();
     deployment.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_memory_table_at_a_restarted_replica_causes_no_copy() {
+    let mut deployment = Deployment::start().await;
+    let count = "SELECT COUNT(*) FROM app.m";
+    deployment
+        .tell(1, &["CREATE TABLE app.m (id INT) ENGINE = MEMORY"])
+        .await;
+    deployment.shows(3, count, "0").await;
+    let data = deployment.data_of(3);
+    deployment.restart_store(3);
+    deployment.shows(3, count, "0").await;
+    deployment.tell(1, &["INSERT INTO app.m VALUES (1)"]).await;
+    deployment.shows(3, "SELECT MAX(id) FROM app.m", "1").await;
+    deployment.whole().await;
+    assert_eq!(deployment.data_of(3), data);
+    deployment.stop().await;
+}
