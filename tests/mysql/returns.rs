@@ -149,6 +149,30 @@ async fn a_outcome_outlives_an_agent_that_is_restarted_while_data_are_copied() {
     deployment.finish(after).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn an_instance_with_encrypted_logs_is_rebuilt_and_keeps_its_old_data() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let keys = directory.path().join("keys");
+    std::fs::write(&keys, format!("1;{}\n", "ab".repeat(32))).expect("written");
+    let settings = format!(
+        "plugin-load-add = file_key_management\nfile-key-management-filename = {}\nencrypt-binlog = 1",
+        keys.display()
+    );
+    let deployment = Deployment::of(Plan::with(settings.leak())).await;
+    let data = deployment.data_of(3);
+    deployment.tell(3, &["CREATE DATABASE errant"]).await;
+    let is_copied = async || (![0, data].contains(&deployment.data_of(3))).then_some(());
+    deployment.until("its data are replaced", is_copied).await;
+    deployment.whole().await;
+    let old = deployment.stores[&3]
+        .files
+        .directory
+        .join("data.tenure-old");
+    assert!(old.join("errant").exists());
+    deployment.stop().await;
+}
+
 /// Makes the primary log a row that no replica receives, then kills it. Returns the writer's
 /// result.
 async fn alone_at(

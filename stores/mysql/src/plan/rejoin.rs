@@ -72,7 +72,7 @@ impl Choice<'_> {
         let error = if !tail.is_complete {
             format!(
                 "{here} has errant transactions that {primary} lacks ({errant}), and its binary logs no longer have \
-                 them all"
+                 them all, or are encrypted"
             )
         } else if tail.has_gap {
             format!(
@@ -306,7 +306,7 @@ fn saved(tail: &Tail, errant: &str) -> String {
         ),
         None => format!(
             "nothing was saved, because this instance's binary logs no longer have its errant transactions \
-             ({errant}){rest}"
+             ({errant}), or are encrypted{rest}"
         ),
     }
 }

@@ -42,16 +42,39 @@ pub(crate) fn read(
     access: &WriteAccess,
 ) -> Result<Tail, StoreError> {
     let mut sink = Sink::new(wanted, access)?;
+    match copy_all(wanted, &mut sink, done) {
+        Ok(is_complete) => sink.tail.is_complete = is_complete,
+        // No retry would help. The plan replaces the data after an incomplete tail only if the copy keeps the old ones.
+        Err(error @ StoreError::Unreadable { .. }) => tracing::warn!("{error}"),
+        Err(error) => return Err(error),
+    }
+    sink.close()
+}
+
+/// Returns whether the logs had the whole tail.
+fn copy_all(
+    wanted: &TailSpec,
+    sink: &mut Sink<'_>,
+    done: &StepProgress,
+) -> Result<bool, StoreError> {
     let (logs, is_complete) = match &wanted.named {
         Some(named) => with_all_of(named, &wanted.logs)?,
         None => first_needed(wanted)?,
     };
-    sink.tail.is_complete = is_complete;
     for path in logs {
-        copy(path, &mut sink, done)
-            .map_err(|error| StoreError::file("cannot read the binary log", path, error))?;
+        copy(path, sink, done).map_err(|error| unread(path, error))?;
     }
-    sink.close()
+    Ok(is_complete)
+}
+
+fn unread(path: &Path, error: io::Error) -> StoreError {
+    if error.kind() != io::ErrorKind::InvalidData {
+        return StoreError::file("cannot read the binary log", path, error);
+    }
+    StoreError::Unreadable {
+        what: format!("reading the binary log {}", path.display()),
+        why: error.to_string(),
+    }
 }
 
 /// The log files to read. They start with the latest file that begins before the fork and before any errant
@@ -59,8 +82,8 @@ pub(crate) fn read(
 fn first_needed(wanted: &TailSpec) -> Result<(&[PathBuf], bool), StoreError> {
     for at in (0..wanted.logs.len()).rev() {
         let path = &wanted.logs[at];
-        let (before, first) = first_transaction(path, wanted.dialect)
-            .map_err(|error| StoreError::file("cannot read the binary log", path, error))?;
+        let (before, first) =
+            first_transaction(path, wanted.dialect).map_err(|error| unread(path, error))?;
         let strays = wanted.strays.as_ref();
         let follows_none = strays.is_none_or(|strays| strays.among(&before).is_empty());
         let is_before = match first {
@@ -90,7 +113,7 @@ fn with_all_of<'a>(
             }
             Ok::<(), io::Error>(())
         };
-        search().map_err(|error| StoreError::file("cannot read the binary log", path, error))?;
+        search().map_err(|error| unread(path, error))?;
         if missing.is_empty() {
             return Ok((logs.get(at..).unwrap_or_default(), true));
         }
@@ -104,7 +127,7 @@ fn open(path: &Path) -> io::Result<BufReader<File>> {
     log.read_exact(&mut magic)?;
     if magic != MAGIC {
         let why = "it does not begin like a binary log, so it is encrypted or damaged, and the agent cannot save the \
-                 errant transactions from it. Save them by hand";
+                 errant transactions from it";
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     Ok(log)
@@ -127,7 +150,7 @@ fn first_transaction(path: &Path, dialect: Dialect) -> io::Result<(BinlogState, 
 }
 
 fn encrypted() -> io::Error {
-    let why = "it is encrypted, so save the errant transactions by hand";
+    let why = "it is encrypted, so the agent cannot save the errant transactions from it";
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
@@ -340,19 +363,21 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_a_binary_log_is_reported() {
+    fn a_damaged_or_encrypted_log_gives_an_incomplete_tail() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("log.1");
-        std::fs::write(&path, b"rubbish").unwrap();
-        let error = read(
-            &wanted(vec![path], "", None),
-            &StepProgress::default(),
-            &WriteAccess::for_operator(),
-        )
-        .unwrap_err();
-        assert!(
-            error.to_string().contains("log.1: it does not begin like"),
-            "{error}"
-        );
+        let tail_of = |path| {
+            read(
+                &wanted(vec![path], "", None),
+                &StepProgress::default(),
+                &WriteAccess::for_operator(),
+            )
+        };
+        let damaged = directory.path().join("log.1");
+        std::fs::write(&damaged, b"rubbish").unwrap();
+        let encrypted = log(directory.path(), "log.2", &[event(164, 1, b"key")]);
+        for path in [damaged, encrypted] {
+            assert!(!tail_of(path).unwrap().is_complete);
+        }
+        assert!(tail_of(directory.path().join("missing")).is_err());
     }
 }
