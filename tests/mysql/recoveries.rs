@@ -5,7 +5,7 @@ use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
 use testkit::wait::Wait;
 
-use super::deployment::{Deployment, eventually};
+use super::deployment::{ALL, Deployment, Plan, eventually};
 
 fn relay_bytes(deployment: &Deployment, node: u64) -> u64 {
     let files = std::fs::read_dir(deployment.stores[&node].files.data()).expect("a directory");
@@ -75,4 +75,25 @@ async fn a_memory_table_at_a_restarted_replica_causes_no_copy() {
     deployment.whole().await;
     assert_eq!(deployment.data_of(3), data);
     deployment.stop().await;
+}
+
+pub async fn a_restart_of_all_servers_needs_no_operator(dialect: Dialect) {
+    let mut deployment = Deployment::of(Plan {
+        dialect,
+        ..Plan::with("sync-binlog = 0")
+    })
+    .await;
+    deployment.shows(1, "SELECT @@sync_binlog", "1").await;
+    let mut load = deployment.busy().await;
+    load.rest().await;
+    let (_, epoch) = deployment.primary().await;
+    for node in [3, 2, 1] {
+        deployment.kill(node);
+    }
+    for node in ALL {
+        deployment.start_store(node);
+    }
+    deployment.serves_after(epoch).await;
+    deployment.whole().await;
+    deployment.finish(load).await;
 }

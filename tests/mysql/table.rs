@@ -34,6 +34,7 @@ macro_rules! table {
                 returns::an_old_primary_with_transactions_of_its_own_saves_them_and_is_in_sync_again,
                 interrupted::a_log_that_was_cut_halfway_gets_its_position_back,
                 recoveries::half_a_transaction_does_not_hold_up_a_promotion,
+                recoveries::a_restart_of_all_servers_needs_no_operator,
                 switching::a_long_transaction_in_the_way_is_ended,
                 switching::a_read_lock_in_the_way_is_ended,
                 switching::a_switchover_is_cancelled_if_the_candidate_does_not_catch_up,

@@ -129,6 +129,11 @@ pub(crate) struct Notes {
     pub(crate) is_replacing: bool,
     /// The latest run that has had every write which the instance had acknowledged.
     pub(crate) complete_run: u64,
+    /// Whether the commits of the process were crash-safe at the latest observation.
+    #[serde(default)]
+    pub(crate) is_durable: bool,
+    /// The run of a primary whose commits have all survived its restart. None once the agent has touched the data.
+    pub(crate) continues: Option<u64>,
 
     /// GTIDs that this process had some seconds ago.
     pub(crate) had: String,
@@ -147,11 +152,38 @@ impl Notes {
     /// Makes the instance count as a new store.
     pub(crate) fn next_run(&mut self) {
         self.run = self.run.wrapping_add(1).max(1);
+        self.continues = None;
+    }
+
+    /// Whether a new process has every commit of the one that these notes describe.
+    ///
+    /// The settings of the earlier process count, and the agent has corrected its `sync_binlog`. A replica has no such
+    /// proof, because it acknowledges what is only in its relay log.
+    pub(crate) fn is_continued_by(&self, own: &Status) -> bool {
+        let had = Gtids::read(own.dialect, &self.had).filter(|it| !it.is_empty());
+        self.is_durable
+            && self.suspicion.is_none()
+            && !self.is_replacing
+            // With this setting, the recovery from a crash discards transactions.
+            && !own.semi.acknowledges
+            && self.primary_role().is_some_and(|it| own.lineage.has(it.epoch.0))
+            && had.is_some_and(|it| own.replication.done.has_all_of(&it))
+    }
+
+    /// Notes whether commits are crash-safe now.
+    pub(crate) fn note_durability(&mut self, own: &Status) {
+        let is_durable = variables::is_durable(own);
+        // Earlier commits may not be on disk yet, so a later process must show that it has them.
+        if is_durable && !self.is_durable && !self.had.is_empty() {
+            self.had = own.replication.done.to_string();
+        }
+        self.is_durable = is_durable;
     }
 
     /// Notes that the instance is primary.
     pub(crate) fn become_primary(&mut self, primary_role: PrimaryRole) {
         self.role = Some(Role::Primary(primary_role));
+        self.continues = None;
         self.rejoin = PendingRejoin::default();
         // Its data are the reference from now on.
         self.lacks_for_good = None;
@@ -162,6 +194,7 @@ impl Notes {
     /// Notes that the instance is a replica. If it is about to discard what it has acknowledged, it counts as a new store.
     pub(crate) fn become_replica(&mut self, own: &Status, discards_relay_log: bool) {
         self.role = Some(Role::Replica);
+        self.continues = None;
         if discards_relay_log && own.replication.unapplied().is_some() {
             self.next_run();
         }
@@ -530,6 +563,13 @@ impl Facts {
                 linked: self.replica().is_some_and(Replica::is_linked),
             }
         }
+    }
+
+    /// The value of [`Observation::continues`].
+    pub(crate) fn continues(&self) -> Option<u64> {
+        self.notes
+            .continues
+            .filter(|_| self.role() == Observed::Fenced && self.position().history().is_some())
     }
 
     /// Whether only attaching again repairs how the replica follows. One that does not acknowledge looks healthy until

@@ -12,8 +12,7 @@
 //!
 //! # What the model leaves out
 //!
-//! * Every restart in the world loses the latest writes. So the servers count as not crash-safe, and a restarted primary is
-//!   never the same store.
+//! * A restarted primary is never the same store. It continues its earlier run only if the world has saved its writes.
 //! * Nobody works on a server by hand. There is no adoption, filter, named channel, event, reset, import or failing applier.
 //! * A commit that waits for a replica blocks no other commit and no copy, and no acknowledgement is lost.
 //! * A primary refuses every replica whose log differs from its own. MySQL would let one with errant transactions go on.

@@ -130,7 +130,11 @@ impl Driver {
         if known == Some(restarts) {
             return;
         }
+        let earlier = self.notes.run;
         self.notes.next_run();
+        let is_next = known.is_some_and(|known| known + 1 == restarts);
+        let was_primary = self.notes.primary_role().is_some() && !self.notes.is_replacing;
+        self.notes.continues = (is_next && was_primary).then_some(earlier);
         let memory = &mut self.memory;
         memory.members = None;
         memory.earlier = Earlier::default();
@@ -507,6 +511,8 @@ impl Sql {
         self.judge(world, node, &facts, &mut seen);
         self.hide_position(world, node, &mut facts);
         seen.run = facts.notes.run;
+        // Only the world knows whether the commits were on disk.
+        seen.continues = seen.continues.and(facts.continues());
         seen.position = facts.position();
         seen.facts.never_primary |= facts.notes.unverified_copy.is_some();
         // The world drops the requests of a dead agent for a run that was not reported.

@@ -101,7 +101,10 @@ impl Sql {
                 compared,
             } => return self.attach(world, node, facts, *epoch, primary, compared),
             Step::SaveTail(_, found) => self.save_tail(world, node, facts, found.as_ref()),
-            Step::DeleteEpoch(epoch) => server.tables.delete_epoch(*epoch),
+            Step::DeleteEpoch(epoch) => {
+                server.tables.delete_epoch(*epoch);
+                self.driver(node).notes.continues = None;
+            }
             Step::CommitEmpty(primary, gtids) => {
                 return self.commit_empty(world, node, primary, gtids);
             }

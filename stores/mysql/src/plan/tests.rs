@@ -851,3 +851,22 @@ fn a_relay_log_at_risk_is_protected_and_then_applied() {
     link(&mut facts).received = Gtids::read(Dialect::MariaDb, "0-3-8,1-3-2").unwrap();
     assert!(!has(&facts, "SQL thread"));
 }
+
+#[test]
+fn only_a_durable_primary_with_all_its_data_continues_its_run() {
+    let continues = |change: fn(&mut Facts)| {
+        let mut facts = primary();
+        facts.notes.is_durable = true;
+        facts.notes.had = gtids("A:1-9").to_string();
+        change(&mut facts);
+        facts.notes.is_continued_by(&facts.own)
+    };
+    assert!(continues(|_| ()));
+    assert!(!continues(|it| it.notes.is_durable = false));
+    assert!(!continues(|it| it.notes.had.clear()));
+    assert!(!continues(|it| it.notes.role = Some(Role::Replica)));
+    assert!(!continues(|it| it.notes.suspicion = Some(Suspicion::Shrunk)));
+    assert!(!continues(|it| it.own.replication.done = gtids("A:1-8")));
+    assert!(!continues(|it| it.own.lineage = lineage(&["1"])));
+    assert!(!continues(|it| it.own.semi.acknowledges = true));
+}

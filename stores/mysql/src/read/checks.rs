@@ -22,8 +22,8 @@ const LISTED_FOR: Duration = Duration::from_secs(1);
 /// What the agent has found out about one server process.
 #[derive(Default)]
 pub(crate) struct Checks {
-    /// Whether its commits were crash-safe at the latest observation. None before the first.
-    pub(crate) is_durable: Option<bool>,
+    /// Whether this agent has observed it before.
+    pub(crate) is_observed: bool,
     /// Whether it started with `rpl_semi_sync_slave_enabled`, which can discard transactions.
     pub(crate) started_as_semi_sync_replica: bool,
     /// Whether its accounts and plug-ins were once seen in order.

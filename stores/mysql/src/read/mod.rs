@@ -193,7 +193,8 @@ impl Mysql {
                 notes.next_run();
             });
         }
-        if has_shrunk || self.earlier.noting.is_due(NOTE_GTIDS_EVERY) {
+        let is_due = self.earlier.noting.is_due(NOTE_GTIDS_EVERY);
+        if has_shrunk || is_due || self.journal.notes().had.is_empty() {
             self.journal.note(|notes| notes.had = done.to_string());
         }
     }

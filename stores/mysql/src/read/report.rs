@@ -104,7 +104,7 @@ impl Mysql {
         if self.has_new_data(&own) {
             self.note_new_data();
         }
-        self.checks.is_durable = Some(variables::is_durable(&own));
+        self.checks.is_observed = true;
 
         self.checks
             .read_log_filter(&mut self.connections, &own)
@@ -113,7 +113,9 @@ impl Mysql {
         {
             self.journal.note(|notes| notes.role = Some(Role::Replica));
         }
-        self.facts(own)
+        let facts = self.facts(own);
+        self.journal.note(|notes| notes.note_durability(&facts.own));
+        facts
     }
 
     /// Reads what the repairs depend on.
@@ -178,7 +180,7 @@ impl Mysql {
         let known = self.journal.notes().process.as_deref();
         let is_first = known.is_none();
         let is_another = !known.is_some_and(|it| is_same(it, &process));
-        if is_another || self.checks.is_durable.is_none() {
+        if is_another || !self.checks.is_observed {
             self.supervisor.watch(local.map(|it| it.local));
         }
         if !is_another {
@@ -186,10 +188,12 @@ impl Mysql {
         }
         // While an operator had `sync_binlog` at 0, a crash could lose commits. The configuration file does
         // not show that.
-        let is_durable = variables::is_durable(own) && self.checks.is_durable != Some(false);
+        let is_durable = variables::is_durable(own) && self.journal.notes().is_durable;
         // Somebody may have restored a backup.
-        let is_durable = is_durable && !self.has_shrunk(own);
+        let has_shrunk = self.has_shrunk(own);
+        let is_durable = is_durable && !has_shrunk;
         self.journal.note(|notes| {
+            notes.continues = (!has_shrunk && notes.is_continued_by(own)).then_some(notes.run);
             if notes.primary_role().is_none()
                 || !is_durable
                 || own.semi.acknowledges
@@ -519,6 +523,7 @@ impl Mysql {
         Observation {
             presence: Presence::Running,
             run: facts.notes.run,
+            continues: facts.continues(),
             health,
             role,
             position: facts.position(),

@@ -148,6 +148,7 @@ impl Mysql {
                     .await;
             }
             Step::DeleteEpoch(epoch) => {
+                self.journal.note(|notes| notes.continues = None);
                 return self
                     .run_unlogged(
                         own,
