@@ -425,7 +425,7 @@ pub(crate) struct CopyFacts {
     pub(crate) progress: Option<String>,
     /// Whether a complete backup lies beside the data directory, ready for the swap.
     pub(crate) is_prepared: bool,
-    /// Whether a copy has ended, well or not, and no step for another one was taken since.
+    /// Whether a copy has run to its end, whether it helped or not, and no step for another one was taken since.
     pub(crate) has_ended: bool,
     /// Why the latest copy from this primary has failed, while the pause before the next one lasts.
     pub(crate) failure: Option<StoreError>,

@@ -350,7 +350,6 @@ impl Sql {
         let is_untouched = self.dialect() == Dialect::MariaDb;
         let driver = self.driver(node);
         driver.memory.copying = None;
-        driver.memory.has_copy_ended = true;
         driver.memory.failed_copy = Some(FailedCopy { primary, at: now });
         driver.notes.is_replacing = false;
         if is_untouched {

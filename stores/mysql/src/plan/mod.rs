@@ -180,9 +180,11 @@ fn fence(step: Step) -> Next<Step> {
     Next::step(StepKind::Fence, step)
 }
 
-/// Whether the open act is a copy that has ended. After a failure, the next attempt must count as a second one.
+/// Whether the open act is a copy that has ended. An interrupted one stays open, so that its retries do not count.
 fn has_copy_ended(facts: &Facts, open: Option<&Intent>) -> bool {
-    facts.copy.has_ended && open.is_some_and(|intent| intent.what == COPY)
+    facts.copy.has_ended
+        && !facts.has_unfinished_copy()
+        && open.is_some_and(|intent| intent.what == COPY)
 }
 
 /// An instance that has reached its role has no destructive act left to finish.

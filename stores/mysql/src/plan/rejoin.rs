@@ -214,7 +214,17 @@ impl Choice<'_> {
         needs.extend(facts.room.for_copy.clone());
         let datadir = facts.own.values.text("datadir");
         let step = Step::Copy(self.primary.clone(), result);
-        Next::Take(destroy(COPY, why, self.epoch, datadir, step).needing(needs))
+        // An interruption may change the reason, but the retry is still the same act.
+        let planned = match self
+            .attempt
+            .open_intent
+            .as_ref()
+            .filter(|it| it.what == COPY)
+        {
+            Some(open) => Planned::new(StepKind::Destructive(open.clone()), step),
+            None => destroy(COPY, why, self.epoch, datadir, step),
+        };
+        Next::Take(planned.needing(needs))
     }
 
     pub(super) fn with_purged_logs(&self) -> Next<Step> {

@@ -704,6 +704,11 @@ fn the_open_act_is_finished_and_then_closed() {
     let mut failed = emptied();
     assert!(in_words(&next(&failed, intent(COPY, ""))).starts_with("Destroy"));
     failed.copy.has_ended = true;
+    let Next::Take(retry) = next(&failed, intent(COPY, "")) else {
+        panic!("an interrupted copy is made again");
+    };
+    assert_eq!(retry.kind, StepKind::Destructive(intent(COPY, "")));
+    failed.notes.unverified_copy = None;
     assert_eq!(next(&failed, intent(COPY, "")), Next::CloseIntent);
 }
 

@@ -235,7 +235,8 @@ impl Mysql {
             }
             LongStepState::Failed { error, .. } => {
                 tracing::warn!(%error, "cannot copy all data from the primary");
-                self.has_copy_ended = true;
+                // A failed swap would fail again after each complete backup, so it counts as an attempt.
+                self.has_copy_ended = !is_untouched && self.journal.notes().is_on_trial;
                 self.journal.note(|notes| notes.is_replacing = false);
                 if is_untouched {
                     self.journal.note(Notes::cancel_copy);
@@ -268,9 +269,10 @@ impl Mysql {
         if !is_unused {
             return;
         }
-        if self.copying.take().is_some() {
+        if let Some(copying) = self.copying.take() {
             self.copier.forget();
-            self.has_copy_ended = true;
+            // A restart is an interruption, but a client that writes here would spoil every backup.
+            self.has_copy_ended = copying.process == self.journal.notes().process;
         }
         self.journal.note(|notes| {
             notes.is_replacing = false;
