@@ -1,5 +1,6 @@
 //! Outages that end without an operator, or with one order.
 
+use tenure_core::store::StoreRequest;
 use testkit::mariadb::config::OPERATOR;
 use testkit::mariadb::dialect::Dialect;
 use testkit::mariadb::link;
@@ -96,4 +97,33 @@ pub async fn a_restart_of_all_servers_needs_no_operator(dialect: Dialect) {
     deployment.serves_after(epoch).await;
     deployment.whole().await;
     deployment.finish(load).await;
+}
+
+pub async fn a_replica_that_looks_healthy_is_rebuilt_on_an_order(dialect: Dialect) {
+    let mut deployment = Deployment::of_store(dialect).await;
+    let (primary, epoch) = deployment.primary().await;
+    let unlogged = [
+        "SET SESSION sql_log_bin = 0",
+        "CREATE TABLE app.unlogged (id INT PRIMARY KEY)",
+    ];
+    deployment.tell(primary, &unlogged).await;
+    deployment.drop_agent(3);
+    let start = deployment.stores[&3].files.wanted();
+    let settings = format!(
+        "on_diverged = 'block'\nstart = ['touch', '{}']",
+        start.display()
+    );
+    let mut driver = deployment.bare_driver(3, &settings);
+    driver.set_maintenance(tenure_core::store::Maintenance::Off);
+    deployment
+        .act(&mut driver, &StoreRequest::Rebuild(epoch))
+        .await;
+    deployment
+        .act(&mut driver, &deployment.following(primary, epoch))
+        .await;
+    deployment
+        .shows(3, "SELECT COUNT(*) FROM app.unlogged", "0")
+        .await;
+    drop(driver);
+    deployment.stop().await;
 }

@@ -35,6 +35,7 @@ macro_rules! table {
                 interrupted::a_log_that_was_cut_halfway_gets_its_position_back,
                 recoveries::half_a_transaction_does_not_hold_up_a_promotion,
                 recoveries::a_restart_of_all_servers_needs_no_operator,
+                recoveries::a_replica_that_looks_healthy_is_rebuilt_on_an_order,
                 switching::a_long_transaction_in_the_way_is_ended,
                 switching::a_read_lock_in_the_way_is_ended,
                 switching::a_switchover_is_cancelled_if_the_candidate_does_not_catch_up,

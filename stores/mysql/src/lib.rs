@@ -49,13 +49,14 @@ use tenure_agent::driver::history::RestartRecovery;
 use tenure_agent::driver::process::Supervisor;
 use tenure_agent::driver::{Driver, DriverKind, InstanceAt, Journal, LongStep, SettingsError};
 use tenure_client::store::{FenceResult, Purpose, Reconciler, Store, StoreError, WriteAccess};
-use tenure_core::Endpoint;
 use tenure_core::store::{
     Aspect, Attempt, FenceKind, Goal, Next, Observation, Repairs, StoreRequest, Upkeep,
 };
+use tenure_core::{Endpoint, Epoch};
 use tokio::time::Instant;
 
 use connection::Connections;
+use facts::dialect::Dialect;
 use facts::gtid::Gtids;
 pub use facts::variables::settings_table;
 use facts::{Notes, Predecessor, Reading, Tail, TailKey};
@@ -218,6 +219,20 @@ impl Store for Mysql {
 
     async fn answers(&mut self, primary: &Endpoint) -> Result<Option<bool>, StoreError> {
         Ok(Some(self.connections.answers(primary).await))
+    }
+
+    fn rebuild(&mut self, epoch: Epoch) -> Result<(), StoreError> {
+        let dialect = self.connections.watching.as_ref().map(|conn| conn.dialect);
+        if dialect == Some(Dialect::MariaDb)
+            && self.settings.reclone.is_none()
+            && self.settings.process.start.is_none()
+        {
+            let why = "the agent cannot replace the data, because it could not restart the instance. Set `start` or `reclone`";
+            return Err(StoreError::Blocked(why.to_owned()));
+        }
+        self.checks.failed = None;
+        self.journal.note(|notes| notes.order_rebuild(epoch));
+        Ok(())
     }
 
     async fn accept(&mut self, request: &mut StoreRequest) -> Result<(), StoreError> {

@@ -107,6 +107,14 @@ impl Aside {
     }
 }
 
+/// An operator's order to replace all data with those of the primary of an epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RebuildOrder {
+    epoch: Epoch,
+    /// Whether a copy has ended since. It may still turn out to be unfinished.
+    is_copied: bool,
+}
+
 /// What a restarted agent must still know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Notes {
@@ -134,6 +142,8 @@ pub(crate) struct Notes {
     pub(crate) is_durable: bool,
     /// The run of a primary whose commits have all survived its restart. None once the agent has touched the data.
     pub(crate) continues: Option<u64>,
+    /// It lasts until the instance reaches a role.
+    pub(crate) rebuild: Option<RebuildOrder>,
 
     /// GTIDs that this process had some seconds ago.
     pub(crate) had: String,
@@ -202,8 +212,17 @@ impl Notes {
 
     /// Notes that the facts have proven a role, and that the core has heard of the rejoin.
     pub(crate) fn role_reached(&mut self) {
+        self.rebuild = None;
         self.rejoin = PendingRejoin::default();
         self.is_replacing = false;
+    }
+
+    /// Notes that an operator has given up the data in favour of the primary of this epoch.
+    pub(crate) fn order_rebuild(&mut self, epoch: Epoch) {
+        self.rebuild = Some(RebuildOrder {
+            epoch,
+            is_copied: false,
+        });
     }
 
     /// Notes that a copy of all data begins.
@@ -232,6 +251,9 @@ impl Notes {
 
     /// Notes that all data were replaced.
     pub(crate) fn new_data(&mut self) {
+        if let Some(order) = &mut self.rebuild {
+            order.is_copied = true;
+        }
         self.is_replacing = false;
         self.suspicion = None;
         self.lacks_for_good = None;
@@ -627,6 +649,13 @@ impl Facts {
         let is_as_before = !self.has_recent_copy() && done.to_string() == copy.own_before;
         let is_clone = self.settings.copy_method == CopyMethod::ClonePlugin;
         copy.awaits_success || (is_clone && (is_dropped || is_as_before))
+    }
+
+    /// Whether an operator's order to copy all data from the primary of this epoch is still to be carried out.
+    pub(crate) fn must_rebuild(&self, epoch: Epoch) -> bool {
+        self.notes
+            .rebuild
+            .is_some_and(|it| it.epoch == epoch && (!it.is_copied || self.has_unfinished_copy()))
     }
 
     /// Whether a copy has produced data that the agent has not verified yet.

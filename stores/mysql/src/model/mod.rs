@@ -33,7 +33,7 @@ use tenure_core::store::{
     Aspect, Attempt, FenceKind, Goal, Next, Observation, Repairs, RequestError, StoreRequest,
     Upkeep,
 };
-use tenure_core::{Endpoint, Millis, Moment, Policy, Position};
+use tenure_core::{Endpoint, Epoch, Millis, Moment, Policy, Position};
 use tenure_world::dice::Dice;
 use tenure_world::model::{At, Model};
 use tenure_world::store::Store;
@@ -200,6 +200,11 @@ impl Model for Sql {
             step,
             Step::Rewind(..) | Step::Reset | Step::Copy(..) | Step::SwapData
         )
+    }
+
+    fn rebuild(&mut self, _: &mut World, at: At, epoch: Epoch) -> Result<(), RequestError> {
+        self.driver(at.node).notes.order_rebuild(epoch);
+        Ok(())
     }
 
     fn tick(&mut self, world: &mut World) {

@@ -293,7 +293,9 @@ impl Sql {
         } else {
             0
         };
-        self.check_saved(world, node, facts, from, "replaces its data");
+        if facts.notes.rebuild.is_none() {
+            self.check_saved(world, node, facts, from, "replaces its data");
+        }
         let copying = Copying {
             primary,
             primary_restarts: self.server(primary).restarts,

@@ -34,6 +34,9 @@ const REWIND: &str = "replacing its binary logs";
 const COPY: &str = "replacing all its data";
 const RESET: &str = "deleting its binary logs";
 
+/// The command by which an operator gives up the data of one replica.
+const RESEED: &str = "`tenure service reseed SERVICE --from PRIMARY --only REPLICA --accept-loss`";
+
 /// How long a survey waits for the instance to apply what it received.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(100);
 

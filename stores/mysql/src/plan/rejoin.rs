@@ -22,7 +22,7 @@ use tenure_core::store::{Next, Planned, Precondition, StepKind, StoreVersion};
 use tenure_core::{Endpoint, Rejoin, wording};
 
 use super::replica::Choice;
-use super::{COPY, REWIND, Step, destroy, reset, take};
+use super::{COPY, RESEED, REWIND, Step, destroy, reset, take};
 use crate::facts::comparison::Comparison;
 use crate::facts::gtid::Gtids;
 use crate::facts::lineage::SCHEMA;
@@ -86,13 +86,11 @@ impl Choice<'_> {
             )
         };
         if !tail.is_complete && !facts.settings.copy_method.keeps_old_data() {
-            return Next::Blocked(format!(
-                "{error}. Save what you need, then copy all data from the primary by hand"
-            ));
+            return Next::Blocked(format!("{error}. Save what you need, then run {RESEED}"));
         }
         if !facts.settings.may_resync {
             return Next::Blocked(format!(
-                "{error}, and on_diverged is \"block\". Save what you need and copy all data from the primary, or set \
+                "{error}, and on_diverged is \"block\". Save what you need and run {RESEED}, or set \
                  on_diverged = \"save-and-resync\""
             ));
         }
@@ -188,11 +186,22 @@ impl Choice<'_> {
             )
         } else {
             Next::Blocked(format!(
-                "{why}, and on_diverged is \"block\". Save what you need, then replace this instance's data with a \
-                 copy of {}",
-                self.primary
+                "{why}, and on_diverged is \"block\". Save what you need, then run {RESEED}"
             ))
         }
+    }
+
+    /// Copies all data, whatever the instance has. The operator has accepted their loss.
+    pub(super) fn on_order(&self) -> Next<Step> {
+        if let Some(wait) = self.with_outdated_goal() {
+            return wait;
+        }
+        let why = "an operator has ordered it";
+        let said = format!("all data was copied from the primary, because {why}");
+        self.copying(
+            why,
+            self.facts.was_primary().then_some((Rejoin::Diverged, said)),
+        )
     }
 
     fn copying(&self, why: &str, result: Option<(Rejoin, String)>) -> Next<Step> {
@@ -254,7 +263,7 @@ impl Choice<'_> {
             Suspicion::Shrunk if never_waited && !facts.settings.copy_method.keeps_old_data() => {
                 Next::Blocked(format!(
                     "the GTID set of {} was reset, and it may have commits that the primary {primary} lacks. Save \
-                     what you need, then set it up as a new instance",
+                     what you need, then run {RESEED}",
                     facts.settings.endpoint
                 ))
             }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tenure_core::store::{Attempt, Next, StepKind};
 use tenure_core::{Endpoint, Epoch, Rejoin};
 
-use super::{Step, await_applied, destroy, fence, still_applying, take};
+use super::{RESEED, Step, await_applied, destroy, fence, still_applying, take};
 use crate::facts::comparison::{Comparison, compare};
 use crate::facts::dialect::Dialect;
 use crate::facts::status::Replica;
@@ -82,7 +82,8 @@ fn attaching(
     let is_promoted = |it: &Primary| !it.status.read_only && it.status.lineage.epoch().is_some();
     let attached = facts
         .attached_to(primary)
-        .filter(|_| facts.notes.suspicion.is_none() && !facts.has_unfinished_copy());
+        .filter(|_| facts.notes.suspicion.is_none() && !facts.has_unfinished_copy())
+        .filter(|_| !facts.must_rebuild(epoch));
     match (&facts.primary, attached) {
         (Some(Ok(theirs)), _) if is_promoted(theirs) => Choice {
             facts,
@@ -157,6 +158,9 @@ impl Choice<'_> {
         if !theirs.has_account {
             return take(Step::CreateAccountAt(primary.clone()));
         }
+        if facts.must_rebuild(self.epoch) {
+            return self.on_order();
+        }
         if facts.has_unfinished_copy() {
             return self.copy("an earlier copy of all data was interrupted");
         }
@@ -172,7 +176,7 @@ impl Choice<'_> {
         if found.as_ref().is_some_and(|it| self.has_primary_lost(it)) {
             return Next::NotYet(format!(
                 "the primary {primary} has lost transactions that it wrote itself, so {here} keeps its data and does \
-                 not replicate from it. Save those transactions from {here} before you rebuild it"
+                 not replicate from it. Save those transactions from {here}, then run {RESEED}"
             ));
         }
         if is_shared && facts.needs_purged_logs_of(primary) {

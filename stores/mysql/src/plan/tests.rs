@@ -875,3 +875,30 @@ fn only_a_durable_primary_with_all_its_data_continues_its_run() {
     assert!(!continues(|it| it.own.lineage = lineage(&["1"])));
     assert!(!continues(|it| it.own.semi.acknowledges = true));
 }
+
+#[test]
+fn an_operators_order_replaces_the_data_once() {
+    fn ordered() -> Facts {
+        let mut facts = replica();
+        facts.settings.may_resync = false;
+        facts.notes.order_rebuild(Epoch(2));
+        facts
+    }
+    let copy = "Destroy … an operator has ordered it … Copy(";
+    #[rustfmt::skip]
+    let cases: &[Case] = &[
+        ("it looks healthy", |_| (), copy),
+        ("its tail is unreadable", |it| errant(it, 1, false), copy),
+        ("its applier has stopped", |it| link(it).applies = false, copy),
+        ("the primary is away", |it| it.primary = None, "NotYet"),
+        ("the goal is old", |it| theirs(it).status.lineage = lineage(&["3"]), "NotYet … a later epoch"),
+        ("the order is old", |it| it.notes.order_rebuild(Epoch(1)), "Reached("),
+        ("it is copied", |it| it.notes.new_data(), "Reached("),
+        ("the clone was cut off", |it| {
+            it.notes.new_data();
+            it.notes.unverified_copy = emptied().notes.unverified_copy;
+            it.own = emptied().own;
+        }, copy),
+    ];
+    check(ordered, &follow(), cases);
+}

@@ -425,6 +425,7 @@ impl Mysql {
             return Ok(());
         };
         let may_need_copy = facts.notes.suspicion.is_some()
+            || facts.notes.rebuild.is_some()
             || facts.has_unfinished_copy()
             || facts.needs_purged_logs_of(primary)
             || facts
