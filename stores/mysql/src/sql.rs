@@ -204,6 +204,7 @@ pub(crate) fn status_without_epochs(dialect: Dialect) -> Query {
             format!(
                 "SHOW ALL SLAVES STATUS; \
                  SELECT @@gtid_binlog_pos AS done, @@gtid_binlog_state AS written, @@server_id AS author, \
+                 @@gtid_slave_pos AS follows_from, \
                  1 AS sealed, 1 AS rpl_semi_sync_master_wait_for_slave_count, {semi}, {common}; \
                  SELECT VARIABLE_NAME AS name, VARIABLE_VALUE AS value FROM information_schema.GLOBAL_STATUS \
                  WHERE VARIABLE_NAME IN ('RPL_SEMI_SYNC_MASTER_STATUS', 'RPL_SEMI_SYNC_MASTER_CLIENTS')"
@@ -805,11 +806,11 @@ pub(crate) fn attach(
     let name_primary = match own.dialect {
         // MariaDB keeps the position from which it follows apart from its log.
         Dialect::MariaDb => format!(
-            "SET GLOBAL gtid_strict_mode = 1, slave_net_timeout = 5; SET GLOBAL gtid_slave_pos = '{}'; \
+            "SET GLOBAL gtid_strict_mode = 1, slave_net_timeout = 5; {}\
              CHANGE MASTER TO MASTER_HOST = {host}, MASTER_PORT = {port}, MASTER_USER = '{user}', \
              MASTER_PASSWORD = {password}, MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1, \
              MASTER_HEARTBEAT_PERIOD = 1{secure}",
-            own.replication.done
+            follow_from(own.values.text("follows_from"), &own.replication.done)
         ),
         Dialect::MySql => {
             // MySQL refuses `SOURCE_AUTO_POSITION` while the applier runs.
@@ -831,6 +832,14 @@ pub(crate) fn attach(
         acknowledge(own.dialect, own.semi.plugins),
         start_replication(own.dialect),
     ])
+}
+
+/// Sets MariaDB's `gtid_slave_pos`, unless it is right. That rewrites a table, which delays a failover by about 10 ms.
+fn follow_from(present: &str, done: &Gtids) -> String {
+    if Gtids::read(Dialect::MariaDb, present).as_ref() == Some(done) {
+        return String::new();
+    }
+    format!("SET GLOBAL gtid_slave_pos = '{done}'; ")
 }
 
 /// More options for the statement that names a replica's primary.
@@ -1272,6 +1281,15 @@ mod tests {
         assert_eq!(quoted("0-1-3"), "'0-1-3'");
         assert_eq!(quoted("a'b"), "CONVERT(X'612762' USING utf8mb4)");
         assert!(!quoted("x\\' OR 1").contains('\\'));
+    }
+
+    #[test]
+    fn the_position_of_a_replica_is_set_only_if_it_differs() {
+        let done = Gtids::read(Dialect::MariaDb, "0-1-5").unwrap();
+        assert_eq!(follow_from("0-1-5", &done), "");
+        for other in ["", "0-1-4", "0-2-5", "0-1-5,1-1-1"] {
+            assert!(follow_from(other, &done).contains("'0-1-5'"), "{other}");
+        }
     }
 
     #[test]
