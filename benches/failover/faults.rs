@@ -132,6 +132,10 @@ async fn inflict(
         &context.network,
         Duration::from_millis(context.options.frozen_ms),
     );
+    let leader = match fault == Fault::Stop && context.options.with_leader {
+        true => Some(stack.server().await?.freeze_for_now()?),
+        false => None,
+    };
     let signal = Moment::now();
     let moved = moved(writers, stack.store(old).address(), signal);
     let (moved, deposed) = match fault {
@@ -152,6 +156,7 @@ async fn inflict(
             stack.store(old).freeze()?;
             let moved = moved.await?;
             sleep(frozen).await;
+            drop(leader);
             let woken = Moment::now();
             // This order is the worst case: the store runs before its agent can fence it.
             stack.store(old).thaw()?;

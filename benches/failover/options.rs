@@ -50,6 +50,9 @@ pub struct Options {
     /// Give Tenure's service this outage objective. Each fault waits until the leader has fitted the leases.
     #[arg(long, value_name = "MS")]
     pub outage_ms: Option<u64>,
+    /// With the fault `stop`, also freeze the leader of the servers, as if it shared the primary's machine.
+    #[arg(long)]
+    pub with_leader: bool,
     /// Inflict no fault: keep all cores busy for this long, and count Tenure's false failovers.
     #[arg(long, value_name = "MINUTES")]
     pub soak_minutes: Option<u32>,

@@ -69,6 +69,16 @@ pub struct Process {
     child: Option<Child>,
 }
 
+/// A frozen process. Dropping this resumes it.
+#[derive(Debug)]
+pub struct Frozen(Option<Pid>);
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        let _may_be_gone = self.0.map(|pid| kill_process(pid, Signal::CONT));
+    }
+}
+
 impl Process {
     /// Describes a process without starting it. Its standard output and error go to the file `log`, appended.
     #[must_use]
@@ -214,6 +224,15 @@ impl Process {
         rustix::io::retry_on_intr(|| waitid(WaitId::Pid(Pid::from_child(child)), stopped))
             .map(drop)
             .map_err(|source| self.signal_error("wait for", source.into()))
+    }
+
+    /// Freezes the process until the result is dropped.
+    ///
+    /// # Errors
+    /// The system refused the signal.
+    pub fn freeze_for_now(&self) -> Result<Frozen, ProcessError> {
+        self.freeze()?;
+        Ok(Frozen(self.child.as_ref().map(Pid::from_child)))
     }
 
     /// Resumes a frozen process (SIGCONT).
