@@ -1,5 +1,6 @@
 //! Aimed faults on real stores. One replica always lags, and each second fault fires on an event of the recovery from the
 //! first. Plain clients write through the proxies. No acknowledged write may be lost, and no receipt may say otherwise.
+//! The service must come back by itself unless two stores have crashed, and it must survive an orderly restart of all.
 //!
 //! `cargo xtask stress aimed` runs more rounds.
 #![allow(
@@ -34,6 +35,8 @@ use stores::{Relayed, Target};
 const WAIT: Wait = Wait::seconds(180).every_ms(50);
 /// The pause of each writer after an acknowledged write.
 const PACE: Duration = Duration::from_millis(25);
+/// After this many rounds, and at the end, all stores are restarted in order.
+const RESTART_ALL_EVERY: u32 = 8;
 
 /// A deployment under load, and what has happened to it.
 struct Run<S> {
@@ -110,7 +113,11 @@ async fn no_acknowledged_write_is_lost<S: Target>(dialect: Dialect, rounds_by_de
         if aimed == seeded.steps {
             break;
         }
+        if round % RESTART_ALL_EVERY == 0 {
+            primary = run.restart_all_in_order().await;
+        }
     }
+    run.restart_all_in_order().await;
     run.check_all_writes().await;
     run.count("acknowledged writes", run.acknowledged());
     for (what, times) in &run.counts {

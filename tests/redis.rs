@@ -7,6 +7,7 @@ mod health;
 mod operators;
 mod power;
 mod proxied;
+mod recoveries;
 mod restarted;
 mod returns;
 mod stuck;

@@ -263,7 +263,10 @@ async fn the_pages_show_what_the_commands_print() {
     cluster.look("blocked").await;
     cluster
         .machines
-        .paste([1], "tenure service set redis-server loss=available")
+        .paste(
+            [1],
+            "tenure service reseed redis-server --from db-1 --accept-loss",
+        )
         .await;
     cluster
         .until("tenure status | grep -E 'redis-server .* ok +2'")

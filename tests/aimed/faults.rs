@@ -240,7 +240,19 @@ impl<S: Target> Run<S> {
         Some(((0..NODES).find(is_there)?, assignment.epoch))
     }
 
+    /// Shuts all stores down, beginning with any of them, and starts them again. Returns the primary's node.
+    pub async fn restart_all_in_order(&mut self) -> usize {
+        let first = self.chance.up_to(NODES - 1);
+        println!("all stores restart in order, beginning with {first}");
+        for node in (first..NODES).chain(0..first) {
+            self.deployment.store(node).store.shut_down().await;
+        }
+        self.count("orderly restarts of all stores", 1);
+        self.recover().await
+    }
+
     fn kill(&mut self, node: usize) {
+        self.oracle.crashed.insert(node);
         // MariaDB and MySQL exit by themselves at the end of a copy.
         if let Err(exited) = self.deployment.store(node).kill() {
             assert!(S::RESTARTED_BY_AGENT, "{exited}");

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use tenure_client::ReseedOptions;
 use tenure_core::controller::{Blocker, BlockerKind};
-use tenure_core::{Command, Epoch, LossPolicy, Policy, PrimaryPolicy, Receipt};
-use testkit::deployment::{NODES, operator};
+use tenure_core::{Epoch, NodeRef, Receipt};
+use testkit::deployment::{NODES, config::node_name, operator};
 use testkit::failover::writer::Protocol;
 use testkit::store::Store;
 use testkit::wait::Wait;
@@ -26,8 +27,8 @@ pub struct Oracle {
     pub epoch: Epoch,
     /// How many acknowledgements of each writer were read back.
     checked: [usize; NODES],
-    /// The writes that were lost after the operator had allowed it, with a receipt that says so.
-    admitted: BTreeSet<Write>,
+    /// The nodes whose stores have crashed in this round.
+    pub crashed: BTreeSet<usize>,
 }
 
 impl Oracle {
@@ -35,7 +36,7 @@ impl Oracle {
         Self {
             epoch,
             checked: [0; NODES],
-            admitted: BTreeSet::new(),
+            crashed: BTreeSet::new(),
         }
     }
 }
@@ -61,7 +62,7 @@ impl<S: Target> Run<S> {
         }
         let (primary, epoch) = match self.in_sync_unless_blocked().await {
             Some(whole) => whole,
-            None => self.allow_loss().await,
+            None => self.reseed().await,
         };
         let checked = self.oracle.checked;
         self.oracle.checked =
@@ -78,6 +79,7 @@ impl<S: Target> Run<S> {
             );
         }
         self.oracle.epoch = epoch;
+        self.oracle.crashed.clear();
         primary
     }
 
@@ -107,7 +109,9 @@ impl<S: Target> Run<S> {
                 are_up &= node.stores[0].is_up().await;
             }
             let blocker = self.blocker().await;
+            // Promise 12: each acknowledged write is on two stores, so one crash is no excuse.
             if are_up
+                && self.oracle.crashed.len() > 1
                 && blocker
                     .as_ref()
                     .is_some_and(|it| it.kind() == BlockerKind::NotProven)
@@ -126,79 +130,41 @@ impl<S: Target> Run<S> {
         settled.await.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Checks that the faults have destroyed nothing, and lets the leader choose without a proof.
-    async fn allow_loss(&mut self) -> (usize, Epoch) {
+    /// Checks that the faults have destroyed nothing, and reseeds the service from a store that has every write.
+    async fn reseed(&mut self) -> (usize, Epoch) {
         let writes = self.writes_since(self.oracle.checked);
         let complete = WAIT.until("a store with every acknowledged write", async || {
             let mut lacks = Vec::new();
             for node in 0..NODES {
                 lacks.push(self.missing(node, &writes).await.map(|it| it.len()));
             }
-            lacks
-                .contains(&Ok(0))
-                .then_some(())
-                .ok_or(format!("the stores lack {lacks:?}"))
+            let complete = lacks.iter().position(|it| *it == Ok(0));
+            complete.ok_or(format!("the stores lack {lacks:?}"))
         });
-        complete.await.unwrap_or_else(|error| panic!("{error}"));
+        let complete = complete.await.unwrap_or_else(|error| panic!("{error}"));
         println!(
-            "  blocked: {}",
-            self.blocker()
-                .await
-                .map(|it| it.to_string())
-                .unwrap_or_default()
+            "  blocked, so {complete} is chosen: {:?}",
+            self.blocker().await
         );
         self.count("failovers blocked without a proof", 1);
 
-        self.set_loss(LossPolicy::Available).await;
         let (service, before) = (self.deployment.service(), self.acknowledged());
-        let serves = WAIT.until("writes after loss was allowed", async || {
+        let (admin, from) = (
+            self.deployment.client.admin(),
+            NodeRef::Name(node_name(complete + 1)),
+        );
+        let answer = admin
+            .reseed(&service, &from, ReseedOptions::default())
+            .await;
+        let serves = WAIT.until("writes after the reseed", async || {
             match self.acknowledged() > before + NODES as u64 {
                 true => self.deployment.in_sync(&service).await,
                 false => Err(operator::diagnosis(&self.deployment.client, &service).await),
             }
         });
-        let (primary, epoch) = serves.await.unwrap_or_else(|error| panic!("{error}"));
-        self.set_loss(LossPolicy::Never).await;
-
-        let writes = self.writes_since(self.oracle.checked);
-        let lost = WAIT.until("the primary's writes", async || {
-            self.missing(primary, &writes).await
-        });
-        let lost = lost.await.expect("the primary answers");
-        let receipts = self.new_receipts().await;
-        if !lost.is_empty()
-            && receipts
-                .iter()
-                .any(|it| !it.account.completeness.is_lossless())
-        {
-            println!("  {} writes lost: {:?}", lost.len(), receipts.first());
-            self.count(
-                "writes lost after the operator allowed it",
-                lost.len() as u64,
-            );
-            self.oracle.admitted.extend(lost);
-        }
-        (primary, epoch)
-    }
-
-    async fn set_loss(&self, loss: LossPolicy) {
-        let Policy::Primary(lossless) = operator::lossless_policy() else {
-            unreachable!("the service has a primary");
-        };
-        let (client, name) = (&self.deployment.client, self.deployment.service());
-        let set = WAIT.until("a new policy", async || {
-            let command = Command::UpdateService {
-                expected: operator::resolve(client, &name).await?.service.modified,
-                name: name.clone(),
-                policy: Policy::Primary(PrimaryPolicy { loss, ..lossless }),
-            };
-            client
-                .admin()
-                .execute(command)
-                .await
-                .map_err(|error| error.to_string())
-        });
-        set.await.expect("the leader answers");
+        serves
+            .await
+            .unwrap_or_else(|error| panic!("{answer:?}: {error}"))
     }
 
     /// The receipts of this round, the latest first.
@@ -223,7 +189,7 @@ impl<S: Target> Run<S> {
                 .skip(skipped[writer])
                 .map(move |it| (writer, it))
         };
-        &(0..NODES).flat_map(of_writer).collect() - &self.oracle.admitted
+        (0..NODES).flat_map(of_writer).collect()
     }
 
     async fn missing(

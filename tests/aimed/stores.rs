@@ -30,6 +30,9 @@ pub trait Target: Kind {
     /// The driver's settings for a store behind a relay. `all` are the stores of the service, with their relays.
     fn driver_settings(&self, dialect: Dialect, all: &[(&Self, SocketAddr)]) -> String;
 
+    /// Stops the store as its service manager would, and waits for the exit.
+    async fn shut_down(&mut self);
+
     /// Deletes the data in `directory`. The store is down.
     fn replace_disk(&self, directory: &Path);
 
@@ -48,6 +51,10 @@ impl Target for Redis {
 
     fn driver_settings(&self, _: Dialect, _: &[(&Self, SocketAddr)]) -> String {
         "\n[services.settings]\n".to_owned()
+    }
+
+    async fn shut_down(&mut self) {
+        Redis::shut_down(self).await;
     }
 
     fn replace_disk(&self, directory: &Path) {
@@ -82,6 +89,14 @@ impl Target for Mariadb {
             all.iter().map(backup).collect::<String>()
         );
         format!("backup = [\"sh\", \"-c\", {script:?}]\n")
+    }
+
+    async fn shut_down(&mut self) {
+        self.terminate().expect("signalled");
+        WAIT.eventually("the server's exit", async || {
+            (self.check().is_err() || self.pid().is_none()).then_some(())
+        })
+        .await;
     }
 
     fn replace_disk(&self, _: &Path) {

@@ -79,6 +79,30 @@ fn a_primary_cut_from_the_leader_alone_is_not_noticed() {
     });
 }
 
+#[test]
+#[ignore = "needs root for namespaces, redis-server"]
+fn a_primary_cut_from_its_replicas_alone_is_replaced() {
+    run(Wanted::default(), async |trial| {
+        let service = trial.service();
+        let (old, epoch) = trial.settled(&service).await;
+        let traffic = Traffic::start(&trial, &service).await;
+        let (primary, replicas) = (nodes([old]), nodes((0..NODES).filter(|it| *it != old)));
+        let cut = Moment::now();
+        trial.network.silence(&primary, &replicas).expect("cut");
+        let (served, _) = traffic.moved(trial.address(old, &service), cut).await;
+        println!("served again after {:.0} ms", served.ms_since(cut));
+        trial.network.let_hear(&primary, &replicas).expect("healed");
+        let (_, next) = trial.settled(&service).await;
+        assert_eq!(next.0, epoch.0 + 1);
+        assert_eq!(
+            trial.receipt(&service, next).await.account.cause,
+            Cause::CutOff
+        );
+        traffic.stop(&trial, &service).await;
+        trial.stop();
+    });
+}
+
 /// The direction in which the primary's node is cut off.
 #[derive(Clone, Copy)]
 enum OneWay {

@@ -69,7 +69,7 @@ async fn a_power_cut_of_every_copy_is_held_until_an_operator_allows_loss() {
         .await;
     println!("{blocker}");
     assert!(blocker.why().contains("restarted"), "{blocker}");
-    let verb = "`tenure service set redis-server loss=available`";
+    let verb = "`tenure service reseed redis-server --from NODE`";
     assert!(blocker.to_string().contains(verb), "{blocker}");
     assert_eq!(
         deployment.assignment().await.epoch,
@@ -110,7 +110,7 @@ async fn after_a_power_cut_another_takes_over_where_loss_is_accepted() {
         .await;
     let why = deployment.failover_refused(true).await;
     println!("{why}");
-    assert!(why.contains("loss=available"), "{why}");
+    assert!(why.contains("tenure service reseed"), "{why}");
     assert_eq!(
         deployment.assignment().await.epoch,
         epoch,

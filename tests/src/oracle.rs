@@ -1,21 +1,30 @@
-//! The oracle of promise 10 for real stores. Writers are the prober: they share no code with the health.
+//! The oracles of promises 10 and 12 for real stores. Writers are the prober: they share no code with the health.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tenure_client::Client;
-use tenure_core::{ServiceName, Severity};
+use tenure_core::decision::{Blocker, BlockerKind, Fact};
+use tenure_core::{Health, Millis, NodeName, ServiceName, Severity};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+
+use crate::deployment::NODES;
 
 /// How often the oracle compares the health with the writers.
 const EVERY: Duration = Duration::from_millis(500);
 /// How long the two may disagree.
 const SETTLES_WITHIN: Duration = Duration::from_secs(5);
+/// How long one faulty instance may stop the writes: the default `agent_grace`, and the time for a failover.
+const SERVES_WITHIN: Duration = Duration::from_secs(20);
+/// An agent that has been silent for longer does not count as reachable.
+const HEARD_WITHIN: Millis = Millis(1_000);
 
-/// Compares the leader's health of a service with what its writers see. Dropping it panics if they have disagreed.
+/// Compares the leader's health of a service with what its writers see. Dropping it panics if they have disagreed, or if
+/// the service has stayed down without need.
 #[derive(Debug)]
 pub struct Oracle {
     wrong: Arc<Mutex<Option<String>>>,
@@ -33,7 +42,10 @@ impl Oracle {
         let (wrong, mut task) = (Arc::new(Mutex::new(None)), JoinSet::new());
         let (client, service, found) = (client.clone(), service.clone(), wrong.clone());
         task.spawn(async move {
-            let what = first_disagreement(&client, &service, acknowledged).await;
+            let what = tokio::select! {
+                what = first_disagreement(&client, &service, acknowledged.clone()) => what,
+                what = first_needless_outage(&client, &service, acknowledged) => what,
+            };
             *found.lock() = Some(what);
         });
         Self { wrong, _task: task }
@@ -45,7 +57,7 @@ impl Drop for Oracle {
         if let Some(what) = self.wrong.lock().take()
             && !std::thread::panicking()
         {
-            panic!("for more than {SETTLES_WITHIN:?}, {what}");
+            panic!("{what}");
         }
     }
 }
@@ -67,10 +79,76 @@ async fn first_disagreement(
             (true, Some(Severity::Critical)) | (false, Some(Severity::Ok | Severity::Warning)) => {
                 if agreed.elapsed() > SETTLES_WITHIN {
                     let writes = if works { "succeed" } else { "fail" };
-                    return format!("writes {writes}, but the health is {found:?}");
+                    return format!(
+                        "for more than {SETTLES_WITHIN:?}, writes {writes}, but the health is {found:?}"
+                    );
                 }
             }
             _ => agreed = Instant::now(),
         }
     }
+}
+
+/// Finds an outage of a fully redundant service, through which all instances but one have stayed sound. Those have every
+/// acknowledged write between them, and are enough to acknowledge more.
+async fn first_needless_outage(
+    client: &Client,
+    service: &ServiceName,
+    acknowledged: watch::Receiver<u64>,
+) -> String {
+    let (mut sound, mut worked) = (BTreeMap::new(), Instant::now());
+    loop {
+        let before = *acknowledged.borrow();
+        sleep(EVERY).await;
+        let works = *acknowledged.borrow() > before;
+        let Ok(Ok((_, explained))) = timeout(EVERY, client.admin().explain(service)).await else {
+            sound.clear();
+            continue;
+        };
+        let (now, blocker) = (
+            sound_instances(&explained.facts),
+            explained.decision.as_ref().err(),
+        );
+        let is_held = |it: &Blocker| {
+            matches!(
+                it.kind(),
+                BlockerKind::Paused | BlockerKind::Pinned | BlockerKind::AntiFlap
+            )
+        };
+        if works {
+            worked = Instant::now();
+        }
+        if works && now.len() == NODES && blocker == Some(&Blocker::Serving) {
+            sound = now;
+        } else if blocker.is_some_and(is_held) {
+            sound.clear();
+        } else {
+            // An offset that goes back shows a crash between two looks.
+            sound.retain(|node, offset| now.get(node) >= Some(offset));
+        }
+        if sound.len() >= NODES - 1 && worked.elapsed() > SERVES_WITHIN {
+            return format!(
+                "{sound:?} could serve, but writes have failed for {SERVES_WITHIN:?}: {explained:?}"
+            );
+        }
+    }
+}
+
+/// The offset of each instance that is heard and healthy.
+fn sound_instances(facts: &[Fact]) -> BTreeMap<NodeName, u64> {
+    let sound = |fact: &Fact| {
+        let Fact::Instance {
+            node,
+            silent,
+            health,
+            offset,
+            ..
+        } = fact
+        else {
+            return None;
+        };
+        let is_sound = *silent < HEARD_WITHIN && *health == Health::Healthy;
+        Some((node.clone(), offset.filter(|_| is_sound)?))
+    };
+    facts.iter().filter_map(sound).collect()
 }

@@ -175,8 +175,13 @@ pub async fn the_disk_fills<S: Kind>(plan: Plan, mib: u32, causes: &[Cause]) {
     load.acknowledged(300).await;
     std::fs::remove_file(filler).expect("removed");
     // Some stores exit when their disk is full. Restart those, as a supervisor would.
-    let _exited = deployment.store(primary).check();
-    deployment.start_store(primary);
+    // Redis may still be writing its crash report.
+    let is_up = async || {
+        let _exited = deployment.store(primary).check();
+        deployment.start_store(primary);
+        deployment.store(primary).is_up().await.then_some(())
+    };
+    S::WAIT.eventually("the store answers", is_up).await;
     deployment.rejoined(&receipt).await;
     load.acknowledged(300).await;
     deployment.finish(load).await;

@@ -94,6 +94,20 @@ impl Redis {
     pub fn port(&self) -> u16 {
         self.address.port()
     }
+
+    /// Sends SIGTERM until Redis exits. It ignores the signal while it writes its first append-only file.
+    ///
+    /// # Panics
+    /// It does not exit.
+    pub async fn shut_down(&mut self) {
+        let has_exited = async || {
+            self.process.terminate().expect("signalled");
+            self.process.check().err()
+        };
+        Wait::seconds(30)
+            .eventually("the exit of Redis", has_exited)
+            .await;
+    }
 }
 
 impl Store for Redis {

@@ -96,7 +96,9 @@ impl Deployment for Modelled {
         let proof = match &request {
             StoreRequest::Reach { goal, aspect } => self.reach(node, goal, *aspect)?,
             StoreRequest::Fence(kind) => Proof::at(self.model.fence(&mut self.world, at, *kind)),
-            StoreRequest::Probe(_) => unreachable!("the script has no probe"),
+            StoreRequest::Probe(_) | StoreRequest::Rebuild(_) => {
+                unreachable!("the script has no such request")
+            }
         };
         self.model.fulfilled(at, &request, None);
         Ok(proof)
