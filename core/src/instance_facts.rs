@@ -46,6 +46,9 @@ pub struct InstanceFacts {
     #[n(16)] pub agent: Option<AgentFacts>,
     /// Whether an agent or the client library has made this report. An operator makes those of a manual service.
     #[n(17)] pub from_agent: bool,
+    /// Whether the driver has seen a restarted replica reach a position that its primary had after the restart. Without
+    /// this, the leader makes that comparison itself, for which it needs the primary's agent.
+    #[cbor(n(18), default)] pub has_caught_up: bool,
 }
 
 /// What would fail if an instance had to take over.

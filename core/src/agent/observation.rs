@@ -53,7 +53,8 @@ impl Instance {
         let has_strayed = self.promoted_in().is_some() && is_following;
         self.seen.strayed_at = has_strayed.then(|| self.seen.strayed_at.unwrap_or(now));
         // A linked replica that is still starting lacks writes that it has lost. A new leader would not know that.
-        if self.is_linked() && self.report.seen.health != Health::Starting {
+        let has_caught_up = self.follows_in().is_some() && self.report.seen.facts.has_caught_up;
+        if has_caught_up || (self.is_linked() && self.report.seen.health != Health::Starting) {
             self.seen.data_intact = true;
         }
         // A primary that somebody has made a replica has another's data.

@@ -55,6 +55,7 @@ impl TryFrom<v1::InstanceFacts> for InstanceFacts {
             ended: facts.ended,
             resigned: facts.resigned,
             from_agent: facts.from_agent,
+            has_caught_up: facts.has_caught_up,
             agent: field::optional("agent", facts.agent)?,
         })
     }
@@ -113,6 +114,7 @@ impl From<&InstanceFacts> for v1::InstanceFacts {
             ended: facts.ended,
             resigned: facts.resigned,
             from_agent: facts.from_agent,
+            has_caught_up: facts.has_caught_up,
             agent: facts.agent.as_ref().map(|it| wire::Agent {
                 version: it.version.to_string(),
                 feature_level: it.feature_level,

@@ -209,6 +209,9 @@ pub struct InstanceFacts {
     /// An agent or the client library has made this report, and not an operator.
     #[prost(bool, tag = "18")]
     pub from_agent: bool,
+    /// The driver has seen this restarted replica reach a position that its primary had after the restart.
+    #[prost(bool, tag = "19")]
+    pub has_caught_up: bool,
 }
 /// Nested message and enum types in `InstanceFacts`.
 pub mod instance_facts {

@@ -14,6 +14,8 @@ enum Goal<P> {
     /// The agent has not read the primary's position since the loss.
     Unknown,
     At(P),
+    /// The replica has reached that position.
+    Reached,
 }
 
 /// The recovery of one instance.
@@ -44,7 +46,7 @@ impl<P> RestartRecovery<P> {
 
     /// Notes the primary's present position. It covers all that the replica has lost.
     pub fn aim_at(&mut self, position: P) {
-        if !matches!(self.goal, Goal::Nothing) {
+        if matches!(self.goal, Goal::Unknown | Goal::At(_)) {
             self.goal = Goal::At(position);
         }
     }
@@ -57,14 +59,20 @@ impl<P> RestartRecovery<P> {
     /// Whether a linked replica still lacks its goal. Ends the recovery once it has reached the goal.
     pub fn is_behind(&mut self, has: impl Fn(&P) -> bool) -> bool {
         if matches!(&self.goal, Goal::At(goal) if has(goal)) {
-            self.end();
+            self.goal = Goal::Reached;
         }
         matches!(self.goal, Goal::At(_))
     }
 
     /// The run of the latest observation, unless it is still recovering. The driver must save it for [`Self::after`].
     pub fn complete_run(&self) -> Option<u64> {
-        matches!(self.goal, Goal::Nothing).then_some(self.reported)
+        matches!(self.goal, Goal::Nothing | Goal::Reached).then_some(self.reported)
+    }
+
+    /// The value of [`InstanceFacts::has_caught_up`](tenure_core::InstanceFacts::has_caught_up). It is false if no loss
+    /// is known, because the journal may have been lost together with the data.
+    pub fn has_caught_up(&self) -> bool {
+        matches!(self.goal, Goal::Reached)
     }
 
     /// Ends the recovery. A new primary lacks nothing, because its data are the reference.
@@ -83,6 +91,7 @@ mod tests {
         recovery.report(1);
         recovery.aim_at(10);
         assert!(!recovery.is_behind(|goal| 5 >= *goal), "nothing was lost");
+        assert!(!recovery.has_caught_up(), "nothing was compared");
 
         recovery.report(2);
         assert!(recovery.lacks_goal());
@@ -91,6 +100,9 @@ mod tests {
         assert!(!recovery.is_behind(|goal| 20 >= *goal));
         recovery.aim_at(30);
         assert!(!recovery.is_behind(|goal| 20 >= *goal), "it has recovered");
+        assert!(recovery.has_caught_up());
+        recovery.report(3);
+        assert!(!recovery.has_caught_up());
     }
 
     #[test]

@@ -132,6 +132,7 @@ pub(super) fn reports() -> Vec<Report> {
                     ended: true,
                     resigned: true,
                     from_agent: true,
+                    has_caught_up: true,
                     agent: Some(AgentFacts {
                         version: note("0.2.0"),
                         feature_level: 1,

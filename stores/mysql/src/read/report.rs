@@ -341,6 +341,7 @@ impl Mysql {
         self.supervisor.writable = !facts.own.read_only;
         self.supervisor.position = facts.position();
         let mut seen = self.health(&facts);
+        seen.facts.has_caught_up = self.recovery.has_caught_up();
         if let Some(run) = self.recovery.complete_run() {
             self.journal.note(|notes| notes.complete_run = run);
         }

@@ -101,6 +101,9 @@ impl Redis {
         if let Some(run) = self.recovery.complete_run() {
             self.journal.note(|notes| notes.complete_run = run);
         }
+        // With a shared account, the replica may have attached to a primary that has itself lost writes in a restart.
+        reported.has_caught_up =
+            self.recovery.has_caught_up() && facts.settings.shared_user.is_none();
         seen.facts = reported;
         seen.attributes = Attributes::new(attributes).unwrap_or_default();
         if let Some(busy) = self.supervisor.saw(&seen, self.checks.process.flatten()) {
