@@ -360,6 +360,7 @@ impl Sql {
             let attached_at = driver.memory.earlier.attached_at;
             if source.is_some_and(|source| source.is_of(epoch, primary))
                 && attached_at.is_some_and(|at| world.now.since(at) < Millis::from(COMPARED_FOR))
+                && !driver.memory.recovery.lacks_goal()
             {
                 return;
             }
@@ -558,6 +559,7 @@ impl Sql {
         } else {
             store.health
         };
+        seen.facts.has_caught_up = memory.recovery.has_caught_up();
         if let Some(run) = memory.recovery.complete_run() {
             notes.complete_run = run;
         }

@@ -48,7 +48,8 @@ fn further_seeds_break_nothing_and_take_the_usual_steps() {
 #[ignore = "takes several seconds"]
 fn seeds_that_once_found_a_fault_pass() {
     let seeds = [
-        7_992,  // Two stuck instances replaced each other every few milliseconds.
+        72, // After a failover, a replica that had discarded its relay log counted as restarted for half a second.
+        7_992, // Two stuck instances replaced each other every few milliseconds.
         24_862, // A primary that served was said to fail.
     ];
     check(Box::new(seeds.into_iter()), Some(MYSQL));

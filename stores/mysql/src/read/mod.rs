@@ -398,7 +398,8 @@ impl Mysql {
             .earlier
             .attached_at
             .is_some_and(|at| at.elapsed() < COMPARED_FOR);
-        if is_attached && knows_source && is_compared {
+        // If the attach has discarded the relay log, the replica counts as linked only after another reading of the primary.
+        if is_attached && knows_source && is_compared && !self.recovery.lacks_goal() {
             return Ok(());
         }
         let theirs = self.read_primary(own, primary).await;
