@@ -74,7 +74,12 @@ impl Instance {
     }
 
     pub(super) fn set_directive(&mut self, directive: Option<Directive>) {
-        self.goal = directive.as_ref().and_then(request::goal_of);
+        let goal = directive.as_ref().and_then(request::goal_of);
+        // A replica that has just failed to reach its dead primary would otherwise keep the failover waiting.
+        if goal == Some(Goal::Idle) && goal != self.goal {
+            self.work.not_before = Moment(0);
+        }
+        self.goal = goal;
         self.directive = directive;
     }
 
