@@ -32,7 +32,7 @@ pub struct Assignment {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(8)] pub recovering: Option<Box<MembershipRecord>>,
     /// No leader grants the primary a longer lease than this, so a new leader need not wait any longer for a primary that
-    /// was lost with the old one. None unless an outage objective has shortened the lease.
+    /// was lost with the old one. None without an outage objective.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[n(9)] pub lease_limit: Option<Millis>,
 }

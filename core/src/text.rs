@@ -235,6 +235,11 @@ impl Endpoint {
         }
     }
 
+    /// The part before the port.
+    pub(crate) fn host(&self) -> &str {
+        self.0.rsplit_once(':').map_or(&self.0, |(host, _)| host)
+    }
+
     /// The endpoint as `HOST:PORT`.
     #[must_use]
     pub fn as_str(&self) -> &str {

@@ -76,7 +76,7 @@ Example:
     /// Keep the data of one instance, and give up those of the others
     Reseed(reseed::ReseedArgs),
     /// Change the policy of a service
-    #[command(after_help = help("set redis-server loss=available outage=350ms"))]
+    #[command(after_help = help("set redis-server loss=available outage=500ms"))]
     Set {
         /// Name of the service
         service: ServiceName,

@@ -1,8 +1,8 @@
 //! What every part of the leader may read during one step: the time, and the replicated state.
 
 use crate::{
-    Automation, HighWaterMark, Member, Millis, Moment, NodeId, NodeName, Note, PinKind, Scope,
-    ServerId, ServiceKind, State, Timestamp, Zone, lease,
+    Automation, Endpoint, HighWaterMark, Member, Millis, Moment, NodeId, NodeName, Note, PinKind,
+    Scope, ServerId, ServiceKind, State, Timestamp, Zone, lease,
 };
 use std::collections::BTreeSet;
 
@@ -72,6 +72,25 @@ impl<'a> Context<'a> {
         let services = names.filter_map(|name| self.state.services().get(name));
         let leases = services.map(|service| service.policy.lease());
         leases.max().unwrap_or(Millis(0))
+    }
+
+    /// What the loss of a node can add to an outage, because the leader may be lost with it. A new leader must assume that
+    /// its predecessor has granted leases for this long after its last message. 0 if no voter has the node's host.
+    pub fn leader_loss_with(&self, node: NodeId) -> Millis {
+        let is_beside_voter = |instance: &Endpoint| {
+            let voters = self
+                .voters
+                .iter()
+                .filter_map(|id| self.state.servers().get(id));
+            let mut addresses = voters.flat_map(|it| [&it.raft, &it.api]);
+            addresses.any(|it| it.host() == instance.host())
+        };
+        let names = self.state.services_on(node);
+        let mut instances = names.filter_map(|name| self.state.instance(name, node));
+        match instances.any(|it| is_beside_voter(&it.endpoint)) {
+            true => self.server.raft_lease,
+            false => Millis(0),
+        }
     }
 
     /// Whether a node can hold a primary.

@@ -100,6 +100,8 @@ pub enum Fact {
         objective: Millis,
         met: bool,
         node_lost: Millis,
+        /// If the leader is lost at the same moment. This counts for `met` if a server has the primary's host.
+        with_leader: Millis,
         exited: Millis,
         stuck: Millis,
     },

@@ -127,12 +127,13 @@ impl Display for Fact {
                 objective,
                 met,
                 node_lost,
+                with_leader,
                 exited,
                 stuck,
             } => write!(
                 f,
                 "the outage objective of {objective} is {}met. Expect {node_lost} without writes if the node is lost, \
-                 {exited} if the process exits, and {stuck} if it hangs",
+                 {with_leader} if Tenure's leader is lost with it, {exited} if the process exits, and {stuck} if it hangs",
                 if *met { "" } else { "not " }
             ),
             Self::Lease {

@@ -13,3 +13,15 @@ fn random_faults_cause_no_second_primary_and_no_lost_write() {
 fn further_seeds_break_nothing_and_meet_every_event() {
     check(further_seeds(), None);
 }
+
+/// A change of the world can take a seed away from its fault, so this does not replace a long run.
+#[test]
+#[ignore = "takes several seconds"]
+fn seeds_that_once_found_a_fault_pass() {
+    let seeds = [
+        524, // A failover waited for ever for a heartbeat of a primary that had exited and was then switched off.
+        747, // A replica that had caught up still counted as restarted.
+        2_127, // Orders for a lost storage node kept the lease of its primary running.
+    ];
+    check(Box::new(seeds.into_iter()), None);
+}

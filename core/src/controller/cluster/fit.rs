@@ -32,6 +32,13 @@ struct Renewal {
     by_leader: bool,
 }
 
+#[derive(Debug, Clone, Copy)]
+struct SentGrant {
+    /// The term and the number.
+    id: (u64, u64),
+    at: Moment,
+}
+
 /// The renewals of one member.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::controller) struct Renewals {
@@ -39,8 +46,10 @@ pub(in crate::controller) struct Renewals {
     /// The start of the current renewal: when the member last confirmed a grant, plus that grant's `stretch`. The
     /// second value is `LeaderLease::deaf` at that confirmation.
     confirmed: Option<(Moment, u64)>,
-    /// The term and the number of the first grant with a lease since the last confirmation.
-    awaited: Option<(u64, u64)>,
+    /// The first grant with a lease since the last confirmation.
+    awaited: Option<SentGrant>,
+    /// How long the latest confirmation took, from the moment when the leader made the grant.
+    round_trip: Millis,
     /// How much longer than configured the latest grant's heartbeat interval is, because the server is large. A fitted
     /// lease has no such extra time, so this time must not count as a stall.
     stretch: Millis,
@@ -55,6 +64,7 @@ impl Renewals {
             since: now,
             confirmed: None,
             awaited: None,
+            round_trip: Millis(0),
             stretch: Millis(0),
             period_began: now,
             slowest: Renewal::default(),
@@ -63,8 +73,10 @@ impl Renewals {
     }
 
     pub fn granted(&mut self, ctx: Context<'_>, grant: &Grant) {
-        self.awaited
-            .get_or_insert((grant.high_water_mark.term, grant.number));
+        self.awaited.get_or_insert(SentGrant {
+            id: (grant.high_water_mark.term, grant.number),
+            at: ctx.now,
+        });
         self.stretch = grant.heartbeat.minus(ctx.automation().fast_heartbeat);
     }
 
@@ -75,9 +87,10 @@ impl Renewals {
 
     /// Records the latest grant that the member has confirmed.
     pub fn heard(&mut self, ctx: Context<'_>, grant: (u64, u64), deaf: u64) {
-        if self.awaited.take_if(|awaited| grant >= *awaited).is_none() {
+        let Some(sent) = self.awaited.take_if(|awaited| grant >= awaited.id) else {
             return;
-        }
+        };
+        self.round_trip = ctx.now.since(sent.at);
         if ctx.now.since(self.period_began) >= PERIOD {
             self.period_began = ctx.now;
             self.slowest_before = std::mem::take(&mut self.slowest);
@@ -94,6 +107,12 @@ impl Renewals {
         }
         let by_leader = deaf.saturating_sub(deaf_before) / 1_000 > took.0 / 2;
         self.slowest = self.slowest.max(Renewal { took, by_leader });
+    }
+
+    /// How long the member now takes to confirm a grant. This includes the wait for its next heartbeat.
+    pub fn round_trip(&self, now: Moment) -> Millis {
+        let waited = self.awaited.map(|sent| now.since(sent.at));
+        self.round_trip.max(waited.unwrap_or_default())
     }
 
     /// The shortest lease that the member may get, and why it may get no shorter one.
@@ -126,7 +145,8 @@ impl Renewals {
             Policy::Peers(_) | Policy::Copies(_) => None,
         };
         let objective = ctx.state.services_on(node).filter_map(objective).min()?;
-        let lease = objective.minus(TAKEOVER).max(self.shortest(ctx).0);
+        let reserved = TAKEOVER.plus(ctx.leader_loss_with(node));
+        let lease = objective.minus(reserved).max(self.shortest(ctx).0);
         (lease < ctx.automation().fast_lease).then_some(lease)
     }
 }

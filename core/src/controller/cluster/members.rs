@@ -21,6 +21,8 @@ pub(in crate::controller) struct MemberState {
     /// A server through which a grant has not arrived, and until when the leader prefers another one.
     pub avoided: Option<(ServerId, Moment)>,
     pub heard_at: Moment,
+    /// The latest heartbeat that ended a silence of half a lease or more.
+    pub returned_at: Option<Moment>,
     /// When the member last confirmed a new grant. This shows that grants reach it.
     pub hears_at: Moment,
     /// One entry for each status of `beat`, in the same order.
@@ -176,6 +178,7 @@ impl Members {
                 .and_then(|it| it.avoided)
                 .filter(|(_, until)| now < *until),
             heard_at: now,
+            returned_at: known.as_ref().and_then(|it| it.returned_at),
             hears_at,
             tracks,
             lost: false,
@@ -361,6 +364,22 @@ impl MemberState {
     /// The member's lease as if no outage objective shortened it, with the clock drift added.
     pub fn unfitted_lease(&self, ctx: Context<'_>) -> Millis {
         ctx.primary_lease().max(ctx.with_drift(self.service_lease))
+    }
+
+    pub fn half_lease(&self, ctx: Context<'_>) -> Millis {
+        Millis(self.intervals(ctx).0.0 / 2)
+    }
+
+    /// Whether the member's heartbeats have arrived without a long gap for half a lease.
+    pub fn is_heard_steadily(&self, ctx: Context<'_>) -> bool {
+        let half = self.half_lease(ctx);
+        self.silent(ctx.now) < half && self.returned_at.is_none_or(|at| ctx.now.since(at) >= half)
+    }
+
+    /// Whether the leader's grants use up most of their lease on the way to the member.
+    pub fn gets_grants_late(&self, ctx: Context<'_>) -> bool {
+        let (_, heartbeat) = self.intervals(ctx);
+        self.renewals.round_trip(ctx.now).minus(heartbeat) > self.half_lease(ctx)
     }
 
     /// Whether a member that can hold a primary has missed three heartbeats.

@@ -103,6 +103,9 @@ impl Cluster {
                 known.renewals.heard(ctx, known.beat.heard, deaf);
                 known.fitted = known.renewals.fit(ctx, member.node);
                 known.service_lease = ctx.service_lease(member.node);
+                if before.is_some() && silence >= known.half_lease(ctx) {
+                    known.returned_at = Some(ctx.now);
+                }
             } else {
                 self.fast.remove(&member.node);
                 known.renewals = fit::Renewals::new(ctx.now);
@@ -171,10 +174,24 @@ impl Cluster {
 
     /// Whether this node's zone has lost more nodes within the storm window than the budget allows.
     pub fn is_storm(&self, ctx: Context<'_>, node: NodeId) -> bool {
+        exceeds_storm_budget(ctx, &self.lost_in_zone_of(ctx, node))
+    }
+
+    /// What [`Self::is_storm`] would say if this node were lost now.
+    pub fn would_be_storm(&self, ctx: Context<'_>, node: NodeId) -> bool {
+        let mut lost = self.lost_in_zone_of(ctx, node);
+        lost.insert(node);
+        exceeds_storm_budget(ctx, &lost)
+    }
+
+    fn lost_in_zone_of(&self, ctx: Context<'_>, node: NodeId) -> BTreeSet<NodeId> {
         let zone = ctx.zone_of(node);
         let of_zone = self.losses.iter().filter(|lost| lost.zone == zone);
-        let lost: BTreeSet<_> = of_zone.map(|lost| lost.node).collect();
-        let budget = usize::try_from(ctx.automation().storm_budget).unwrap_or(usize::MAX);
-        lost.len() > budget
+        of_zone.map(|lost| lost.node).collect()
     }
+}
+
+fn exceeds_storm_budget(ctx: Context<'_>, lost: &BTreeSet<NodeId>) -> bool {
+    let budget = usize::try_from(ctx.automation().storm_budget).unwrap_or(usize::MAX);
+    lost.len() > budget
 }

@@ -236,7 +236,7 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
     if is_early || view.now < observed.leases.until(primary) {
         return Assessment::Watching(Blocker::LeaseMayRun { node, silent });
     }
-    if view.others().all(|other| view.status(other).is_none()) {
+    if !is_silent_alone(view) {
         let service = view.name.clone();
         return Assessment::Watching(Blocker::NoOtherAgent { service });
     }
@@ -275,6 +275,17 @@ fn silent(view: &View<'_>, observed: &Observed, primary: Member) -> Assessment {
         fence: Some(FenceProof::LeaseOver { silent }),
         evidence,
     })
+}
+
+/// Promise 7: whether another agent shows that the silence is the primary's, and not that of the way to the servers.
+///
+/// If all nodes fall silent together, one of them is still the first to be overdue, and another the first to return.
+fn is_silent_alone(view: &View<'_>) -> bool {
+    let is_missed = !view.missing_primary().is_empty();
+    let heard = view.others().filter_map(|other| view.heard(other));
+    heard
+        .filter(|known| known.status(view.name).is_some())
+        .any(|known| is_missed || known.is_heard_steadily(view.ctx))
 }
 
 /// Whether the primary seems to have failed together with the previous leader, as it does if they share a machine.

@@ -173,6 +173,7 @@ impl ServiceState {
         let (_, heartbeat) = view.intervals();
         let least = lease.minus(heartbeat).plus(COMMIT.0);
         let most = lease.plus(heartbeat).plus(automation.survey).plus(COMMIT.1);
+        let most = most.plus(wait_of_new_leader(view, lost));
         let most = decision
             .as_ref()
             .map_or(most, |to| most.plus(lag(view, *to)));
@@ -208,6 +209,9 @@ impl ServiceState {
     fn successor(&self, view: &View<'_>) -> Result<NodeId, Blocker> {
         restraint::check(view)?;
         let mut input = candidates::from_heartbeats(view, &self.observed);
+        input.lossless = view
+            .primary_node()
+            .is_some_and(|it| view.cluster.would_be_storm(view.ctx, it));
         // Between heartbeats, positions differ by the writes in flight. A real survey comes after the fence, when
         // linked replicas have received them. So a linked replica counts as complete, if its position can be compared.
         let primary_at = input.primary.clone();
@@ -370,6 +374,16 @@ fn facts(view: &View<'_>, observed: &Observed) -> Vec<Fact> {
     facts
 }
 
+/// How much longer a new leader would wait for the primary's lease. 0 if the leader cannot be lost with this node.
+fn wait_of_new_leader(view: &View<'_>, lost: NodeId) -> Millis {
+    let longest = view.ctx.automation().longest_lease();
+    let assumed = view.assignment.lease_limit.unwrap_or(longest);
+    match view.ctx.leader_loss_with(lost) {
+        Millis(0) => Millis(0),
+        wait => wait.plus(assumed.minus(view.intervals().0)),
+    }
+}
+
 /// The lease that a node gets at its next heartbeat.
 fn next_lease(view: &View<'_>, node: Option<NodeId>) -> Millis {
     let fitted = |node| view.cluster.members.get(node)?.renewals.fit(view.ctx, node);
@@ -407,10 +421,12 @@ fn objective_fact(view: &View<'_>, observed: &Observed) -> Fact {
         .map(|it| observed.leases.until(it).since(view.now));
     let longer = left.filter(|left| *left > view.ctx.with_drift(next));
     let node_lost = longer.unwrap_or(next).plus(TAKEOVER);
+    let leader_loss = view.primary_node().map(|it| view.ctx.leader_loss_with(it));
     Fact::Objective {
         objective,
-        met: node_lost <= objective,
+        met: node_lost.plus(leader_loss.unwrap_or_default()) <= objective,
         node_lost,
+        with_leader: node_lost.plus(view.ctx.server.raft_lease),
         exited: TAKEOVER,
         // A frozen store fails the switchover and confirms no fence. Then the leader waits for its lease.
         stuck: view

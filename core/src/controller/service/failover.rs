@@ -118,8 +118,8 @@ impl Failover {
         let over = view.now >= observed.leases.until(self.change.primary);
         // A heartbeat from before the failover began proves nothing. The leader had not told the primary
         // to stop yet.
-        let known = view.primary().filter(|known| known.is_heard(view.ctx));
-        let known = known.filter(|known| known.heard_at >= self.since);
+        let heard = view.primary().filter(|known| known.is_heard(view.ctx));
+        let known = heard.filter(|known| known.heard_at >= self.since);
         let status = known.and_then(|known| known.status(view.name));
         if let Some(status) =
             status.filter(|status| over && status.primary_state.writes_in().is_none())
@@ -137,7 +137,7 @@ impl Failover {
         let has_exited = |it: &InstanceStatus| {
             it.presence == Presence::Exited && it.primary_state.writes_in().is_none()
         };
-        if view.primary_status().is_some_and(has_exited) {
+        if heard.is_some() && view.primary_status().is_some_and(has_exited) {
             return None;
         }
         let silent = view.now.since(self.change.base);

@@ -34,7 +34,9 @@ impl LeaseLimit {
         let Some(primary) = view.primary().filter(|_| view.may_grant()) else {
             return;
         };
-        let limit = primary.fitted.map(|_| primary.intervals(view.ctx).0);
+        // An objective that needs no shorter lease must not wait for the longer lease of another service either.
+        let has_objective = primary.fitted.is_some() || view.policy.outage_ms > Millis(0);
+        let limit = has_objective.then(|| primary.intervals(view.ctx).0);
         let is_due = match self.open(view) {
             Some(open) => view.now.since(open.at) >= RETRY_AFTER,
             None => limit != view.assignment.lease_limit,

@@ -394,7 +394,11 @@ impl ServiceState {
         let is_silent = matches!(self.stage, Stage::RollCall(_)) || roll_call::is_due(view);
         let directive = self.directives.get(&member.node).filter(|_| !is_silent)?;
         if matches!(directive.wanted, DesiredRole::Primary { .. }) && view.may_grant() {
-            let until = view.now.after(view.primary_lease());
+            // The member counts from the heartbeat that the grant answers. If the leader counted from now, each new order
+            // for another service on a lost node would put the failover off.
+            let answered = view.cluster.members.member(member);
+            let since = answered.map_or(view.now, |known| known.heard_at);
+            let until = since.after(view.primary_lease());
             self.observed.leases.granted(member, until);
         }
         Some(directive.clone())

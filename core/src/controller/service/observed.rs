@@ -59,6 +59,8 @@ impl Observed {
         };
         if !status.data_intact {
             self.restarted.insert(member.node, None);
+        } else if status.report.facts.has_caught_up {
+            self.restarted.remove(&member.node);
         }
         let inherited = view.cluster.lease.inherited_until(view.ctx, None);
         let is_assigned = view.assignment.primary == Some(member);
@@ -134,7 +136,8 @@ impl Observed {
     pub fn note_idle(&mut self, view: &View<'_>) {
         let status = view.primary_status();
         let idle = status.is_some_and(|status| status.primary_state.writes_in().is_none());
-        self.idle_since = (idle && view.may_grant()).then(|| self.idle_since.unwrap_or(view.now));
+        let since = self.idle_since.filter(|_| !is_leader_late(view));
+        self.idle_since = (idle && view.may_grant()).then(|| since.unwrap_or(view.now));
     }
 
     pub fn on_new_primary(&mut self, now: Moment) {
@@ -169,6 +172,21 @@ impl Observed {
             .as_ref()
             .filter(|it| it.epoch == view.assignment.epoch)
     }
+}
+
+/// Promise 7: whether the leader's grants are late at every instance. That is no fault of the primary, and a successor
+/// could not serve either.
+fn is_leader_late(view: &View<'_>) -> bool {
+    let round_trip = |node| Some(view.heard(node)?.renewals.round_trip(view.now));
+    let (Some(own), Some(slowest_other)) = (
+        view.primary_node().and_then(round_trip),
+        view.others().filter_map(round_trip).max(),
+    ) else {
+        return false;
+    };
+    let mut heard = view.nodes().filter_map(|node| view.heard(node));
+    // A primary that gets no grants at all is worse off than the others.
+    heard.all(|it| it.gets_grants_late(view.ctx)) && own <= slowest_other.plus(view.primary_lease())
 }
 
 /// Whether the primary is the service's first one, and has not confirmed its role yet.

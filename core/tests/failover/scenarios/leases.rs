@@ -41,6 +41,18 @@ fn is_replaced_late(mut world: World) {
 }
 
 #[test]
+fn an_objective_spares_a_new_leader_the_long_lease_of_another_service() {
+    let mut world = beside_a_slow_service(520, &[4, 5]);
+    let objective = Millis(2_000);
+    world.set_objective(objective);
+    world.run(Millis(8_000));
+    world.kill_server(world.leader().expect("a leader"));
+    world.isolate(1);
+    world.run_until(objective, |world| world.epoch() > 1 && world.serves());
+    done(world);
+}
+
+#[test]
 fn a_stall_within_the_lease_causes_no_failover() {
     let mut world = world(501);
     lengthen(&mut world, &service());
@@ -175,5 +187,44 @@ fn the_health_does_not_wait_for_a_long_lease() {
             matches!(severity, Severity::Unknown | Severity::Critical),
             "{lost:?}: {found:?}"
         );
+    }
+}
+
+/// Promise 7. A grant that is slower than its lease is of no use to any node, so a successor could not serve either.
+#[test]
+fn slow_servers_move_no_primary() {
+    for control_loss in [ControlLoss::Fence, ControlLoss::Pledge] {
+        for queue in [300, 700, 950, 1_100, 1_500, 3_000].map(Millis) {
+            let mut setup = Setup::new(queue.0, LossPolicy::Never);
+            setup.automation.control_loss = control_loss;
+            let mut world = begun(&setup);
+            world.net.server_queue = queue;
+            world.run(Millis(10_000));
+            world.net.server_queue = Millis(0);
+            world.run(Millis(3_000));
+            assert!(world.serves(), "{queue}\n{}", world.describe());
+            assert_eq!(world.epoch(), 1, "{queue}, {control_loss:?}");
+            done(world);
+        }
+    }
+}
+
+/// Promise 7. The leader notices the silence of one node first, and hears one of them first afterwards.
+#[test]
+fn a_silence_of_all_nodes_moves_no_primary() {
+    for silence in [700, 900, 1_100, 1_500, 3_000, 15_000].map(Millis) {
+        let mut world = world(silence.0);
+        for node in [1, 2, 3] {
+            world.cut_from_servers(node);
+            world.run(Millis(100));
+        }
+        world.run(silence);
+        world.heal();
+        world.cut_from_servers(1);
+        world.run(Millis(200));
+        world.heal();
+        world.run(Millis(3_000));
+        assert_eq!(world.epoch(), 1, "{silence}");
+        seamless(&world);
     }
 }

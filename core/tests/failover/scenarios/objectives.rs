@@ -3,7 +3,7 @@
 use super::{begun, done, seamless};
 use crate::failover::world::{Setup, World, service};
 use tenure_core::decision::{Fact, LeaseLimit};
-use tenure_core::{ControlLoss, LossPolicy, Millis};
+use tenure_core::{Command, ControlLoss, Endpoint, LossPolicy, Millis, Outcome, ServerId};
 
 const OBJECTIVE: Millis = Millis(400);
 
@@ -56,6 +56,29 @@ fn a_lost_node_is_replaced_within_the_objective() {
         world.run_until(OBJECTIVE, |world| world.moved_to(2));
         done(world);
     }
+}
+
+#[test]
+fn an_objective_covers_the_loss_of_a_leader_on_the_machine_of_the_primary() {
+    let mut world = fitted(6, ControlLoss::Pledge);
+    let admitted = world.commit(Command::AdmitServer {
+        id: ServerId(1),
+        raft: Endpoint::new("n1:7000").unwrap(),
+        api: Endpoint::new("n1:7001").unwrap(),
+    });
+    assert!(matches!(admitted, Outcome::Done(_)), "{admitted:?}");
+    world.run(Millis(1_000));
+    assert!(!is_met(&world));
+
+    let objective = Millis(800);
+    world.set_objective(objective);
+    world.run(Millis(2_000));
+    assert!(is_met(&world));
+    assert!(lease(&world, "n1").0 < lease(&world, "n2").0);
+    world.kill_server(1);
+    world.isolate(1);
+    world.run_until(objective, |world| world.moved_to(2));
+    done(world);
 }
 
 #[test]

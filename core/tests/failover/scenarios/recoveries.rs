@@ -146,3 +146,15 @@ fn the_election_is_not_added_to_the_lease_of_a_primary_that_is_lost_with_the_lea
         done(world);
     }
 }
+
+#[test]
+fn a_replica_that_has_caught_up_counts_although_the_primary_could_not_tell_its_position() {
+    let mut world = world(9);
+    world.store_mut(1).is_mute = true;
+    world.kill_store(2);
+    world.restart_store(2);
+    world.run(Millis(2_000));
+    world.kill_store(1);
+    world.run_until(Millis(2_000), |it| it.epoch() > 1 && it.serves());
+    done(world);
+}
