@@ -88,6 +88,8 @@ pub struct Store {
     pub history: u64,
     /// The history that Redis named before, and the length of the log then.
     parent: Option<(u64, usize)>,
+    /// The histories that it has begun as primary since it last told its position.
+    untold_histories: Vec<u64>,
     /// The length of the log at Redis's offset 0.
     base: usize,
     /// Who wrote the log. The last spans may lie beyond its end.
@@ -167,6 +169,7 @@ impl Store {
             overwritten: Vec::new(),
             history: 0,
             parent: None,
+            untold_histories: Vec::new(),
             base: 0,
             spans: Vec::new(),
             lag: Millis(0),
@@ -333,6 +336,7 @@ impl Store {
         seen.health = self.reported_health(now);
         seen.facts = InstanceFacts {
             test_write: self.test_write(),
+            has_caught_up: self.run > 1 && self.recovery == Recovery::Complete,
             ..self.facts.clone()
         };
         if self.is_peer {
@@ -342,10 +346,7 @@ impl Store {
         seen.position = self.position(now);
         self.shown_position = seen.position.clone();
         seen.continues = self.continues.filter(|_| seen.position.history().is_some());
-        let has_role = self.recovery == Recovery::Complete && (self.linked || self.is_open());
-        if has_role || seen.continues == Some(self.seen_complete) {
-            self.seen_complete = self.run;
-        }
+        self.note_evidence(&seen);
         seen.role = if self.writable && self.fenced {
             Observed::Fenced
         } else if self.writable {
@@ -373,6 +374,40 @@ impl Store {
             seen.stalled = now.since(self.jammed_since).max(Millis(1));
         }
         seen
+    }
+
+    /// Notes what an agent can know after this observation.
+    fn note_evidence(&mut self, seen: &Observation) {
+        // The position of a replica that fails to apply its writes does not show that it has caught up.
+        let follows = self.linked && !self.is_broken;
+        let has_role = self.recovery == Recovery::Complete && (follows || self.is_open());
+        if has_role || seen.continues == Some(self.seen_complete) {
+            self.seen_complete = self.run;
+        }
+        if self.is_open() && seen.position.history().is_some() {
+            self.untold_histories.clear();
+        }
+    }
+
+    /// Whether the positions of two replicas show which has more.
+    pub fn is_comparable_with(&self, other: &Self) -> bool {
+        let is_child = |a: &Self, b: &Self| {
+            a.parent
+                .is_some_and(|(history, until)| history == b.history && until >= b.log.len())
+        };
+        self.flavor != Flavor::Redis
+            || self.is_stateless
+            || self.history == other.history
+            || is_child(self, other)
+            || is_child(other, self)
+    }
+
+    /// Whether nobody can know that this Redis has its data from that primary. Redis names only its latest two histories.
+    pub fn has_untold_origin(&self, primary: &Self) -> bool {
+        self.flavor == Flavor::Redis
+            && self
+                .parent
+                .is_some_and(|(history, _)| primary.untold_histories.contains(&history))
     }
 
     /// Whether the store has attached to the primary of this epoch.
@@ -616,7 +651,7 @@ impl Store {
         };
         if is_new {
             self.branch(epoch, next);
-
+            self.untold_histories.push(self.history);
             self.log
                 .extend((self.flavor == Flavor::Sql).then_some(u64::MAX - next));
         }

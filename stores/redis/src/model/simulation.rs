@@ -45,6 +45,7 @@ fn seeds_that_once_found_a_fault_pass() {
     let seeds = [
         562,    // A restarted and stuck primary got one epoch after the other.
         1_087,  // The result of a fetch counted after the copy was deleted.
+        3_971,  // The forecast overlooked that the loss of the primary would make a storm.
         7_639,  // A restarted primary admitted its replicas.
         20_660, // A replica with an old goal discarded the last copy.
         26_548, // A primary that served was said to fail.

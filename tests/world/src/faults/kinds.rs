@@ -194,7 +194,9 @@ pub const FAULTS: &[FaultKind] = &[
         store.fenced |= store.writable && !is_mute;
     }),
     (3, "agent's login refused", |world, node, _| {
-        world.bar_agent(node)
+        // Stores are fenced so briefly that a random choice would hardly ever meet one.
+        let fenced = world.node_ids().find(|it| world.store(*it).fenced);
+        world.bar_agent(fenced.unwrap_or(node));
     }),
     (7, "stores repaired", |world, _, _| repair_stores(world)),
     (14, "second fault during a recovery", |world, _, _| {

@@ -125,7 +125,12 @@ impl World {
             .iter()
             .filter(|it| self.net.talk(Place::Node(primary), Place::Node(**it)));
         // Only a replica can show that somebody has restored a backup during a restart.
-        let is_checked = store.is_open() || !replicas.is_empty();
+        // If none was in sync yet, the unacknowledged writes of its predecessor look like the sign of such a restore.
+        let is_outrun = self.assignment().in_sync.len() == 1
+            && self
+                .node_ids()
+                .any(|it| self.store(it).log.last() > store.log.last());
+        let is_checked = store.is_open() || (!replicas.is_empty() && !is_outrun);
         store.is_provably_complete()
             && !store.is_stateless
             && is_checked
@@ -145,7 +150,12 @@ impl World {
             .acknowledgers()
             .partition(|it| replicas.contains(&it.0) && self.can_testify(it.0));
         let has_recent_writes = policy.stateless || missing.len() < policy.write_acks as usize;
-        if !has_recent_writes || !witnesses.iter().any(|it| assignment.in_sync.contains(it)) {
+        let stores = || witnesses.iter().map(|it| self.store(it.0));
+        let are_comparable = stores().all(|a| stores().all(|b| a.is_comparable_with(b)));
+        if !has_recent_writes
+            || !are_comparable
+            || !witnesses.iter().any(|it| assignment.in_sync.contains(it))
+        {
             return Some(Excuse::NotProvable);
         }
         let has_most = |node: &&NodeId| {
@@ -165,6 +175,7 @@ impl World {
     fn can_testify(&self, node: u64) -> bool {
         let store = self.store(node);
         let is_comparable = store.follows_history_of(self.assignment().epoch)
+            && !store.has_untold_origin(self.store(self.primary()))
             && (store.flavor != Flavor::Redis || store.offset_at(store.log.len()) > 0);
         store.is_stateless || (store.is_provably_complete() && is_comparable)
     }

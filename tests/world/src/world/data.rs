@@ -104,6 +104,7 @@ impl World {
                 continue;
             }
             let (number, has_agent) = (self.next_write, self.node(node).agent.is_some());
+            let has_lease = self.believes(node, service).is_some();
             let Some(store) = &mut self.node_mut(node).stores[service] else {
                 continue;
             };
@@ -117,6 +118,7 @@ impl World {
                     epoch,
                     when,
                     has_agent,
+                    has_lease,
                 });
                 self.next_write += 1;
             }

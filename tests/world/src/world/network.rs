@@ -36,6 +36,8 @@ pub struct Network {
     /// The links that are cut, each in one direction.
     pub cuts: BTreeSet<(Place, Place)>,
     pub weather: Weather,
+    /// How long each message of a server waits before it leaves for a node, as it does on an overloaded machine.
+    pub server_queue: Millis,
     /// When the latest message of a relay arrives: a stream keeps its order.
     streams: BTreeMap<(u64, u64), Moment>,
     /// How many messages were sent.
@@ -72,7 +74,11 @@ impl World {
             let wait = self.transit();
             self.at(wait, event.clone());
         }
-        let arrives = self.transit();
+        let queued = match from {
+            Place::Server(_) => self.net.server_queue,
+            Place::Node(_) => Millis(0),
+        };
+        let arrives = self.transit().after(queued);
         self.at(arrives, event);
     }
 

@@ -20,6 +20,8 @@ pub(super) struct Taken {
     pub when: Moment,
     /// Whether an agent ran that could have stopped the primary.
     pub has_agent: bool,
+    /// A frozen machine that wakes up takes writes without a lease until its agent has fenced it. No bound covers those.
+    pub has_lease: bool,
 }
 
 #[derive(Clone, Default)]
@@ -169,7 +171,7 @@ impl World {
         let has: BTreeSet<u64> = store.log.iter().copied().collect();
         let before = taken.iter().filter(|it| it.epoch.next() == store.epoch);
         let lost: Vec<Moment> = before
-            .filter(|it| !has.contains(&it.number))
+            .filter(|it| !has.contains(&it.number) && (stopped || it.has_lease))
             .map(|it| it.when)
             .collect();
         if let Some((first, last)) = lost.first().zip(lost.last()) {
@@ -212,6 +214,9 @@ impl World {
         if copy.works(0) == Some(false) {
             self.check_availability(copy);
         } else {
+            if !self.serves() && copy.works(0) == Some(true) {
+                self.count("outage ended by itself");
+            }
             self.check_forecast(copy);
         }
     }
