@@ -96,41 +96,54 @@ async fn first_needless_outage(
     service: &ServiceName,
     acknowledged: watch::Receiver<u64>,
 ) -> String {
-    let (mut sound, mut worked) = (BTreeMap::new(), Instant::now());
+    let (mut sound, mut worked) = (StayedSound::default(), Instant::now());
     loop {
         let before = *acknowledged.borrow();
         sleep(EVERY).await;
         let works = *acknowledged.borrow() > before;
         let Ok(Ok((_, explained))) = timeout(EVERY, client.admin().explain(service)).await else {
-            sound.clear();
+            sound = StayedSound::default();
             continue;
         };
-        let (now, blocker) = (
-            sound_instances(&explained.facts),
-            explained.decision.as_ref().err(),
-        );
+        if works {
+            worked = Instant::now();
+        }
+        let blocker = explained.decision.as_ref().err();
+        // The leader's word that the service serves counts only if the writers agree.
+        let blocker = blocker.filter(|it| works || **it != Blocker::Serving);
+        sound.note(sound_instances(&explained.facts), blocker);
+        if sound.could_serve() && worked.elapsed() > SERVES_WITHIN {
+            return format!(
+                "{sound:?} could serve, but writes have failed for {SERVES_WITHIN:?}: {explained:?}"
+            );
+        }
+    }
+}
+
+/// The instances that have been sound since the service was last fully redundant, with their offsets then.
+#[derive(Debug, Default)]
+struct StayedSound(BTreeMap<NodeName, u64>);
+
+impl StayedSound {
+    fn note(&mut self, now: BTreeMap<NodeName, u64>, blocker: Option<&Blocker>) {
         let is_held = |it: &Blocker| {
             matches!(
                 it.kind(),
                 BlockerKind::Paused | BlockerKind::Pinned | BlockerKind::AntiFlap
             )
         };
-        if works {
-            worked = Instant::now();
-        }
-        if works && now.len() == NODES && blocker == Some(&Blocker::Serving) {
-            sound = now;
+        if now.len() == NODES && blocker == Some(&Blocker::Serving) {
+            self.0 = now;
         } else if blocker.is_some_and(is_held) {
-            sound.clear();
+            self.0.clear();
         } else {
             // An offset that goes back shows a crash between two looks.
-            sound.retain(|node, offset| now.get(node) >= Some(offset));
+            self.0.retain(|node, offset| now.get(node) >= Some(offset));
         }
-        if sound.len() >= NODES - 1 && worked.elapsed() > SERVES_WITHIN {
-            return format!(
-                "{sound:?} could serve, but writes have failed for {SERVES_WITHIN:?}: {explained:?}"
-            );
-        }
+    }
+
+    fn could_serve(&self) -> bool {
+        self.0.len() >= NODES - 1
     }
 }
 
@@ -151,4 +164,25 @@ fn sound_instances(facts: &[Fact]) -> BTreeMap<NodeName, u64> {
         Some((node.clone(), offset.filter(|_| is_sound)?))
     };
     facts.iter().filter_map(sound).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(offsets: &[u64]) -> BTreeMap<NodeName, u64> {
+        let names = (1..).map(|it| NodeName::new(&format!("db-{it}")).unwrap());
+        names.zip(offsets.iter().copied()).collect()
+    }
+
+    #[test]
+    fn one_lost_instance_is_no_excuse_but_the_crash_of_a_second_is() {
+        let mut sound = StayedSound::default();
+        sound.note(at(&[9, 9, 9]), Some(&Blocker::Serving));
+        sound.note(at(&[9, 12]), None);
+        assert!(sound.could_serve());
+        sound.note(at(&[9, 3]), None);
+        sound.note(at(&[9, 12]), None);
+        assert!(!sound.could_serve());
+    }
 }

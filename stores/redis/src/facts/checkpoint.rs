@@ -185,3 +185,119 @@ impl Inheritance {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::info::{AppendOnlyFile, HistoryPosition, Replication};
+
+    /// A primary that saves snapshots. The offset is also the number of its latest test write.
+    fn with_snapshots(offset: u64) -> Status {
+        Status {
+            process: Default::default(),
+            replication: Replication {
+                upstream: None,
+                track: HistoryPosition {
+                    history: "a".to_owned(),
+                    offset,
+                    before: None,
+                },
+                attached: Vec::new(),
+                backlog_from: Some(1),
+                is_at_start: false,
+            },
+            persistence: Default::default(),
+            memory: Default::default(),
+            keys: 5,
+            rejected: 0,
+            is_failing_over: false,
+            is_probed: true,
+            test_write: Some(TestWrite {
+                epoch: Epoch(1),
+                number: offset,
+            }),
+            link: String::new(),
+            link_silent_s: 0,
+            config: [("save", "60 1".to_owned())].into(),
+        }
+    }
+
+    fn with_append_only_file(offset: u64, appendfsync: &str) -> Status {
+        let mut own = with_snapshots(offset);
+        own.persistence.append_only = Some(AppendOnlyFile {
+            bytes: offset,
+            is_settled: true,
+        });
+        own.config.insert("appendfsync", appendfsync.to_owned());
+        own.config
+            .insert("no-appendfsync-on-rewrite", "no".to_owned());
+        own
+    }
+
+    fn crashed(own: &Status) -> Checkpoint {
+        Checkpoint::of(own, 1, None)
+    }
+
+    fn exited(own: &Status) -> Checkpoint {
+        let mut checkpoint = crashed(own);
+        checkpoint.note_clean_exit();
+        checkpoint
+    }
+
+    #[test]
+    fn a_snapshot_counts_only_after_a_clean_exit() {
+        let before = with_snapshots(100);
+        assert!(exited(&before).is_loaded_by(&with_snapshots(100)));
+        assert!(!exited(&before).is_loaded_by(&with_snapshots(99)));
+        assert!(!crashed(&before).is_loaded_by(&with_snapshots(120)));
+    }
+
+    #[test]
+    fn a_snapshot_from_before_the_reading_does_not_prove_a_save_at_the_exit() {
+        let mut before = with_snapshots(100);
+        before.persistence.may_be_saved = true;
+        assert!(!exited(&before).is_loaded_by(&with_snapshots(100)));
+        assert!(exited(&before).is_loaded_by(&with_snapshots(101)));
+    }
+
+    #[test]
+    fn a_clean_exit_without_save_points_proves_nothing() {
+        let mut before = with_snapshots(100);
+        before.config.clear();
+        assert!(!exited(&before).is_loaded_by(&with_snapshots(120)));
+    }
+
+    #[test]
+    fn a_final_position_needs_no_exit_status() {
+        let mut before = with_snapshots(100);
+        before.process.is_shutting_down = true;
+        assert!(crashed(&before).is_loaded_by(&with_snapshots(100)));
+        assert!(!crashed(&before).is_loaded_by(&with_snapshots(99)));
+    }
+
+    #[test]
+    fn an_append_only_file_counts_after_a_crash_only_if_each_write_was_synced() {
+        let after = with_append_only_file(120, "always");
+        let mut before = with_append_only_file(100, "always");
+        assert!(crashed(&before).is_loaded_by(&after));
+        assert!(!crashed(&with_append_only_file(100, "everysec")).is_loaded_by(&after));
+        before
+            .config
+            .insert("no-appendfsync-on-rewrite", "yes".to_owned());
+        assert!(!crashed(&before).is_loaded_by(&after));
+    }
+
+    #[test]
+    fn an_older_file_or_a_snapshot_does_not_stand_for_the_append_only_file() {
+        let before = crashed(&with_append_only_file(100, "always"));
+        assert!(!before.is_loaded_by(&with_append_only_file(99, "always")));
+        assert!(!before.is_loaded_by(&with_snapshots(100)));
+    }
+
+    #[test]
+    fn the_journal_gets_a_new_checkpoint_as_the_test_writes_go_on() {
+        let at = |number| crashed(&with_append_only_file(number, "always"));
+        assert!(at(100).stands_for(&at(200)));
+        assert!(!at(100).stands_for(&at(100 + JOURNAL_EVERY_MS)));
+    }
+}
