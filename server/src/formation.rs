@@ -82,7 +82,7 @@ async fn form(
     raft: &Raft,
     links: &Arc<Links>,
 ) -> Result<(), String> {
-    if servers.is_empty() {
+    if servers.is_empty() && matches!(raft.is_initialized().await, Ok(false)) {
         tracing::info!(
             server = own,
             "this server is not a member of a cluster yet; waiting for the leader to add it. Unless it joined with a \
