@@ -99,7 +99,7 @@ fn blocked_failovers_do_not_block_the_repair_of_copies() {
     }
     bench.pause(&names[1]);
     bench.pass(2_000, &[1, 2, 3, 4, 5]);
-    bench.pass(2_500, &[2, 3, 4, 5]);
+    bench.pass(3_400, &[2, 3, 4, 5]);
     assert_eq!(bench.lost(), [1]);
     bench.resume(&names[1]);
     bench.pass(100, &[]);

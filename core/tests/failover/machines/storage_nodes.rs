@@ -322,8 +322,10 @@ impl Bench {
         orders.last().unwrap_or_default()
     }
 
-    /// Lets time pass while these nodes beat each second.
+    /// Lets time pass while these nodes beat each second, or every 100 ms if they also run a service with a primary.
     pub fn pass(&mut self, span: u64, alive: &[u64]) {
+        let has_primary = self.state.assignment(&redis(1)).is_some();
+        let ticks_per_beat = if has_primary { 5 } else { 50 };
         for tick in 0..span / 20 {
             self.now = self.now.after(Millis(20));
             self.tell(ControllerInput::Quorum(self.now));
@@ -331,7 +333,7 @@ impl Bench {
             for server in servers {
                 self.tell(ControllerInput::RelayAlive(ServerId(server)));
             }
-            if tick % 50 == 0 {
+            if tick % ticks_per_beat == 0 {
                 for node in alive {
                     self.beat(*node, Presence::Running, Vec::new());
                 }
