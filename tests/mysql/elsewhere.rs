@@ -143,6 +143,30 @@ async fn a_copy_that_lacks_a_table_is_made_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs mariadbd"]
+async fn a_missing_table_of_innodb_is_noticed_with_or_without_the_right_to_see_it() {
+    for right in [
+        "GRANT REFERENCES ON *.* TO",
+        "REVOKE REFERENCES ON *.* FROM",
+    ] {
+        let mut deployment = Deployment::with_primary_elsewhere().await;
+        let right = format!("{right} {}", AGENT.name);
+        let table = "CREATE TABLE app.orders (id INT) ENGINE = InnoDB";
+        deployment.tell(PRIMARY, &[table, &right]).await;
+        let script = format!(
+            "{}backup --stream=xbstream --tables-exclude=app.orders\n",
+            deployment.backup_there()
+        );
+        let backup = deployment.program("backup", &script);
+        deployment.told_how(format!("backup = {backup}\n")).await;
+        deployment.whole().await;
+        deployment.comes_too_late().await;
+        deployment.names(LATE, "lacks app.orders").await;
+        deployment.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
 async fn what_a_failed_program_has_left_is_no_copy() {
     let deployment = with_a_bad_first_copy(LOSE_ROWS, "exit 1").await;
     deployment.ends_with_all_rows().await;

@@ -123,6 +123,7 @@ async fn no_account(connector: &Connector, user: &str, why: &str) -> InspectionF
     let statements = [
         vec![sql::advise_unlogged(), sql::advise_account(&account)],
         grants(&rights(dialect), &account, &[]),
+        grants(&[sql::SEES_ALL_TABLES], &account, &[]),
     ]
     .concat();
     InspectionFinding::critical(format!(
@@ -132,18 +133,27 @@ async fn no_account(connector: &Connector, user: &str, why: &str) -> InspectionF
     .repaired_by(statements)
 }
 
-/// Warns of tables that a copy of all data would leave empty.
+/// Warns of tables that a copy of all data would leave empty, or could leave out unnoticed.
 async fn of_tables(
     connections: &Connections,
     method: CopyMethod,
     own: &Status,
+    account: &str,
 ) -> Result<Option<InspectionFinding>, Unreadable> {
     let tables = Tables::of(&connections.connector).await?;
     let left_behind = tables.left_behind_by(method, own.values.text("datadir").as_ref());
-    Ok(left_behind.map(|why| {
-        InspectionFinding::warning(format!(
+    if let Some(why) = left_behind {
+        return Ok(Some(InspectionFinding::warning(format!(
             "the agent would be unable to rebuild a replica, because {why}"
-        ))
+        ))));
+    }
+    Ok((!tables.is_complete).then(|| {
+        let granting = grants(&[sql::SEES_ALL_TABLES], account, &[]);
+        InspectionFinding::warning(
+            "the agent may not see tables outside InnoDB, so it would not notice that a copy lacks one. Run this as an \
+             administrator",
+        )
+        .repaired_by([vec![sql::advise_unlogged()], granting].concat())
     }))
 }
 
@@ -212,7 +222,7 @@ async fn read(
     }
     found
         .lacks
-        .extend(of_tables(connections, method, &own).await?);
+        .extend(of_tables(connections, method, &own, &account).await?);
     let mut checks = Checks::default();
     checks.read_log_filter(connections, &own).await;
     found

@@ -478,22 +478,23 @@ pub(crate) fn own_columns() -> Query {
 
 /// The names and engines of all tables, to check that a copy of all data carries them.
 ///
-/// MySQL shows InnoDB's tables with `PROCESS` alone, and the names of partitions go on after a `#`. Its last query says
-/// whether the account sees all other tables too, which needs `REFERENCES`.
+/// The server shows InnoDB's tables with `PROCESS` alone, and the names of partitions go on after a `#`. The last query
+/// says whether the account sees all other tables too, which needs [`SEES_ALL_TABLES`].
 pub(crate) fn tables(dialect: Dialect) -> Query {
-    let visible = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) AS name, ENGINE AS engine \
+    let of_innodb = match dialect {
+        // `INNODB_SYS_TABLES` also lists tables whose files a copy has left out.
+        Dialect::MariaDb => "INNODB_SYS_TABLESPACES",
+        Dialect::MySql => "INNODB_TABLES",
+    };
+    query(format!(
+        "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) AS name, ENGINE AS engine \
          FROM information_schema.TABLES WHERE TABLE_TYPE NOT LIKE '%VIEW' \
-         AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
-    match dialect {
-        Dialect::MariaDb => query(visible),
-        Dialect::MySql => query(format!(
-            "{visible}; \
-             SELECT SUBSTRING_INDEX(REPLACE(NAME, '/', '.'), '#', 1) AS name, 'InnoDB' AS engine \
-             FROM information_schema.INNODB_TABLES WHERE NAME NOT REGEXP '^(mysql|sys)/|/fts_|#sql' AND NAME LIKE '%/%'; \
-             SELECT 1 FROM information_schema.USER_PRIVILEGES WHERE PRIVILEGE_TYPE IN ('REFERENCES', 'SELECT') \
-             AND REPLACE(GRANTEE, '''', '') = CURRENT_USER()"
-        )),
-    }
+         AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema'); \
+         SELECT SUBSTRING_INDEX(REPLACE(NAME, '/', '.'), '#', 1) AS name \
+         FROM information_schema.{of_innodb} WHERE NAME NOT REGEXP '^(mysql|sys)/|/(fts|FTS)_|#sql' AND NAME LIKE '%/%'; \
+         SELECT 1 FROM information_schema.USER_PRIVILEGES WHERE PRIVILEGE_TYPE IN ('REFERENCES', 'SELECT') \
+         AND REPLACE(GRANTEE, '''', '') = CURRENT_USER()"
+    ))
 }
 
 /// About how many bytes a copy has, and how many it takes on disk. It adds up the sizes of files: the agent may lack the
@@ -1224,6 +1225,13 @@ pub(crate) fn rights(dialect: Dialect) -> Vec<Right> {
     all.push(right("ALL PRIVILEGES", "tenure.*", PASSES_ON));
     all
 }
+
+/// Without this right the agent works, but sees only InnoDB's tables when it verifies a copy.
+pub(crate) const SEES_ALL_TABLES: Right = Right {
+    privileges: "REFERENCES",
+    scope: "*.*",
+    option: "",
+};
 
 /// Without these rights, scheduled events would go on at a former primary, and run at no new one.
 pub(crate) fn rights_for_events(dialect: Dialect, version: &str) -> Right {

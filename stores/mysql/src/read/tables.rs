@@ -3,7 +3,7 @@
 //! The GTIDs of a copy say that it is complete, whatever it contains. MySQL's clone plug-in, for one, leaves every table
 //! empty that is not in InnoDB.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,6 @@ use tenure_client::store::StoreError;
 
 use crate::connection::Connector;
 use crate::facts::CopyMethod;
-use crate::facts::dialect::Dialect;
 use crate::facts::row::rows;
 use crate::sql;
 
@@ -59,10 +58,12 @@ impl CopyMethod {
 /// The tables of the applications on one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Tables {
-    /// The engine of each table, by `SCHEMA.TABLE`.
+    /// The engine of each table that the agent's account can see, by `SCHEMA.TABLE`.
     engines: BTreeMap<String, String>,
+    /// InnoDB's own list, which the account can always see. It spells some names differently.
+    of_innodb: BTreeSet<String>,
     /// False if the agent's account can see only the tables of InnoDB.
-    is_complete: bool,
+    pub(crate) is_complete: bool,
 }
 
 impl Tables {
@@ -75,11 +76,15 @@ impl Tables {
             .await
             .map_err(about)?;
         connection.close().await;
-        let listed = rows(&answers, 0).iter().chain(rows(&answers, 1));
+        let listed = rows(&answers, 0).iter();
+        let of_innodb = rows(&answers, 1)
+            .iter()
+            .map(|it| it.text("name").to_owned());
         let engines = listed.map(|it| (it.text("name").to_owned(), it.text("engine").to_owned()));
         Ok(Self {
             engines: engines.collect(),
-            is_complete: dialect == Dialect::MariaDb || !rows(&answers, 2).is_empty(),
+            of_innodb: of_innodb.collect(),
+            is_complete: !rows(&answers, 2).is_empty(),
         })
     }
 
@@ -89,8 +94,9 @@ impl Tables {
     pub(crate) fn left_behind_by(&self, method: CopyMethod, datadir: &Path) -> Option<String> {
         const GRANT: &str =
             "grant REFERENCES ON *.* to the agent's account, so that it sees all tables";
+        // The other methods carry every engine that these files could show.
         let (engines, and_grant) = match (
-            self.is_complete || method == CopyMethod::Program,
+            self.is_complete || method != CopyMethod::ClonePlugin,
             datadir,
         ) {
             (true, _) => (self.engines.clone(), String::new()),
@@ -116,15 +122,16 @@ impl Tables {
 
     /// Names the tables that `copy` lacks, of those that the primary had both `before` the copy and now.
     pub(crate) fn missing_in(&self, copy: &Self, before: &Self) -> Option<String> {
-        let lasting = self
-            .engines
-            .keys()
-            .filter(|it| before.engines.contains_key(*it));
-        list(
-            lasting
-                .filter(|it| !copy.engines.contains_key(*it))
-                .cloned(),
-        )
+        // Rights may differ between instances, and a table that an account cannot see is not missing.
+        let are_complete = self.is_complete && copy.is_complete && before.is_complete;
+        let names = |it: &Self| -> BTreeSet<String> {
+            match are_complete {
+                true => it.engines.keys().cloned().collect(),
+                false => it.of_innodb.clone(),
+            }
+        };
+        let lasting = &names(self) & &names(before);
+        list(lasting.difference(&names(copy)).cloned())
     }
 }
 
@@ -169,6 +176,7 @@ mod tests {
             .map(|(name, engine)| ((*name).to_owned(), (*engine).to_owned()));
         Tables {
             engines: engines.collect(),
+            of_innodb: BTreeSet::new(),
             is_complete: true,
         }
     }
@@ -221,6 +229,16 @@ mod tests {
                 .unwrap()
                 .contains("cannot tell")
         );
+    }
+
+    #[test]
+    fn a_table_that_the_account_cannot_see_is_not_missed() {
+        let primary = tables(&[("app.legacy", "MyISAM")]);
+        let copy = Tables {
+            is_complete: false,
+            ..tables(&[])
+        };
+        assert_eq!(primary.missing_in(&copy, &primary), None);
     }
 
     #[test]
