@@ -548,11 +548,11 @@ impl Sql {
             seen.role = Observed::Following { linked: is_fit };
         }
         let has_goal = |goal: &Gtids| replication.all().has_all_of(goal);
+        let is_behind =
+            facts.applied_position() == Position::Empty || memory.recovery.is_behind(has_goal);
         seen.health = if is_failing {
             Health::Failing
-        } else if world.now < store.loads_until
-            || (seen.role == linked && memory.recovery.is_behind(has_goal))
-        {
+        } else if world.now < store.loads_until || (seen.role == linked && is_behind) {
             Health::Starting
         } else if differs || replica.is_some_and(|replica| !replica.receives()) {
             Health::Degraded

@@ -7,7 +7,9 @@ use tenure_agent::driver::net::ConnectionError;
 use tenure_agent::driver::process::StartFacts;
 use tenure_client::store::{StoreError, warn};
 use tenure_core::store::{Observation, Observed, Withheld};
-use tenure_core::{Attributes, Epoch, Health, InstanceFacts, Millis, Note, Presence, Unmanaged};
+use tenure_core::{
+    Attributes, Epoch, Health, InstanceFacts, Millis, Note, Position, Presence, Unmanaged,
+};
 use tokio::time::Instant;
 
 use super::checks::{self, Checks};
@@ -508,13 +510,12 @@ impl Mysql {
         } else {
             facts.role()
         };
+        let received = own.replication.all();
+        let is_behind = facts.applied_position() == Position::Empty
+            || self.recovery.is_behind(|goal| received.has_all_of(goal));
         let health = if failing.is_some() {
             Health::Failing
-        } else if role == linked
-            && self
-                .recovery
-                .is_behind(|goal| own.replication.all().has_all_of(goal))
-        {
+        } else if role == linked && is_behind {
             Health::Starting
         } else if errors.is_empty() {
             Health::Healthy
