@@ -18,10 +18,10 @@ pub(in crate::controller) struct MemberState {
     pub beat: Heartbeat,
     /// The server through which grants go: the first that relayed the heartbeat, unless that one is `avoided`.
     pub via: ServerId,
-    /// A server through which a grant has not arrived, and until when the leader prefers another one.
+    /// A server through which a grant has not arrived, and since when the leader prefers another one.
     pub avoided: Option<(ServerId, Moment)>,
     pub heard_at: Moment,
-    /// The latest heartbeat that ended a silence of half a lease or more.
+    /// The latest heartbeat that came after half a lease or more without a heartbeat, or without a confirmed grant.
     pub returned_at: Option<Moment>,
     /// When the member last confirmed a new grant. This shows that grants reach it.
     pub hears_at: Moment,
@@ -176,7 +176,7 @@ impl Members {
             avoided: known
                 .as_ref()
                 .and_then(|it| it.avoided)
-                .filter(|(_, until)| now < *until),
+                .filter(|(_, since)| now.since(*since) < super::AVOIDED_FOR),
             heard_at: now,
             returned_at: known.as_ref().and_then(|it| it.returned_at),
             hears_at,
@@ -370,7 +370,7 @@ impl MemberState {
         Millis(self.intervals(ctx).0.0 / 2)
     }
 
-    /// Whether the member's heartbeats have arrived without a long gap for half a lease.
+    /// Whether the member's heartbeats and grants have arrived without a long gap for half a lease.
     pub fn is_heard_steadily(&self, ctx: Context<'_>) -> bool {
         let half = self.half_lease(ctx);
         self.silent(ctx.now) < half && self.returned_at.is_none_or(|at| ctx.now.since(at) >= half)

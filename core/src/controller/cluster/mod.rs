@@ -80,7 +80,12 @@ impl Cluster {
         let before = self
             .members
             .member(member)
-            .map(|it| (it.beat.heard, it.via, it.heard_at));
+            .map(|it| (it.beat.heard, it.via));
+        let interval = match self.members.member(member) {
+            Some(known) if is_fast => known.intervals(ctx).1,
+            Some(_) | None => heartbeat,
+        };
+        let round_trip = Millis(interval.0 / 2);
         let taken = self
             .members
             .hear(ctx.now, via, member, beat, deaf, is_silent);
@@ -89,11 +94,17 @@ impl Cluster {
         {
             // A deposed leader may still answer the member. Its grants do not show that this leader's arrive.
             let is_of_deposed = (1..self.term).contains(&known.beat.heard.0);
+            let without_grants = ctx.now.since(known.hears_at);
             match before.filter(|it| it.0 == known.beat.heard || is_of_deposed) {
                 None => known.hears_at = ctx.now,
-                // Heartbeats with news follow each other faster than a grant travels.
-                Some((_, via, at)) if ctx.now.since(at) >= Millis(heartbeat.0 / 2) => {
-                    known.avoided = Some((via, ctx.now.after(AVOIDED_FOR)));
+                // Heartbeats with news follow each other faster than a grant travels. Their distance says nothing,
+                // though: a member that gets no grants keeps the interval of its last one.
+                Some((_, via)) if without_grants >= round_trip => {
+                    // A grant that has just taken another way may still arrive.
+                    known
+                        .avoided
+                        .take_if(|(_, since)| ctx.now.since(*since) >= round_trip);
+                    known.avoided.get_or_insert((via, ctx.now));
                 }
                 Some(_) => {}
             }
@@ -103,7 +114,9 @@ impl Cluster {
                 known.renewals.heard(ctx, known.beat.heard, deaf);
                 known.fitted = known.renewals.fit(ctx, member.node);
                 known.service_lease = ctx.service_lease(member.node);
-                if before.is_some() && silence >= known.half_lease(ctx) {
+                // After a restart of the servers, a first heartbeat ends a silence too. A member that gets no grants
+                // cannot be asked about a primary, so it is no better witness than a silent one.
+                if silence.max(without_grants) >= known.half_lease(ctx) {
                     known.returned_at = Some(ctx.now);
                 }
             } else {

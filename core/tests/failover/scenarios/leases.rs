@@ -1,7 +1,7 @@
 //! A service with a longer lease than the cluster's.
 
 use super::{begun, done, seamless, world};
-use crate::failover::world::{Setup, World, policy, service};
+use crate::failover::world::{Place, Setup, World, policy, service};
 use crate::fixture::node_name;
 use tenure_core::decision::Fact;
 use tenure_core::{
@@ -226,5 +226,72 @@ fn a_silence_of_all_nodes_moves_no_primary() {
         world.run(Millis(3_000));
         assert_eq!(world.epoch(), 1, "{silence}");
         seamless(&world);
+    }
+}
+
+/// Promise 7. Agents reconnect to restarted servers after pauses of their own, so the primary's may be the last.
+#[test]
+fn a_slow_return_to_restarted_servers_moves_no_primary() {
+    for late in [700, 1_000, 1_100, 1_500, 3_000, 15_000].map(Millis) {
+        let mut world = world(late.0);
+        for id in [1, 2, 3] {
+            world.cut_from_servers(id);
+            world.kill_server(id);
+        }
+        world.run(Millis(2_000));
+        (1..=3).for_each(|id| world.start_server(id));
+        world.run_until(Millis(5_000), |it| it.leader().is_some());
+        world.run(late);
+        world.heal();
+        world.cut_from_servers(1);
+        world.run(Millis(200));
+        world.heal();
+        world.run(Millis(3_000));
+        assert_eq!(world.epoch(), 1, "{late}");
+        seamless(&world);
+    }
+}
+
+/// Promise 7. The nodes and their stores work and reach each other, and the faults end within the agent's grace.
+#[test]
+fn faults_of_the_servers_alone_move_no_primary() {
+    // In seed 96, the only agent that the leader heard got no grants.
+    for seed in (1..=8).chain([96]) {
+        let mut world = world(seed);
+        for _ in 0..10 {
+            disturb_servers(&mut world);
+            let span = Millis(world.dice.below(900));
+            world.run(span);
+        }
+        world.heal();
+        start_servers(&mut world);
+        world.run(Millis(3_000));
+        assert_eq!(world.epoch(), 1, "seed {seed}\n{}", world.describe());
+        seamless(&world);
+    }
+}
+
+fn disturb_servers(world: &mut World) {
+    let (node, server) = (1 + world.dice.below(3), 1 + world.dice.below(3));
+    match world.dice.below(9) {
+        0 => world.kill_server(server),
+        1 => (1..=3).for_each(|it| world.kill_server(it)),
+        2 => world.cut_server(server),
+        3 => world.cut_from_servers(node),
+        4 => (1..=3).for_each(|it| world.cut_from_servers(it)),
+        5 => (1..=3).for_each(|it| world.net.cut(Place::Server(it), Place::Node(node))),
+        6 => start_servers(world),
+        _ => {
+            let node = Place::Node(node);
+            world.net.cuts.retain(|it| it.0 != node && it.1 != node);
+        }
+    }
+}
+
+fn start_servers(world: &mut World) {
+    for server in 1..=3 {
+        if !world.server(server).up {
+            world.start_server(server);
+        }
     }
 }
