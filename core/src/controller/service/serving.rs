@@ -31,7 +31,11 @@ fn reported(view: &View<'_>, status: &InstanceStatus) -> Writes {
 
 /// Without its agent, only the replicas can show that a primary fails.
 fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
-    let may_confirm = |node: &NodeId| view.status(*node).is_none_or(may_be_linked);
+    let may_confirm = |node: &NodeId| {
+        // An agent that gets no grants reports no link, even while its replica goes on receiving writes.
+        let may_miss_link = !view.hears_grants(*node) && advances(view, *node);
+        may_miss_link || view.status(*node).is_none_or(may_be_linked)
+    };
     let lacks_replicas = view.others().filter(may_confirm).count() < acks_needed(view);
     // The witnesses may be cut off from a primary whose writes the silent replicas confirm.
     let members = view.assignment.acknowledgers();
@@ -45,6 +49,12 @@ fn unheard(view: &View<'_>, primary: NodeId) -> Writes {
         true => Writes::Failing,
         false => Writes::Unknown,
     }
+}
+
+/// Whether the position of an instance has changed within a lease.
+fn advances(view: &View<'_>, node: NodeId) -> bool {
+    let moved_at = view.heard(node).and_then(|it| it.moved_at(view.name));
+    moved_at.is_some_and(|at| view.now.since(at) < view.ctx.primary_lease())
 }
 
 /// Whether a replica may be receiving writes, even if it reports no link.
