@@ -113,7 +113,8 @@ impl World {
         let now = self.now;
         let store = self.store_mut(node);
         if store.process == Process::Running && store.unseen.is_none() {
-            store.unseen = Some(store.observe(now));
+            // No agent makes this observation, so it must leave no evidence.
+            store.unseen = Some(store.clone().observe(now));
         }
     }
 
