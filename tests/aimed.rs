@@ -19,7 +19,7 @@ use tenure_core::Epoch;
 use testkit::cluster::{Cluster, Options};
 use testkit::deployment::{NODES, processes::Deployment};
 use testkit::failover::network::Host;
-use testkit::failover::relay::Links;
+use testkit::failover::relay::{LinkFault, Links};
 use testkit::failover::{follower::Follower, writers::Writers};
 use testkit::mariadb::{dialect::Dialect, server::Mariadb};
 use testkit::power_loss::chance::Chance;
@@ -149,4 +149,35 @@ async fn on_mariadb() {
 #[ignore = "needs mysqld"]
 async fn on_mysql() {
     no_acknowledged_write_is_lost::<Mariadb>(Dialect::MySql, 3).await;
+}
+
+async fn a_dead_link_is_reopened<S: Target>(dialect: Dialect) {
+    let mut run = Run::<S>::start(dialect, 1).await;
+    let primary = run.recover().await;
+    let replica = (primary + 1) % NODES;
+    {
+        let link = &mut run.links.lock()[replica];
+        link.connected_to = None;
+        link.next_fault = Some(LinkFault::Silence);
+    }
+    let began = std::time::Instant::now();
+    // By default, both stores would wait for a minute.
+    let connected = async || run.links.lock()[replica].connected_to;
+    let reopened = Wait::seconds(30).find(connected).await;
+    reopened.expect("the replica connects again");
+    println!("reopened after {:.1?}", began.elapsed());
+    assert_eq!(run.recover().await, primary);
+    run.check_all_writes().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs redis-server"]
+async fn a_dead_link_of_redis_is_reopened() {
+    a_dead_link_is_reopened::<Redis>(Dialect::default()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mariadbd"]
+async fn a_dead_link_of_mariadb_is_reopened() {
+    a_dead_link_is_reopened::<Mariadb>(Dialect::MariaDb).await;
 }

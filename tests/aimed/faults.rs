@@ -5,6 +5,7 @@ use std::time::Duration;
 use tenure_client::Resolved;
 use tenure_core::{Epoch, Health, NodeRef, Note, decision::Fact};
 use testkit::deployment::{NODES, config::node_name, operator};
+use testkit::failover::relay::LinkFault;
 use testkit::store::Store;
 use testkit::wait::Wait;
 
@@ -124,7 +125,7 @@ impl<S: Target> Run<S> {
             let link = &mut self.links.lock()[node];
             (link.lag, link.connect_delay) =
                 (Duration::from_millis(lag), Duration::from_millis(delay));
-            (link.is_cut_due, link.connected_to) = (false, None);
+            (link.next_fault, link.connected_to) = (None, None);
         }
         let goal = self.acknowledged() + WRITES_BEFORE;
         WAIT.eventually("acknowledged writes", async || {
@@ -277,16 +278,16 @@ impl<S: Target> Run<S> {
 
     async fn cut_and_kill(&mut self, primary: usize) {
         let replicas = || (0..NODES).filter(|it| *it != primary);
-        replicas().for_each(|node| self.links.lock()[node].is_cut_due = true);
+        replicas().for_each(|node| self.links.lock()[node].next_fault = Some(LinkFault::Cut));
         let is_cut = async || {
             replicas()
-                .any(|node| !self.links.lock()[node].is_cut_due)
+                .any(|node| self.links.lock()[node].next_fault.is_none())
                 .then_some(())
         };
         let is_cut = Wait::seconds(1).every_ms(1).find(is_cut).await.is_some();
         self.count("streams cut in a transaction", u64::from(is_cut));
         self.kill(primary);
         // A cut that is still due would be a third fault, and could hit the next attempt of a copy.
-        replicas().for_each(|node| self.links.lock()[node].is_cut_due = false);
+        replicas().for_each(|node| self.links.lock()[node].next_fault = None);
     }
 }

@@ -31,10 +31,19 @@ pub struct Link {
     pub handshake_bytes: usize,
     /// How long a new connection takes.
     pub connect_delay: Duration,
-    /// Makes the relay deliver half of the next chunk, and close the connection. The relay resets this.
-    pub is_cut_due: bool,
+    /// What befalls the connection at its next chunk. The relay resets this.
+    pub next_fault: Option<LinkFault>,
     /// The relay at which the store has connected last.
     pub connected_to: Option<SocketAddr>,
+}
+
+/// How a connection breaks.
+#[derive(Debug, Clone, Copy)]
+pub enum LinkFault {
+    /// It delivers half of a chunk, and closes.
+    Cut,
+    /// It stays open and delivers nothing more, as when a firewall has forgotten it.
+    Silence,
 }
 
 /// The links of all stores of a service, in the order of their nodes.
@@ -177,10 +186,12 @@ async fn deliver(
                 return Ok(());
             }
         }
-        if std::mem::take(&mut links.lock()[replica].is_cut_due) {
-            return to.write_all(&delayed[..delayed.len() / 2]).await;
+        let fault = links.lock()[replica].next_fault.take();
+        match fault {
+            Some(LinkFault::Cut) => return to.write_all(&delayed[..delayed.len() / 2]).await,
+            Some(LinkFault::Silence) => return std::future::pending().await,
+            None => to.write_all(delayed).await?,
         }
-        to.write_all(delayed).await?;
     }
     Ok(())
 }
