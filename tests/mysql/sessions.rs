@@ -18,7 +18,9 @@ pub struct Session {
 
 impl Session {
     pub async fn open(address: SocketAddr, login: Login) -> Session {
-        let conn = link::connect(address, login).await.expect("connects");
+        let conn = link::connect_within(BOUND, address, login)
+            .await
+            .expect("connects");
         Session {
             conn: Mutex::new(conn),
         }

@@ -52,8 +52,13 @@ pub async fn choose_first_primary(
 ) -> Result<(), Error> {
     let choose = async || {
         let options = FailoverOptions::default().with_to(Some(NodeRef::Name(node_name(1))));
-        let moved = client.admin().failover(service, options).await;
-        moved.map(drop).map_err(|error| error.to_string())
+        let Err(error) = client.admin().failover(service, options).await else {
+            return Ok(());
+        };
+        // An earlier attempt with an unknown outcome may have chosen it.
+        let resolved = resolve(client, service).await.ok();
+        let primary = resolved.and_then(|it| it.assignment?.primary);
+        primary.map(drop).ok_or_else(|| error.to_string())
     };
     wait.until("the first primary", choose).await
 }

@@ -24,6 +24,14 @@ const KILLED: [u16; 2] = [1317, 1927];
 /// # Errors
 /// No connection within [`CONNECT_BOUND`], or a refused login. A retry is safe.
 pub async fn connect(address: SocketAddr, login: Login) -> Result<Conn> {
+    connect_within(CONNECT_BOUND, address, login).await
+}
+
+/// As [`connect`], for a caller that does not try again.
+///
+/// # Errors
+/// No connection within `bound`, or a refused login. A retry is safe.
+pub async fn connect_within(bound: Duration, address: SocketAddr, login: Login) -> Result<Conn> {
     // Without the last three options, the client would query them, which costs a round trip.
     let opts = OptsBuilder::default()
         .ip_or_hostname(address.ip().to_string())
@@ -33,7 +41,7 @@ pub async fn connect(address: SocketAddr, login: Login) -> Result<Conn> {
         .prefer_socket(Some(false))
         .max_allowed_packet(Some(16 << 20))
         .wait_timeout(Some(28_800));
-    within(CONNECT_BOUND, Conn::new(opts)).await
+    within(bound, Conn::new(opts)).await
 }
 
 /// Runs a read-only query on a new connection, and returns all rows.
