@@ -2,7 +2,9 @@
 
 use super::{View, candidates, failover::choose_automatically, observed::Observed};
 use crate::controller::cluster::AgentEvidence;
-use crate::{Cause, LossPolicy, Millis, NodeId, Phase, PinKind, Scope, Subject, decision::Blocker};
+use crate::{
+    Cause, LossPolicy, Millis, NodeId, Phase, PinKind, Scope, Subject, Timestamp, decision::Blocker,
+};
 
 /// Whether an automatic failover may begin now.
 pub(super) fn check(view: &View<'_>) -> Result<(), Blocker> {
@@ -76,7 +78,7 @@ fn has_failed_lately(view: &View<'_>) -> bool {
     view.ctx.state.receipts(view.name).any(|receipt| {
         receipt.account.is_failover()
             && receipt.from.map(|it| it.node) == view.primary_node()
-            && view.ctx.wall.0 < receipt.stamp.0.saturating_add(view.policy.anti_flap_ms.0)
+            && window_left(view, receipt.stamp) > Millis(0)
     })
 }
 
@@ -117,7 +119,7 @@ pub(super) fn later_epoch(view: &View<'_>) -> Result<(), Blocker> {
 }
 
 /// Holds a second automatic failover until the anti-flap window is over. An operator's acknowledgement of
-/// the first one ends the window. A wall clock that goes back only prolongs it.
+/// the first one ends the window.
 pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
     let mut receipts = view.ctx.state.receipts(view.name).rev();
     let last = receipts.find(|receipt| receipt.account.is_failover());
@@ -126,13 +128,24 @@ pub(super) fn anti_flap(view: &View<'_>) -> Result<(), Blocker> {
     }) else {
         return Ok(());
     };
-    let over = last.stamp.0.saturating_add(view.policy.anti_flap_ms.0);
-    match over.saturating_sub(view.ctx.wall.0) {
-        0 => Ok(()),
+    match window_left(view, last.stamp) {
+        Millis(0) => Ok(()),
         left => Err(Blocker::AntiFlap {
             service: view.name.clone(),
             epoch: last.epoch,
-            left: Millis(left),
+            left,
         }),
     }
+}
+
+/// The rest of the anti-flap window that began at `stamp`.
+///
+/// Promise 12: a stamp that lies more than a window ahead comes from a wrong clock, and must not hold a failover back for
+/// as long as that clock was wrong.
+fn window_left(view: &View<'_>, stamp: Timestamp) -> Millis {
+    let (window, now) = (view.policy.anti_flap_ms.0, view.ctx.wall.0);
+    if stamp.0.abs_diff(now) >= window {
+        return Millis(0);
+    }
+    Millis(stamp.0.saturating_add(window).saturating_sub(now))
 }
