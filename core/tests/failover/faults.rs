@@ -24,6 +24,8 @@ fn seeds_that_once_found_a_fault_pass() {
         2_127, // Orders for a lost storage node kept the lease of its primary running.
         19_256, // Under an outage objective, lost grants were never sent through another server.
         19_616, // A replica whose agent got no grants confirmed writes, but the primary was said to fail.
+        24_711, // A wall clock that was set back kept the anti-flap window open for 47 minutes.
+        25_431, // A frozen primary repeated its position as a replica, and its own replicas then looked foreign.
     ];
     check(Box::new(seeds.into_iter()), None);
 }

@@ -108,6 +108,15 @@ impl Observed {
             }
             return;
         };
+        // A repeated position may be from before the promotion. Replicas of the new history would then look foreign.
+        let is_read = status.report.health.serves();
+        if let Some(last) = self.last.as_mut().filter(|_| !is_read)
+            && position.history() != last.position.history()
+            && !position.covers(&last.position)
+        {
+            last.is_outdated |= !last.position.covers(position);
+            return;
+        }
         let earlier = self.last.take();
         let is_outdated = earlier.as_ref().is_some_and(|it| it.is_outdated);
         let earlier = earlier.map(|it| it.position).unwrap_or_default();
@@ -118,10 +127,9 @@ impl Observed {
             epoch,
             position: position.continuing(&earlier),
             // The agent of a primary that does not answer repeats the last position too.
-            is_outdated: is_outdated && !status.report.health.serves(),
+            is_outdated: is_outdated && !is_read,
         });
         // A repeated position may be of any age, so it must not count as one that the primary had now.
-        let is_read = status.report.health.serves();
         if is_read && self.trail.back().is_none_or(|(latest, _)| *latest < offset) {
             if self.trail.len() == TRAIL_MAX {
                 self.trail.pop_front();
