@@ -272,7 +272,8 @@ impl Store {
     /// The latest test write in the data. Only Redis reports it.
     pub fn test_write(&self) -> Option<TestWrite> {
         let span = self.spans.iter().rfind(|it| it.from < self.log.len())?;
-        let number = ((self.log.len() - span.from) / TEST_WRITE_EVERY) as u64;
+        // The numbers keep growing when a primary resumes in its epoch.
+        let number = (self.log.len() / TEST_WRITE_EVERY) as u64;
         (self.flavor == Flavor::Redis).then_some(TestWrite {
             epoch: span.epoch,
             number,
@@ -543,6 +544,10 @@ impl Store {
             return false;
         }
         self.log.clone_from(&primary.log);
+        // The proof of an orderly restart was about the replaced data.
+        if self.recovery != Recovery::Complete {
+            self.seen_complete = 0;
+        }
         (self.parent, self.base) = (None, primary.base);
         (self.copying_since, self.needs_copy, self.loads_until) = (None, false, now);
         true
