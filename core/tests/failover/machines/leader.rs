@@ -344,16 +344,21 @@ fn a_stalled_leader_declares_no_member_dead() {
         bench.now = bench.now.after(Millis(1_500));
         bench.quorum();
         bench.tell(ControllerInput::Tick);
+        // Only a replica that confirms its grants is a witness of the primary's silence.
+        let survey = |bench: &mut Bench, sequence| {
+            let grant = bench.answer(2, beat(7, sequence, (5, u64::MAX), idle()));
+            message(&grant).0.survey
+        };
         for sequence in 2..=11 {
             assert_eq!(
-                survey_id(&mut bench, 2, sequence),
+                survey(&mut bench, sequence),
                 None,
                 "the leader has not listened for a lease"
             );
             bench.pass(90);
         }
         bench.pass(200);
-        assert!(survey_id(&mut bench, 2, 20).is_some());
+        assert!(survey(&mut bench, 20).is_some());
     }
 }
 

@@ -48,6 +48,8 @@ pub struct Bench {
     sequence: u64,
     pub proposed: Vec<Command>,
     pub notes: Vec<Notice>,
+    /// The term and number of the latest grant, which the next heartbeat confirms.
+    granted: (u64, u64),
     /// Whether the other servers are heard.
     pub hears: bool,
     /// The id of the data directory that the next heartbeats report.
@@ -65,6 +67,7 @@ impl Bench {
             sequence: 0,
             proposed: Vec::new(),
             notes: Vec::new(),
+            granted: (0, 0),
             hears: true,
             directory: 1,
             failing: None,
@@ -304,7 +307,7 @@ impl Bench {
                 high_water_mark: Default::default(),
                 session: 1,
                 sequence: self.sequence,
-                heard: (0, 0),
+                heard: self.granted,
                 agent: None,
                 leaving: false,
                 statuses,
@@ -312,6 +315,7 @@ impl Bench {
         });
         let orders = out.into_iter().filter_map(|output| match output {
             ControllerOutput::Grant { grant, .. } if grant.member == member(node) => {
+                self.granted = (grant.high_water_mark.term, grant.number);
                 Some(grant.directives[0].orders.clone())
             }
             ControllerOutput::Grant { .. }
