@@ -123,11 +123,14 @@ impl Tables {
     /// Names the tables that `copy` lacks, of those that the primary had both `before` the copy and now.
     pub(crate) fn missing_in(&self, copy: &Self, before: &Self) -> Option<String> {
         // Rights may differ between instances, and a table that an account cannot see is not missing.
-        let are_complete = self.is_complete && copy.is_complete && before.is_complete;
+        let are_complete = [self, copy, before].map(|it| it.is_complete);
         let names = |it: &Self| -> BTreeSet<String> {
+            let visible = it.engines.keys();
             match are_complete {
-                true => it.engines.keys().cloned().collect(),
-                false => it.of_innodb.clone(),
+                [true, true, true] => visible.cloned().collect(),
+                // Other rights than `REFERENCES` may show tables too.
+                [false, false, false] => visible.chain(&it.of_innodb).cloned().collect(),
+                _ => it.of_innodb.clone(),
             }
         };
         let lasting = &names(self) & &names(before);
@@ -239,6 +242,17 @@ mod tests {
             ..tables(&[])
         };
         assert_eq!(primary.missing_in(&copy, &primary), None);
+    }
+
+    #[test]
+    fn a_visible_table_is_missed_even_if_others_may_be_hidden() {
+        let partly = |all: &[(&str, &str)]| Tables {
+            is_complete: false,
+            ..tables(all)
+        };
+        let primary = partly(&[("app.legacy", "MyISAM")]);
+        let missing = primary.missing_in(&partly(&[]), &primary);
+        assert_eq!(missing.as_deref(), Some("app.legacy"));
     }
 
     #[test]
